@@ -15,6 +15,8 @@ use crate::exit;
 use anyhow::Context;
 use std::net::SocketAddr;
 use std::path::Path;
+use storage_engine::config::Settings;
+use storage_engine::node::StoreNode;
 use tokio::net::TcpListener;
 
 /// Why a role failed, which decides the exit code.
@@ -50,6 +52,14 @@ fn exit_code(result: Result<(), Failed>) -> u8 {
 fn print_problems(problems: &[Problem]) -> u8 {
     problems.iter().for_each(|p| eprintln!("isthmus: {p}"));
     exit::USAGE
+}
+
+/// Gives a store its clients for the outside services that its settings name: issuers, Vault and webhooks.
+async fn attach_services(node: &mut StoreNode, settings: &Settings) -> anyhow::Result<()> {
+    node.accounts().read_urls_by(issuer_keys::reader());
+    vault::attach(node, settings).await?;
+    audit_webhook::attach(node, settings.audit_webhook.as_ref()).await?;
+    event_receivers::attach(node, settings).await
 }
 
 async fn bind(address: SocketAddr, what: &str) -> anyhow::Result<TcpListener> {

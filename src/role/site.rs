@@ -3,8 +3,7 @@
 use super::Failed;
 use super::Failed::{Configuration, Internal};
 use super::replication::Replication;
-use super::{audit_webhook, event_receivers, issuer_keys};
-use super::{exit_code, print_problems, vault, write_ports};
+use super::{attach_services, exit_code, print_problems, write_ports};
 use crate::config;
 use crate::replicator::read::neighbour::Neighbours;
 use crate::report::{OtherCertificate, OtherCertificates, Validity};
@@ -47,10 +46,7 @@ async fn serve(
     let node = StoreNode::open(&settings.store, clock.clone(), origin).await;
     let node = node.context("open the store").map_err(Configuration)?;
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Site)));
-    node.accounts().read_urls_by(issuer_keys::reader());
-    vault::attach(&node, &settings.store).await.map_err(Configuration)?;
-    audit_webhook::attach(&mut node, settings.store.audit_webhook.as_ref()).await.map_err(Configuration)?;
-    event_receivers::attach(&mut node, &settings.store).await.map_err(Configuration)?;
+    attach_services(&mut node, &settings.store).await.map_err(Configuration)?;
 
     node.bind().await.map_err(|e| Configuration(e.into()))?;
     let site = replication.site.site_id.clone();

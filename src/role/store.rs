@@ -1,7 +1,7 @@
 //! Role `store`: a store node alone, with the private API for its replicator.
 use super::Failed;
 use super::Failed::{Configuration, Internal};
-use super::{audit_webhook, bind, event_receivers, exit_code, issuer_keys, print_problems, vault, write_ports};
+use super::{attach_services, bind, exit_code, print_problems, write_ports};
 use crate::config;
 use crate::shutdown;
 use crate::telemetry::exported_spans::SpanMetrics;
@@ -45,10 +45,7 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool) -> Res
         tracing::info!(note = %note.display(), %error, "Empty drives will be taken for a new store.");
     }
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Store)));
-    node.accounts().read_urls_by(issuer_keys::reader());
-    vault::attach(&node, &settings.store).await.map_err(Configuration)?;
-    audit_webhook::attach(&mut node, settings.store.audit_webhook.as_ref()).await.map_err(Configuration)?;
-    event_receivers::attach(&mut node, &settings.store).await.map_err(Configuration)?;
+    attach_services(&mut node, &settings.store).await.map_err(Configuration)?;
     node.serve_api(&settings.api).await.map_err(|e| Configuration(e.into()))?;
 
     node.bind().await.map_err(|e| Configuration(e.into()))?;

@@ -182,7 +182,6 @@ impl Accounts {
             config::check_access_key(&key.access_key)?;
         }
         let misfits = |made: &Made| Roster::new(&declared, made).map(|roster| roster.misfits);
-        let before = misfits(before).unwrap_or_default();
         let after = misfits(&made).map_err(|problems| problems.join("; "))?;
         let is_partial = matches!(
             request,
@@ -190,7 +189,11 @@ impl Accounts {
                 | AccountRequest::Follow { .. }
                 | AccountRequest::FollowOnly { .. }
         );
-        match after.into_iter().find(|misfit| !before.contains(misfit) && !is_partial) {
+        if is_partial {
+            return Ok((made, key));
+        }
+        let before = misfits(before).unwrap_or_default();
+        match after.into_iter().find(|misfit| !before.contains(misfit)) {
             Some(misfit) => Err(misfit),
             None => Ok((made, key)),
         }

@@ -154,29 +154,24 @@ impl Inner {
             true => DriveOp::Accept { record: record.clone(), shards: data.shards_of(slot) },
             false => DriveOp::Fence { version: record.id(), ballot: record.ballot },
         });
-        match asked.outcome().await {
+        let (fate, highest) = match asked.outcome().await {
             TallyState::Held => {
                 if let Some(work) = work {
                     work.acked(asked.tally.holders(), self.drives.len());
                 }
                 self.finish_in_background(asked, record, data, watch);
-                Ok(None)
+                return Ok(None);
             }
-            TallyState::Denied { max } => match self.abort_denied(record).await? {
-                AttemptFate::Committed => self.deliver_shards(record, data).await.map(|()| None),
-                AttemptFate::Aborted | AttemptFate::Tombstoned | AttemptFate::Superseded => {
-                    watch.done(0);
-                    Ok(Some(max))
-                }
-            },
-            TallyState::Unknown if asked.tally.is_outdated() => match self.resolve(record).await? {
-                AttemptFate::Committed => self.deliver_shards(record, data).await.map(|()| None),
-                AttemptFate::Aborted | AttemptFate::Tombstoned | AttemptFate::Superseded => {
-                    watch.done(0);
-                    Ok(Some(record.ballot))
-                }
-            },
-            TallyState::Unknown | TallyState::Open => Err(asked.error()),
+            TallyState::Denied { max } => (self.abort_denied(record).await?, max),
+            TallyState::Unknown if asked.tally.is_outdated() => (self.resolve(record).await?, record.ballot),
+            TallyState::Unknown | TallyState::Open => return Err(asked.error()),
+        };
+        match fate {
+            AttemptFate::Committed => self.deliver_shards(record, data).await.map(|()| None),
+            AttemptFate::Aborted | AttemptFate::Tombstoned | AttemptFate::Superseded => {
+                watch.done(0);
+                Ok(Some(highest))
+            }
         }
     }
 

@@ -15,7 +15,7 @@ pub mod state;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use cache::BucketCache;
+pub(crate) use cache::{BucketCache, CACHED_BUCKETS_MAX};
 
 use super::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use super::{Bucket, BucketLock, Error, Inner, ListQuery, Objects, Versioning};

@@ -2,6 +2,7 @@
 //! block. The guard asks for it with every request, so it is read once.
 use super::text::from_xml;
 use crate::access::{Acl, Lists, Owner, Ownership, Policy, Terms, User, acl};
+use crate::object::bucket::CACHED_BUCKETS_MAX;
 use crate::object::{DocumentKind, Error, Objects};
 use crate::record::BucketId;
 use s3s::dto::PublicAccessBlockConfiguration;
@@ -9,9 +10,6 @@ use s3s::{S3Result, s3_error};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-/// Most buckets whose rules are kept in memory.
-const BUCKETS_MAX: usize = 16_384;
 
 /// What a bucket says about access.
 pub struct BucketRules {
@@ -116,7 +114,7 @@ impl KnownRules {
         });
         let mut known = self.lock();
         if known.generation == generation && !known.doubtful.contains(&bucket.id) {
-            if known.rules.len() >= BUCKETS_MAX {
+            if known.rules.len() >= CACHED_BUCKETS_MAX {
                 known.rules.pop_first();
             }
             known.rules.insert(bucket.id, rules.clone());

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// Most buckets in the cache, and most changes of unknown outcome; beyond it buckets are read from the drives.
-const BUCKETS_MAX: usize = 16_384;
+/// Most buckets in this cache and in those of their rules, and most changes of unknown outcome; beyond it buckets are
+/// read from the drives.
+pub(crate) const CACHED_BUCKETS_MAX: usize = 16_384;
 
 /// The buckets by name.
 #[derive(Default)]
@@ -47,10 +48,13 @@ impl BucketCache {
     pub(crate) fn learn(&self, generation: u64, held: &StoredBucket) {
         let mut known = self.lock();
         let name = &held.bucket.name;
-        if known.generation != generation || known.doubtful.contains_key(name) || known.doubtful.len() >= BUCKETS_MAX {
+        if known.generation != generation
+            || known.doubtful.contains_key(name)
+            || known.doubtful.len() >= CACHED_BUCKETS_MAX
+        {
             return;
         }
-        if known.buckets.len() >= BUCKETS_MAX {
+        if known.buckets.len() >= CACHED_BUCKETS_MAX {
             known.buckets.pop_first();
         }
         known.buckets.insert(name.clone(), held.clone());
@@ -87,7 +91,7 @@ impl Drop for PendingChange<'_> {
         if !self.has_ended {
             let now = known.generation;
             // At the limit nothing is cached at all, so this name need not be remembered.
-            if known.doubtful.len() < BUCKETS_MAX {
+            if known.doubtful.len() < CACHED_BUCKETS_MAX {
                 known.doubtful.insert(self.name.to_owned(), now);
             }
         } else if known.doubtful.get(self.name).is_some_and(|since| *since <= self.began) {

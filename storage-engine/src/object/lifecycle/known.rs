@@ -1,14 +1,12 @@
 //! The rules of buckets as they were last read, to tell clients when an object expires. Nothing is removed by them.
 use super::SetRules;
 use crate::lifecycle::Lifecycle;
+use crate::object::bucket::CACHED_BUCKETS_MAX;
 use crate::object::{Error, Objects};
 use crate::record::BucketId;
 use crate::version::Version;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-/// Most buckets whose rules are remembered.
-const BUCKETS_MAX: usize = 16_384;
 
 /// The rules of buckets. Every change of them in this process forgets them.
 #[derive(Default)]
@@ -62,7 +60,7 @@ impl Objects {
         };
         let (rules, mut known) = (Arc::new(rules), known.lock());
         if known.generation == generation {
-            if known.rules.len() >= BUCKETS_MAX {
+            if known.rules.len() >= CACHED_BUCKETS_MAX {
                 known.rules.pop_first();
             }
             known.rules.insert(bucket.id, rules.clone());
