@@ -7,6 +7,7 @@ use crate::plain::{all_ids, write_everything};
 use crate::process;
 use crate::site::{PATIENCE, Rule, Site};
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
+use isthmus::store::s3::Dialect;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -82,6 +83,9 @@ async fn keeps_ids_and_order(endpoint: Endpoint, dialect: &str) {
     fra.drained("to-real").await;
     let link = fra.shows("to-real", "the dialect", |l| l.dialect.is_some()).await;
     assert_eq!(link.dialect.as_deref(), Some(dialect));
+    if dialect == "MinIO" {
+        hidden_versions_are_compared_and_purged(&fra, &there, bucket).await;
+    }
     let ours = read(&here, "orders").await;
     assert_eq!(read(&there, bucket).await, ours);
     let plain = |ids: Vec<String>| ids.into_iter().map(|id| id.replace('-', "")).collect::<BTreeSet<_>>();
@@ -96,13 +100,7 @@ async fn keeps_ids_and_order(endpoint: Endpoint, dialect: &str) {
     let oldest = page.versions().iter().rfind(|v| v.key() == Some("a")).and_then(|v| v.version_id()).expect("an id");
     purge(&there, bucket, "a", oldest).await;
     assert_ne!(read(&there, bucket).await, ours);
-    let repair = Command::new(env!("CARGO_BIN_EXE_isthmus"))
-        .args(["verify", "to-real", "--repair", "--socket"])
-        .arg(fra.socket())
-        .output()
-        .await
-        .expect("it runs");
-    assert_eq!(repair.status.code(), Some(0), "{}", String::from_utf8_lossy(&repair.stdout));
+    verify(&fra, &["--repair"]).await;
     assert_eq!(read(&there, bucket).await, ours);
 }
 
@@ -123,4 +121,35 @@ async fn to_other_users_ceph_is_any_s3() {
     assert_eq!(read(&there, bucket).await, read(&here, "orders").await);
     let link = fra.shows("to-real", "the dialect", |l| l.dialect.is_some()).await;
     assert_eq!(link.dialect.as_deref(), Some("AWS"));
+}
+
+/// MinIO holds `a/b` beside `a`, but shows it in no list.
+async fn hidden_versions_are_compared_and_purged(fra: &Site, there: &aws_sdk_s3::Client, bucket: &str) {
+    verify(fra, &[]).await;
+    let here = fra.s3().client().await;
+    let hidden = here.list_object_versions().bucket("orders").prefix("a/b").send().await.expect("list");
+    for (id, held) in [(hidden.versions()[0].version_id(), 200), (hidden.delete_markers()[0].version_id(), 405)] {
+        let id = id.expect("an id");
+        let head = there
+            .head_object()
+            .bucket(bucket)
+            .key("a/b")
+            .version_id(Dialect::MinIO.remote_id(id.parse().expect("an id")));
+        let status = async || {
+            let refused = head.clone().send().await.err();
+            refused.map_or(200, |e| e.raw_response().expect("an answer").status().as_u16())
+        };
+        assert_eq!(status().await, held);
+        purge(&here, "orders", "a/b", id).await;
+        fra.drained("to-real").await;
+        assert_eq!(status().await, 404);
+    }
+}
+
+/// `isthmus verify` finds no difference, or leaves none.
+async fn verify(fra: &Site, more: &[&str]) {
+    let mut verify = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let said = verify.args(["verify", "to-real"]).args(more).arg("--socket").arg(fra.socket()).output().await;
+    let said = said.expect("it runs");
+    assert_eq!(said.status.code(), Some(0), "{}", String::from_utf8_lossy(&said.stdout));
 }

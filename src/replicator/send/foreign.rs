@@ -239,9 +239,13 @@ async fn purge(end: &End, known: &mut Known<'_>, version: &Version) -> Result<Ou
         known.look().await?;
     }
     known.sweep(version, "").await?;
-    let Some(row) = known.of(version.id).cloned() else { return Ok(Outcome::AlreadyPresent) };
+    let remote_id = match known.of(version.id) {
+        Some(row) => Some(row.remote_id.clone()),
+        None => known.hidden_id(version.id).await?,
+    };
+    let Some(remote_id) = remote_id else { return Ok(Outcome::AlreadyPresent) };
     known.allow()?;
-    end.target.purge(version, &row.remote_id).await?;
+    end.target.purge(version, &remote_id).await?;
     known.remove(version.id).await?;
     Ok(Outcome::Applied)
 }

@@ -63,6 +63,11 @@ impl Dialect {
         matches!(self, Dialect::MinIO | Dialect::RustFs)
     }
 
+    /// Whether the target keeps keys as folders of a file system, so that one key can hide others from its lists.
+    pub fn has_folders(self) -> bool {
+        matches!(self, Dialect::MinIO | Dialect::RustFs)
+    }
+
     /// Which of our versions has this id at the target; `None`: none, or the target gives ids of its own.
     pub fn own_id(self, remote_id: &str) -> Option<VersionId> {
         let id = self.keeps_ids().then(|| remote_id.replace('-', "").parse().ok())??;

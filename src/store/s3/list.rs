@@ -4,6 +4,7 @@ use super::dialect::Ask;
 use super::error::of;
 use super::identity::Identity;
 use super::{Error, Target, WithExtra};
+use aws_sdk_s3::operation::head_object::HeadObjectOutput;
 use aws_sdk_s3::types::EncodingType;
 use std::sync::atomic::Ordering;
 use storage_engine::s3::query_decode;
@@ -138,14 +139,10 @@ impl Target {
     /// # Errors
     /// Any [`Error`] but [`Error::NotFound`].
     pub async fn head(&self, key: &str, remote_id: &str) -> Result<Option<Head>, Error> {
-        let extra = self.extra(Ask::Head, &Version::blank(key, VersionId::from_bytes([1; 16])));
-        let request = self.client.head_object().bucket(&self.bucket).key(key).version_id(remote_id);
-        let request = request.customize().with(extra);
-        let head = match self.limited(async { request.send().await.map_err(of) }).await {
+        let head = match self.ask_head(key, remote_id).await {
             Ok(head) => head,
             Err(Error::NotFound) => return Ok(None),
-            // A delete marker asked for by its id gives 405, without a body that would name the error.
-            Err(Error::Refused(said)) if said.starts_with("HTTP 405") => return Ok(None),
+            Err(e) if is_marker(&e) => return Ok(None),
             // A 403 to HEAD has no body either: the next request will show the reason.
             Err(e) => return Err(e),
         };
@@ -156,6 +153,33 @@ impl Target {
             size_bytes: head.content_length().and_then(|n| u64::try_from(n).ok()).unwrap_or_default(),
         }))
     }
+
+    /// Whether a version that lists leave out is there all the same. MinIO lists no key `a/b` while it has a key `a`.
+    ///
+    /// # Errors
+    /// Any [`Error`].
+    pub async fn hides(&self, key: &str, remote_id: &str) -> Result<bool, Error> {
+        if !self.dialect.has_folders() || !key.contains('/') {
+            return Ok(false);
+        }
+        match self.ask_head(key, remote_id).await {
+            Err(Error::NotFound) => Ok(false),
+            Err(e) if !is_marker(&e) => Err(e),
+            _ => Ok(true),
+        }
+    }
+
+    async fn ask_head(&self, key: &str, remote_id: &str) -> Result<HeadObjectOutput, Error> {
+        let extra = self.extra(Ask::Head, &Version::blank(key, VersionId::from_bytes([1; 16])));
+        let request = self.client.head_object().bucket(&self.bucket).key(key).version_id(remote_id);
+        let request = request.customize().with(extra);
+        self.limited(async { request.send().await.map_err(of) }).await
+    }
+}
+
+/// A delete marker asked for by its id gives 405, without a body that would name the error.
+fn is_marker(error: &Error) -> bool {
+    matches!(error, Error::Refused(said) if said.starts_with("HTTP 405"))
 }
 
 /// A list entry, whether it is the latest of its key, and when it was made.

@@ -100,6 +100,13 @@ impl<'a> Known<'a> {
         Ok(())
     }
 
+    /// The id of a version at the target, if its lists leave it out although it is there. A delete needs this: a purge
+    /// would miss the version, and a marker that is sent twice is removed.
+    pub(crate) async fn hidden_id(&self, id: VersionId) -> Result<Option<String>, Failed> {
+        let remote_id = self.end.target.dialect().remote_id(id);
+        Ok((!id.is_null() && self.end.target.hides(&self.key, &remote_id).await?).then_some(remote_id))
+    }
+
     /// Updates the map from a complete list of the key's versions, newest first. A version counts as gone only if it
     /// was in the map `before` the list was requested: one that was sent since cannot be in the list yet.
     pub(crate) async fn learn(&mut self, listed: &[RemoteVersion], before: &BTreeSet<VersionId>) -> Result<(), Failed> {
@@ -107,6 +114,9 @@ impl<'a> Known<'a> {
             |row: &Mapped| !before.contains(&row.version_id) || listed.iter().any(|s| s.remote_id == row.remote_id);
         let gone: Vec<VersionId> = self.rows.values().filter(|row| !is_there(row)).map(|row| row.version_id).collect();
         for id in gone {
+            if self.end.target.hides(&self.key, &self.rows[&id].remote_id).await? {
+                continue;
+            }
             self.rows.remove(&id);
             self.forget(id).await?;
         }

@@ -29,7 +29,10 @@ pub(crate) async fn version(
         return Err(s3::Error::Refused(why.into()).into());
     }
     let remote_id = match birth.kind {
-        VersionKind::DeleteMarker => end.target.put_marker(version).await?,
+        VersionKind::DeleteMarker => match known.hidden_id(version.id).await? {
+            Some(hidden) => hidden,
+            None => end.target.put_marker(version).await?,
+        },
         VersionKind::Object => {
             let body = match body(route, version, birth).await {
                 Ok(body) => body,
