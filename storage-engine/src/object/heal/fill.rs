@@ -89,8 +89,8 @@ impl Healer {
             let to: Vec<Lsn> = begin.iter().zip(heads).map(|(from, to)| from + (to - from) * span / spans).collect();
             let stretch = Stretch { from: &position, heads: &to };
             self.copy(targets, BucketId::SYSTEM, true, &stretch).await?;
-            for Bucket { id, lock, .. } in self.objects.buckets().await? {
-                self.copy(targets, id, lock.is_some(), &stretch).await?;
+            for Bucket { id, lock, is_only_here, .. } in self.objects.buckets().await? {
+                self.copy(targets, id, lock.is_some() && !is_only_here, &stretch).await?;
             }
             for (slot, lsn) in to.iter().enumerate() {
                 if position.reads(slot) {
@@ -103,7 +103,7 @@ impl Healer {
         Ok(())
     }
 
-    /// The changes of one bucket. `keeps_purged`: a purge may turn out to be void, so bytes of purged versions count.
+    /// The changes of one bucket. `keeps_purged`: another site may make a purge void, so bytes of purged versions count.
     async fn copy(
         &self,
         targets: &[Target],

@@ -120,6 +120,11 @@ impl Healer {
             return Ok(());
         }
         for blob in &record.blobs {
+            // The bytes of a purged version may have been freed (`object/collect.rs`).
+            let is_purged = record.version.purged().is_some();
+            if is_purged && matches!(drive.read_shard(blob.id, 0..1).await, Err(drive::Error::NoShard { .. })) {
+                continue;
+            }
             match self.inner().mend(blob, record.missing, drive).await {
                 Ok(0) => {}
                 Ok(pieces) => {
@@ -171,7 +176,7 @@ mod tests {
     use crate::drive::disk::Disk;
     use crate::drive::memory::{Loss, MemoryBay, MemoryDisk};
     use crate::object::fixture::body;
-    use crate::object::{NewObject, Objects, Versioning};
+    use crate::object::{Collector, NewObject, Objects, Versioning};
     use crate::version::Origin;
     use std::collections::BTreeMap;
 
@@ -181,6 +186,23 @@ mod tests {
             |folder: String| disk.list(&folder).unwrap().into_iter().map(move |name| format!("{folder}/{name}"));
         let names = below("data".into()).flat_map(below).chain(below("log".into()));
         names.map(|name| (name.clone(), disk.read_at(&name, 0, usize::MAX).unwrap())).collect()
+    }
+
+    #[tokio::test]
+    async fn what_a_locked_bucket_has_freed_is_no_damage() {
+        let slots: Vec<_> = MemoryBay::start(&MemoryBay::format(4, 2)).into_iter().map(|(_, slot)| slot).collect();
+        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
+        let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("here"));
+        objects.create_locked_bucket("vault").await.unwrap();
+        let id = objects.put("vault", "k", NewObject::default(), body(vec![7; 100])).await.unwrap().version.id;
+        let blob = objects.open("vault", "k", None).await.unwrap().record.blobs[0].id;
+        objects.delete("vault", "k", Some(id), Default::default(), false).await.unwrap();
+        objects.settle().await;
+        Collector::with_grace(objects.clone(), Duration::ZERO).collect().await.unwrap();
+        assert!(slots[0].read_shard(blob, 0..1).await.is_err(), "it was freed");
+        let head = *slots[0].head().borrow();
+        assert!(Healer::new(objects.clone(), slots.clone(), 0).scrub(&slots[0], 0, head).await);
+        assert_eq!(objects.metrics().snapshot().shards_lost, 0);
     }
 
     #[tokio::test]
