@@ -36,6 +36,14 @@ impl Pair {
         Pair { fra, ams, here, there, dir }
     }
 
+    async fn lose_the_journal(&mut self) {
+        self.fra.kill().await;
+        for file in ["journal.sqlite", "journal.sqlite-wal", "journal.sqlite-shm"] {
+            let _ = std::fs::remove_file(self.fra.dir.join(file));
+        }
+        self.fra.start().await;
+    }
+
     async fn alike(&self) -> BTreeMap<String, Key> {
         self.fra.drained("to-ams").await;
         let (here, there) = (read(&self.here, "orders").await, read(&self.there, "orders").await);
@@ -148,11 +156,7 @@ async fn a_lost_journal_sends_nothing_twice_and_finds_every_version_again() {
     write_everything(&pair.here).await;
     let before = pair.alike().await;
     let ids = all_ids(&pair.there, "orders").await;
-    pair.fra.kill().await;
-    for file in ["journal.sqlite", "journal.sqlite-wal", "journal.sqlite-shm"] {
-        let _ = std::fs::remove_file(pair.fra.dir.join(file));
-    }
-    pair.fra.start().await;
+    pair.lose_the_journal().await;
     assert_eq!(pair.alike().await, before);
     assert_eq!(all_ids(&pair.there, "orders").await, ids, "nothing was sent again");
     // The map is whole again: what is purged here ends there.
@@ -333,4 +337,20 @@ async fn what_is_wrong_with_a_target_stops_its_own_link_and_is_said() {
     there.put_bucket_versioning().bucket("nowhere").versioning_configuration(enabled).send().await.expect("enable");
     fra.drained("missing").await;
     assert_eq!(read(&there, "nowhere").await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metadata_of_full_size_travels_with_our_mark_in_a_tag() {
+    let mut pair = Pair::start("AWS").await;
+    let full = pair.here.put_object().bucket("orders").key("full").metadata("a", "y".repeat(2_047));
+    let id = full.send().await.expect("S3 takes 2,048 bytes").version_id.expect("a version");
+    pair.fra.drained("to-ams").await;
+    tag(&pair.here, "orders", "full", &id, "later").await;
+    pair.fra.drained("to-ams").await;
+    let there = read(&pair.there, "orders").await;
+    let copy = &there["full"].objects[0];
+    assert_eq!((copy.metadata["a"].len(), copy.tags.len(), copy.tags.contains_key("isthmus")), (2_047, 2, true));
+    pair.lose_the_journal().await;
+    purge(&pair.here, "orders", "full", &id).await;
+    assert_eq!(pair.alike().await.len(), 0, "it was found again by its tag");
 }

@@ -10,6 +10,7 @@ pub mod compare;
 pub mod gate;
 mod known;
 mod map_writer;
+mod newest;
 mod send;
 
 pub use send::give_up;
@@ -22,6 +23,7 @@ use crate::store;
 use crate::store::s3::{self, Identity, Target};
 use known::Known;
 use map_writer::MapWriter;
+use newest::NewestSent;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use storage_engine::clock::Clock;
@@ -44,6 +46,7 @@ pub struct End {
     /// Whether uploads left over from before the last start were checked.
     is_tidy: AtomicBool,
     map: MapWriter,
+    newest: NewestSent,
 }
 
 /// Why a version could not be sent.
@@ -62,8 +65,8 @@ enum Failed {
 
 impl End {
     pub fn new(target: Target, link: LinkId, journal: Arc<dyn Journal>, clock: Arc<dyn Clock>) -> Self {
-        let (suspect, found, is_tidy, map) = Default::default();
-        End { target, link, journal, clock, suspect, found, is_tidy, map }
+        let (suspect, found, is_tidy, map, newest) = Default::default();
+        End { target, link, journal, clock, suspect, found, is_tidy, map, newest }
     }
 }
 
@@ -116,7 +119,7 @@ fn why(reason: Reason, e: &impl std::error::Error) -> Why {
 /// Whether another isthmus wrote this version here through S3. It is never sent to a foreign target: two sites that
 /// see each other as foreign targets would send copies back and forth for ever.
 fn is_copy(version: &Version) -> bool {
-    version.birth.as_ref().is_some_and(|birth| Identity::of_copy(&birth.metadata).is_some())
+    Identity::of_version(version).is_some()
 }
 
 /// Whether the link sends the bytes or the marker of a version.
@@ -140,7 +143,10 @@ async fn send_or_update(end: &End, route: &Route, settings: &Settings, version: 
         return Ok(Outcome::Superseded);
     }
     route.limits.pass(HEAD_BYTES).await;
-    let mut known = Known::load(end, route, &version.key).await?;
+    let mut known = match end.newest.take_before(route.claim.epoch, version) {
+        Some(before) => Known::after(end, route, before),
+        None => Known::load(end, route, &version.key).await?,
+    };
     // A purge is sent whoever made it, since nobody else tells the target.
     if version.purged().is_some() && settings.version_deletes {
         return purge(end, &mut known, version).await;
@@ -157,6 +163,9 @@ async fn send_or_update(end: &End, route: &Route, settings: &Settings, version: 
         return update(end, settings, &mut known, version, &part).await;
     }
     in_order(end, route, settings, &mut known, version).await?;
+    if let Some(row) = known.settled_newest() {
+        end.newest.keep(route.claim.epoch, row.clone());
+    }
     Ok(Outcome::Applied)
 }
 
@@ -213,11 +222,12 @@ async fn update(
     let state = state(settings, version);
     let mut outcome = Outcome::AlreadyPresent;
     if row.state != state
-        && let Some(tags) = &part.tags
-        && end.target.tags(&version.key, &row.remote_id).await? != tags.set
+        && part.tags.is_some()
+        && let tags = end.target.tags_to_send(version)?
+        && end.target.tags(&version.key, &row.remote_id).await? != tags
     {
         known.allow()?;
-        end.target.set_tags(&version.key, &row.remote_id, &tags.set).await?;
+        end.target.set_tags(&version.key, &row.remote_id, &tags).await?;
         outcome = Outcome::Applied;
     }
     // A guard set by another site is not part of our state hash, but must be set at the target all the same.

@@ -2,11 +2,11 @@
 //!
 //! The version map can be rebuilt from it. An object that carries it is never sent to a foreign target: so two sites
 //! that see each other as S3 endpoints do not send each other's copies back and forth.
-use super::Error;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::collections::BTreeMap;
-use storage_engine::version::{Birth, VersionId};
+use storage_engine::version::{Birth, Version, VersionId};
 
 const VERSION_ID: &str = "isthmus-source-version-id";
 const SITE: &str = "isthmus-source-site";
@@ -37,12 +37,8 @@ impl Identity {
         Identity { version_id: order.version_id, site, born, etag: birth.etag.clone() }
     }
 
-    /// As user metadata beside that of the object, names without `x-amz-meta-`. A target that `keeps_ids` gets none
-    /// where there is no room: the id says which version it is.
-    ///
-    /// # Errors
-    /// There is no room for it.
-    pub fn to_metadata(&self, own: &[(String, String)], keeps_ids: bool) -> Result<Vec<(&'static str, String)>, Error> {
+    /// As user metadata beside that of the object, names without `x-amz-meta-`; empty if there is no room.
+    pub fn to_metadata(&self, own: &[(String, String)], keeps_ids: bool) -> Vec<(&'static str, String)> {
         let long = vec![
             (VERSION_ID, self.version_id.to_string()),
             (SITE, self.site.clone()),
@@ -55,21 +51,23 @@ impl Identity {
         if taken + prefixes(long.len()) + long.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
             <= BYTES_MAX
         {
-            return Ok(long);
+            return long;
         }
-        let bytes = [self.version_id.as_bytes().as_slice(), &self.born.to_be_bytes()].concat();
-        let short = URL_SAFE_NO_PAD.encode(bytes);
-        let size = SHORT.len() + short.len();
-        if keeps_ids && taken + prefixes(1) + size > BYTES_MAX {
-            return Ok(Vec::new());
-        }
-        if taken + size > BYTES_MAX {
-            let why = format!(
-                "its user metadata leaves no room for the {size} bytes that say whose it is; S3 takes {BYTES_MAX}"
-            );
-            return Err(Error::Refused(why));
-        }
-        Ok(vec![(SHORT, short)])
+        let short = self.short();
+        // A target that keeps ids can do without it, so it is not risked there.
+        let size = SHORT.len() + short.1.len() + if keeps_ids { prefixes(1) } else { 0 };
+        if taken + size > BYTES_MAX { Vec::new() } else { vec![short] }
+    }
+
+    /// Name and value of the short form, which also fits a tag.
+    pub fn short(&self) -> (&'static str, String) {
+        (SHORT, URL_SAFE_NO_PAD.encode([self.version_id.as_bytes().as_slice(), &self.born.to_be_bytes()].concat()))
+    }
+
+    /// Whether an object with so many bytes of user metadata may carry its identity in a tag. A target may show values decoded,
+    /// and so shorter than they were sent.
+    pub fn may_be_in_tag(metadata_bytes: usize) -> bool {
+        metadata_bytes > BYTES_MAX / 4
     }
 
     /// Reads it from user metadata; `None`: no isthmus wrote the object.
@@ -89,6 +87,11 @@ impl Identity {
     }
 
     /// Reads it from a version in our own store that another isthmus put there through S3.
+    pub fn of_version(version: &Version) -> Option<Self> {
+        Identity::of_copy(&version.birth.as_ref()?.metadata).or_else(|| Identity::of_copy(&version.tags.as_ref()?.set))
+    }
+
+    /// Reads it from the user metadata or the tags of a copy.
     pub fn of_copy(metadata: &BTreeMap<String, String>) -> Option<Self> {
         Identity::from_metadata(|name| metadata.get(name).cloned())
     }
@@ -104,14 +107,14 @@ mod tests {
         let identity = Identity { version_id, site: "fra".into(), born: 0x1234_5678_9abc, etag: "e-2".into() };
         let beside = |bytes| identity.to_metadata(&[("a".to_string(), "x".repeat(bytes))], false);
         let trip = |bytes| -> BTreeMap<String, String> {
-            beside(bytes).unwrap().into_iter().map(|(name, value)| (name.to_string(), value)).collect()
+            beside(bytes).into_iter().map(|(name, value)| (name.to_string(), value)).collect()
         };
         let metadata = trip(1_700);
         assert_eq!(Identity::of_copy(&metadata), Some(identity.clone()));
         let short = Identity::of_copy(&trip(2_000)).expect("it is known");
         assert_eq!((short.version_id, short.born), (identity.version_id, identity.born));
-        assert!(beside(2_040).is_err());
-        assert_eq!(identity.to_metadata(&[("a".into(), "x".repeat(2_000))], true).unwrap(), []);
+        assert!(beside(2_040).is_empty());
+        assert_eq!(identity.to_metadata(&[("a".into(), "x".repeat(2_000))], true), []);
         assert_eq!(Identity::of_copy(&BTreeMap::new()), None);
         let broken = metadata.into_keys().map(|name| (name, "?".to_string())).collect();
         assert_eq!(Identity::of_copy(&broken), None);

@@ -147,8 +147,13 @@ impl Target {
             Err(e) => return Err(e),
         };
         let metadata = head.metadata();
+        let mut identity = Identity::from_metadata(|name| metadata.and_then(|m| m.get(name).cloned()));
+        let bytes = metadata.into_iter().flatten().map(|(name, value)| name.len() + value.len()).sum();
+        if identity.is_none() && !self.dialect.keeps_ids() && Identity::may_be_in_tag(bytes) {
+            identity = Identity::of_copy(&self.tags(key, remote_id).await?);
+        }
         Ok(Some(Head {
-            identity: Identity::from_metadata(|name| metadata.and_then(|m| m.get(name).cloned())),
+            identity,
             etag: head.e_tag().unwrap_or_default().trim_matches('"').into(),
             size_bytes: head.content_length().and_then(|n| u64::try_from(n).ok()).unwrap_or_default(),
         }))

@@ -27,6 +27,8 @@ pub const NULL: &str = "null";
 const BUFFER_MAX: u64 = 8 << 20;
 /// The most pieces of a streamed body between its reader and the socket.
 const PIECES: usize = 4;
+/// The most tags of an object that S3 takes.
+const TAGS_MAX: usize = 10;
 
 /// Reads a body piece by piece, in sizes that the caller chooses.
 pub struct BodyReader {
@@ -260,6 +262,25 @@ impl Target {
         Ok(())
     }
 
+    /// The tags that a version has at the target: its own, and its identity if neither its id nor its metadata can tell that.
+    ///
+    /// # Errors
+    /// [`Error::Refused`]: there is no room among the tags either.
+    pub fn tags_to_send(&self, version: &Version) -> Result<BTreeMap<String, String>, Error> {
+        let mut tags = version.tags.as_ref().map(|tags| tags.set.clone()).unwrap_or_default();
+        let Some(birth) = version.birth.as_ref().filter(|_| !self.dialect.keeps_ids()) else { return Ok(tags) };
+        let identity = Identity::of(birth);
+        if identity.to_metadata(&in_words(birth), false).is_empty() {
+            let (name, value) = identity.short();
+            if tags.insert(name.to_owned(), value).is_some() || tags.len() > TAGS_MAX {
+                return Err(Error::Refused(
+                    "its user metadata is full, and its tags leave no room for the tag isthmus; remove a tag".into(),
+                ));
+            }
+        }
+        Ok(tags)
+    }
+
     /// The headers that an object is created with: its own headers and metadata, its identity, tags and locks.
     pub(super) fn object_headers(
         &self,
@@ -274,12 +295,13 @@ impl Target {
             // What S3 shows for such an object. Else the SDK names another one.
             headers.push(("content-type".into(), "binary/octet-stream".into()));
         }
-        let mut metadata: Vec<_> = birth.metadata.iter().map(|(name, value)| (name.clone(), word(value))).collect();
-        let identity = Identity::of(birth).to_metadata(&metadata, self.dialect.keeps_ids())?;
+        let mut metadata = in_words(birth);
+        let identity = Identity::of(birth).to_metadata(&metadata, self.dialect.keeps_ids());
         metadata.extend(identity.into_iter().map(|(name, value)| (name.to_string(), value)));
         headers.extend(metadata.into_iter().map(|(name, value)| (format!("x-amz-meta-{name}"), value)));
-        if let Some(tags) = version.tags.as_ref().filter(|tags| !tags.set.is_empty()) {
-            let pairs: Vec<String> = tags.set.iter().map(|(k, v)| format!("{}={}", encoded(k), encoded(v))).collect();
+        let tags = self.tags_to_send(version)?;
+        if !tags.is_empty() {
+            let pairs: Vec<String> = tags.iter().map(|(k, v)| format!("{}={}", encoded(k), encoded(v))).collect();
             headers.push(("x-amz-tagging".into(), pairs.join("&")));
         }
         if birth.encryption.is_some() {
@@ -321,6 +343,10 @@ fn lock_headers(guards: &Guards, now_millis: u64) -> Vec<(String, String)> {
 
 fn date(millis: u64) -> DateTime {
     DateTime::from_millis(i64::try_from(millis).unwrap_or(i64::MAX))
+}
+
+fn in_words(birth: &Birth) -> Vec<(String, String)> {
+    birth.metadata.iter().map(|(name, value)| (name.clone(), word(value))).collect()
 }
 
 /// A value of user metadata as a header can hold it: characters beyond ASCII as words of RFC 2047, as S3 shows them.

@@ -36,6 +36,25 @@ impl<'a> Known<'a> {
         Known::under(end, route.claim.clone(), route.store.clone(), &route.bucket, key).await
     }
 
+    /// Knows no more than the newest version at the target, which is enough to send the next one.
+    pub(crate) fn after(end: &'a End, route: &Route, newest: Mapped) -> Known<'a> {
+        Known {
+            end,
+            claim: route.claim.clone(),
+            store: route.store.clone(),
+            bucket: route.bucket.clone(),
+            key: newest.key.clone(),
+            rows: BTreeMap::from([(newest.version_id, newest)]),
+            strays: Vec::new(),
+            has_looked: true,
+        }
+    }
+
+    /// The newest version at the target, if nothing of ours is there that the map lacks.
+    pub(crate) fn settled_newest(&self) -> Option<&Mapped> {
+        self.rows.values().max_by_key(|row| row.born).filter(|_| self.has_looked && self.strays.is_empty())
+    }
+
     pub(crate) async fn under(
         end: &'a End,
         claim: Arc<LinkClaim>,
@@ -110,8 +129,8 @@ impl<'a> Known<'a> {
     /// Updates the map from a complete list of the key's versions, newest first. A version counts as gone only if it
     /// was in the map `before` the list was requested: one that was sent since cannot be in the list yet.
     pub(crate) async fn learn(&mut self, listed: &[RemoteVersion], before: &BTreeSet<VersionId>) -> Result<(), Failed> {
-        let is_there =
-            |row: &Mapped| !before.contains(&row.version_id) || listed.iter().any(|s| s.remote_id == row.remote_id);
+        let there: BTreeSet<&String> = listed.iter().map(|s| &s.remote_id).collect();
+        let is_there = |row: &Mapped| !before.contains(&row.version_id) || there.contains(&row.remote_id);
         let gone: Vec<VersionId> = self.rows.values().filter(|row| !is_there(row)).map(|row| row.version_id).collect();
         for id in gone {
             if self.end.target.hides(&self.key, &self.rows[&id].remote_id).await? {
@@ -121,10 +140,8 @@ impl<'a> Known<'a> {
             self.forget(id).await?;
         }
         let mut added = Vec::new();
-        for object in listed.iter().filter(|s| !s.is_marker) {
-            if self.is_known(&object.remote_id) {
-                continue;
-            }
+        let (markers, objects): (Vec<_>, Vec<_>) = self.unknown(listed).into_iter().partition(|s| s.is_marker);
+        for object in objects {
             let Some(head) = self.end.target.head(&self.key, &object.remote_id).await? else { continue };
             let identity = if head.identity.is_some() { head.identity } else { self.by_id(object).await? };
             let Some(identity) = identity else { continue };
@@ -135,7 +152,7 @@ impl<'a> Known<'a> {
                 added.push(self.add_found(identity.version_id, &object.remote_id, identity.born));
             }
         }
-        if listed.iter().any(|s| s.is_marker && !self.is_known(&s.remote_id)) {
+        if !markers.is_empty() {
             added.extend(self.markers(listed).await?);
         }
         if !added.is_empty() {
@@ -179,7 +196,7 @@ impl<'a> Known<'a> {
         versions.sort_by_key(|v| v.birth.as_ref().map(|b| b.order.clone()));
         let born = |id: VersionId| versions.iter().find(|v| v.id == id).map_or(0, |v| v.max_hlc().bits());
         if self.end.target.dialect().keeps_ids() {
-            let unknown = listed.iter().filter(|s| s.is_marker && !self.is_known(&s.remote_id));
+            let unknown = self.unknown(listed).into_iter().filter(|s| s.is_marker);
             let ids = unknown.filter_map(|s| Some((self.end.target.dialect().own_id(&s.remote_id)?, s)));
             let pairs: Vec<_> = ids.filter(|(id, _)| versions.iter().any(|v| v.id == *id)).collect();
             return Ok(pairs.into_iter().map(|(id, s)| self.add_found(id, &s.remote_id, born(id))).collect());
@@ -195,7 +212,7 @@ impl<'a> Known<'a> {
         let birth = version.birth.as_ref();
         let mapped = self.rows.get(&version.id).map(|row| row.remote_id.clone());
         // A version that came from that target through S3 names its id there.
-        let copied = birth.and_then(|b| Identity::of_copy(&b.metadata)).map(|source| source.version_id.to_string());
+        let copied = Identity::of_version(version).map(|source| source.version_id.to_string());
         let is_marker = birth.is_some_and(|b| b.kind == VersionKind::DeleteMarker);
         Ours { id: version.id, is_marker, remote_id: mapped.or(copied) }
     }
@@ -207,8 +224,10 @@ impl<'a> Known<'a> {
         row
     }
 
-    fn is_known(&self, remote_id: &str) -> bool {
-        self.rows.values().any(|row| row.remote_id == remote_id)
+    /// The listed versions that the map lacks.
+    fn unknown<'l>(&self, listed: &'l [RemoteVersion]) -> Vec<&'l RemoteVersion> {
+        let known: BTreeSet<&String> = self.rows.values().map(|row| &row.remote_id).collect();
+        listed.iter().filter(|s| !known.contains(&s.remote_id)).collect()
     }
 
     async fn forget(&self, id: VersionId) -> Result<(), Failed> {

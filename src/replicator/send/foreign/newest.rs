@@ -1,0 +1,33 @@
+//! The newest version sent of each recent key. The version that follows it needs neither the key's map nor a list at the target,
+//! so a key that is written often does not get slower.
+//!
+//! Every attempt at a key takes its entry away, and only a success puts one back. So while there is one, no outcome is unknown.
+use crate::journal::Mapped;
+use std::collections::HashMap;
+use std::sync::Mutex;
+use storage_engine::version::Version;
+
+/// Keys kept for one link. Beyond it all are dropped, and each costs one list again.
+const KEYS_MAX: usize = 8_192;
+
+/// By key, the row and the epoch under which it was sent.
+#[derive(Default)]
+pub struct NewestSent(Mutex<HashMap<String, (u64, Mapped)>>);
+
+impl NewestSent {
+    pub fn keep(&self, epoch: u64, row: Mapped) {
+        let mut all = self.0.lock().expect("no panic while held");
+        if all.len() >= KEYS_MAX {
+            all.clear();
+        }
+        all.insert(row.key.clone(), (epoch, row));
+    }
+
+    /// Takes the entry of a key, and returns it if this version is live and follows it directly.
+    pub fn take_before(&self, epoch: u64, version: &Version) -> Option<Mapped> {
+        let (kept_under, row) = self.0.lock().expect("no panic while held").remove(&version.key)?;
+        let birth = version.birth.as_ref().filter(|_| version.is_live() && !version.id.is_null())?;
+        let follows = birth.base.as_ref()?.version_id == row.version_id && birth.order.hlc.bits() > row.born;
+        (follows && kept_under == epoch).then_some(row)
+    }
+}
