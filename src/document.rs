@@ -2,6 +2,7 @@
 //!
 //! Pure: takes text and opens no file. Used by `config.rs`, `rule/watch_folder.rs` and `rule/check.rs`;
 //! `document/schema.rs` checks a document against a schema.
+pub mod file;
 pub mod schema;
 pub mod text;
 

@@ -23,6 +23,19 @@ pub const IDLE_MAX: Duration = Duration::from_secs(20);
 /// # Errors
 /// Why the CA bundle cannot be used.
 pub fn connector(ca: Option<&[u8]>) -> Result<HttpsConnector<HttpConnector>, String> {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_connect_timeout(Some(CONNECT_MAX));
+    tcp.set_nodelay(true);
+    let connector = HttpsConnectorBuilder::new().with_tls_config(tls(ca)?).https_or_http().enable_http1();
+    Ok(connector.wrap_connector(tcp))
+}
+
+/// The same trust for protocols other than HTTP.
+///
+/// # Errors
+/// Why the CA bundle cannot be used.
+pub fn tls(ca: Option<&[u8]>) -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
     match ca {
         Some(pem) => {
@@ -41,11 +54,5 @@ pub fn connector(ca: Option<&[u8]>) -> Result<HttpsConnector<HttpConnector>, Str
     }
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let tls = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let tls = tls.map_err(|e| e.to_string())?.with_root_certificates(roots).with_no_client_auth();
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_connect_timeout(Some(CONNECT_MAX));
-    tcp.set_nodelay(true);
-    let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
-    Ok(connector.wrap_connector(tcp))
+    Ok(tls.map_err(|e| e.to_string())?.with_root_certificates(roots).with_no_client_auth())
 }

@@ -10,6 +10,7 @@
 #[cfg(test)]
 extern crate self as isthmus;
 
+mod broker;
 pub mod certificate;
 pub mod cli;
 pub mod config;

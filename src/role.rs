@@ -7,6 +7,7 @@ pub mod replication;
 pub mod replicator;
 pub mod site;
 pub mod store;
+mod tiers;
 mod vault;
 mod watching;
 
@@ -54,10 +55,11 @@ fn print_problems(problems: &[Problem]) -> u8 {
     exit::USAGE
 }
 
-/// Gives a store its clients for the outside services that its settings name: issuers, Vault and webhooks.
+/// Gives a store its clients for the outside services that its settings name: issuers, Vault, tiers, receivers.
 async fn attach_services(node: &mut StoreNode, settings: &Settings) -> anyhow::Result<()> {
     node.accounts().read_urls_by(issuer_keys::reader());
     vault::attach(node, settings).await?;
+    tiers::attach(node, settings).await?;
     audit_webhook::attach(node, settings.audit_webhook.as_ref()).await?;
     event_receivers::attach(node, settings).await
 }

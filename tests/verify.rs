@@ -10,17 +10,18 @@ use isthmus::report::{LinkVerify, VerifyReport};
 use isthmus::rule::watch_folder::Snapshot;
 use isthmus::store::bundled::BundledStore;
 use isthmus::store::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Store, Stretch};
-use pair::{Folder, body, document, job, objects_over, objects_with};
+use pair::{Folder, body, document, job, objects_over};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use storage_engine::clock::SystemClock;
 use storage_engine::drive::Drive;
-use storage_engine::drive::memory::MemoryDrive;
-use storage_engine::object::{Conditions, NewObject, Objects, Versioning};
+use storage_engine::drive::memory::{MemoryBay, MemoryDrive};
+use storage_engine::object::{Conditions, Healer, NewObject, Objects, Versioning};
 use storage_engine::record::BucketId;
 use storage_engine::version::guard::{Retention, RetentionMode};
-use storage_engine::version::{Version, VersionId};
+use storage_engine::version::{Origin, Version, VersionId};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -145,6 +146,7 @@ impl Default for Setup {
 struct World {
     folder: Folder,
     fra: Objects,
+    healer: Healer,
     ams: Objects,
     ams_drives: Vec<Arc<MemoryDrive>>,
     store: Arc<Forgetful>,
@@ -162,7 +164,11 @@ impl World {
     async fn with(setup: Setup) -> World {
         let folder = Folder::new();
         let ams_drives: Vec<_> = (0..4).map(|slot| Arc::new(MemoryDrive::new(slot))).collect();
-        let (fra, ams) = (objects_with("fra", &[BUCKET]).await, objects_over("ams", &ams_drives));
+        let slots: Vec<_> = MemoryBay::start(&MemoryBay::format(4, 2)).into_iter().map(|(_, slot)| slot).collect();
+        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
+        let fra = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("fra"));
+        let (healer, ams) = (Healer::new(fra.clone(), slots, 0), objects_over("ams", &ams_drives));
+        fra.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
         ams.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
         for key in &setup.before {
             fra.put(BUCKET, key, NewObject::default(), body_of(key)).await.unwrap();
@@ -183,7 +189,8 @@ impl World {
         let store = Arc::new(Forgetful { inner: BundledStore(fra.clone()), loses, has_expired, is_silent });
         let sending = replicator(&folder, "fra", store.clone(), &at_fra, setup.pace).await;
         let rules = [at_fra, at_ams];
-        let mut world = World { folder, fra, ams, ams_drives, store, replicator: sending, running: None, rules };
+        let mut world =
+            World { folder, fra, healer, ams, ams_drives, store, replicator: sending, running: None, rules };
         world.run();
         world
     }
@@ -194,11 +201,16 @@ impl World {
         self.running = Some((stop, tokio::spawn(async move { running.run(stopping).await })));
     }
 
+    async fn stop(&mut self) {
+        if let Some((stop, running)) = self.running.take() {
+            stop.cancel();
+            running.await.unwrap();
+        }
+    }
+
     /// The replicator of `fra` stops, and another one starts that knows nothing.
     async fn lose_the_journal(&mut self) {
-        let (stop, running) = self.running.take().expect("it runs");
-        stop.cancel();
-        running.await.unwrap();
+        self.stop().await;
         let pace = Setup::default().pace;
         self.replicator = replicator(&self.folder, "fra", self.store.clone(), &self.rules[0], pace).await;
         self.run();
@@ -608,4 +620,36 @@ async fn a_repair_sends_nothing_on_a_link_that_is_held_and_says_why() {
 #[tokio::test]
 async fn a_rule_that_is_not_in_force_is_not_compared() {
     assert_eq!(World::new().await.replicator.verify("no-such-rule", false), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_that_was_dropped_and_comes_back_learns_of_deletes_whose_tombstones_are_packed() {
+    let mut world = World::with(Setup::default()).await;
+    let (told, missed) = (world.put("told").await, world.put("missed").await);
+    world.arrives(&missed).await;
+    let fra = world.fra.clone();
+    let purge = async |v: &Version| fra.delete(BUCKET, &v.key, Some(v.id), Conditions::default(), false).await.unwrap();
+    let pack = async |healer: &Healer| {
+        let packed = async {
+            while healer.forget_after(Duration::ZERO, Duration::ZERO).await.unwrap() == 0 {
+                healer.heal().await;
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), packed).await.expect("the tombstone is packed");
+    };
+    purge(&told).await;
+    pack(&world.healer).await;
+    assert!(world.same_state(&told).await, "the link had passed it");
+    assert_eq!(world.verify_settled().await.verdict, "equal");
+
+    world.stop().await;
+    fra.deregister(BUCKET, &fra.consumers().await.unwrap()[0].name).await.unwrap();
+    purge(&missed).await;
+    let new = world.put("new").await;
+    pack(&world.healer).await;
+    world.lose_the_journal().await;
+    world.becomes_equal(&missed).await;
+    world.arrives(&new).await;
+    assert_eq!(world.verify_settled().await.verdict, "equal");
 }

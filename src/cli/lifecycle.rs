@@ -1,5 +1,5 @@
 //! `isthmus store lifecycle`: what the rules of a bucket, or rules that are not set yet, would take until the next midnight;
-//! how far the store is with those that are set, and what waits. It changes nothing.
+//! how far the store is with those that are set, and what waits. Only `--apply` changes something.
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket;
@@ -22,6 +22,12 @@ pub struct Args {
     /// Rules that are not set yet, as JSON or XML: what `aws s3api put-bucket-lifecycle-configuration` takes.
     #[arg(long, value_name = "FILE")]
     rules: Option<PathBuf>,
+    /// Sets those rules, unless they would empty the bucket at once.
+    #[arg(long, requires = "rules")]
+    apply: bool,
+    /// Sets them even then.
+    #[arg(long, requires = "apply")]
+    empty_bucket: bool,
 }
 
 /// What is shown.
@@ -38,7 +44,7 @@ pub async fn run(args: &Args) -> u8 {
         Ok(rules) => rules,
         Err(why) => return socket::Error::Refused(why).report(),
     };
-    let mut question = LifecycleQuestion { bucket: args.bucket.clone(), rules, place: None };
+    let mut question = LifecycleQuestion { bucket: args.bucket.clone(), rules, place: None, sets: false };
     let mut whole: Option<LifecycleAnswer> = None;
     loop {
         let part: LifecycleAnswer = match socket::send(&args.request.socket, "/lifecycle", &question).await {
@@ -54,19 +60,35 @@ pub async fn run(args: &Args) -> u8 {
             break;
         }
     }
-    let answer = whole.expect("one part was read");
+    let mut answer = whole.expect("one part was read");
+    let needs_a_word = answer.forecast.rules.iter().any(empties) && !args.empty_bucket;
+    if args.apply && !needs_a_word {
+        let set: Result<LifecycleAnswer, _> =
+            socket::send(&args.request.socket, "/lifecycle", &LifecycleQuestion { sets: true, ..question }).await;
+        match set {
+            Ok(set) if set.is_set => answer = LifecycleAnswer { forecast: answer.forecast, ..set },
+            Ok(_) => {
+                return socket::Error::Refused("the store is too old to set rules this way; upgrade it".into())
+                    .report();
+            }
+            Err(e) => return e.report(),
+        }
+    }
     match args.request.output {
         format @ (Format::Json | Format::Yaml) => {
             output::data(format, &Shown { bucket: &args.bucket, answer: &answer })
         }
-        Format::Table | Format::Wide => say!("{}", text(&args.bucket, &answer, args.rules.is_some())),
+        Format::Table | Format::Wide => say!("{}", text(&args.bucket, &answer, args.rules.is_some() && !answer.is_set)),
     }
-    if answer.forecast.rules.iter().any(empties) { exit::DEGRADED } else { exit::OK }
+    if args.apply && needs_a_word {
+        eprintln!("isthmus: the rules were not set; add --empty-bucket if every object shall go");
+    }
+    if needs_a_word { exit::DEGRADED } else { exit::OK }
 }
 
 /// Reads rules from a file and checks them as S3 would.
 fn read_rules(file: &Path) -> Result<String, String> {
-    let text = std::fs::read_to_string(file).map_err(|e| format!("read {}: {e}", file.display()))?;
+    let text = crate::document::file::read(file)?;
     let document = match text.trim_start().starts_with('{') {
         true => {
             let json: Value = serde_json::from_str(&text).map_err(|e| format!("{}: {e}", file.display()))?;
@@ -104,6 +126,7 @@ fn add(whole: &mut Forecast, part: Forecast) {
     for (rule, more) in whole.rules.iter_mut().zip(part.rules) {
         rule.expires += more.expires;
         rule.purges += more.purges;
+        rule.moves += more.moves;
         rule.uploads += more.uploads;
         rule.bytes += more.bytes;
         rule.guarded += more.guarded;
@@ -123,7 +146,7 @@ fn empties(rule: &ForecastRow) -> bool {
 }
 
 fn text(bucket: &str, answer: &LifecycleAnswer, is_trial: bool) -> String {
-    let LifecycleAnswer { state, forecast } = answer;
+    let LifecycleAnswer { state, forecast, is_set } = answer;
     let mut lines = Vec::new();
     let until = output::utc(forecast.until_millis);
     let word = if is_trial { "would take" } else { "takes" };
@@ -143,6 +166,9 @@ fn text(bucket: &str, answer: &LifecycleAnswer, is_trial: bool) -> String {
         let head = ["RULE", "PREFIX", "OBJECTS", "EXPIRE", "OLDER", "UPLOADS", "SIZE", "HELD", "SUCH AS"];
         lines.push(format!("\n{}", output::table(&head, forecast.rules.iter().map(row).collect())));
     }
+    let moves = forecast.rules.iter().filter(|rule| rule.moves > 0);
+    lines.extend(moves.map(|rule| format!("MOVES  rule {:?} {word} {} versions to its tier", rule.id, rule.moves)));
+    lines.extend(is_set.then(|| format!("SET  these are the rules of bucket {bucket}")));
     if state.pass.begun_millis > 0 {
         lines.push(format!("\n{}", walk(&state.pass)));
     }
@@ -183,7 +209,8 @@ fn walk(pass: &LifecyclePass) -> String {
     );
     let held = (*guarded > 0).then(|| format!(", {guarded} held by object lock"));
     let later = (*postponed > 0).then(|| format!(", {postponed} postponed"));
-    format!("{when}: {done}{}{}", held.unwrap_or_default(), later.unwrap_or_default())
+    let moved = (pass.moved > 0).then(|| format!(", {} moved to tiers", pass.moved));
+    format!("{when}: {done}{}{}{}", moved.unwrap_or_default(), held.unwrap_or_default(), later.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -217,7 +244,7 @@ mod tests {
         let mut state = LifecycleState::default();
         (state.pass.begun_millis, state.pass.ended_millis) = (1_767_225_600_000, Some(1_767_225_660_000));
         state.pass.lacking.insert("peer fra of rule logs".into(), 3);
-        let mut answer = LifecycleAnswer { state, forecast };
+        let mut answer = LifecycleAnswer { state, forecast, is_set: false };
         let shown = text("logs", &answer, true);
         assert!(shown.starts_with("EMPTIES  rule \"all\" would take all 7 objects of bucket logs"), "{shown}");
         assert!(shown.contains("WAITS  3 versions for peer fra of rule logs"), "{shown}");

@@ -1,9 +1,12 @@
 //! Settings of role `store`, and the section `store` that it shares with role `site`.
+mod services;
+
 use super::{Problems, admin_listen};
 use crate::rule::accept::parse_bytes;
 use crate::rule::resource::shared::Bytes;
 use schemars::JsonSchema;
 use serde::Deserialize;
+use services::{EventReceiverFile, TierFile, WebhookFile};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use storage_engine::access::Ownership;
@@ -69,6 +72,10 @@ pub struct StoreFile {
     parity: Option<u8>,
     /// In how many days everything on the drives is read once, to find and mend damage (30); 0: never.
     scrub_days: Option<u32>,
+    /// After how many days a replicated bucket with object lock frees the bytes of what was deleted for good (never). A retention
+    /// or legal hold that arrives from another site after that cannot bring the version back here.
+    #[schemars(range(min = 1))]
+    free_locked_after_days: Option<u32>,
     /// Address of the S3 listener; port 0 takes a free one.
     #[serde(default = "s3_listen")]
     s3_listen: String,
@@ -92,6 +99,9 @@ pub struct StoreFile {
     /// PutBucketNotificationConfiguration.
     #[serde(default)]
     event_receivers: Vec<EventReceiverFile>,
+    /// Buckets at other S3 endpoints to which lifecycle rules may move the bytes of old objects.
+    #[serde(default)]
+    tiers: Vec<TierFile>,
     /// Whether clients may send encryption keys of their own (SSE-C) over plain HTTP: behind a proxy that ends TLS, and for
     /// tests (false).
     #[serde(default)]
@@ -143,48 +153,6 @@ impl AuditBucketFile {
     }
 }
 
-/// Who can be told of events.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct EventReceiverFile {
-    /// Its name, which buckets say as `arn:isthmus:sqs::NAME:webhook` (or `arn:minio:...`).
-    #[schemars(length(min = 1, max = 63), regex(pattern = r"^[A-Za-z0-9_-]+$"))]
-    name: String,
-    /// The address that each event is posted to, as JSON.
-    webhook: WebhookFile,
-    /// Whether it is also told of what came from other sites (false: each site tells of what was written there, so that there is
-    /// one event).
-    #[serde(default)]
-    replicated: bool,
-}
-
-impl EventReceiverFile {
-    fn resolve(self, base: &Path) -> engine::EventReceiverSettings {
-        let EventReceiverFile { name, webhook, replicated } = self;
-        let kind = engine::ReceiverKind::Webhook(webhook.resolve(base));
-        engine::EventReceiverSettings { name, kind, replicated }
-    }
-}
-
-/// An address outside that something is posted to.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct WebhookFile {
-    /// The address; http or https. What it answers with 2xx was taken, everything else comes again.
-    url: String,
-    /// File with a token that is sent as `Authorization: Bearer` (none). It is read for each request.
-    token_file: Option<PathBuf>,
-    /// File with the CAs to trust (those of the system).
-    ca_file: Option<PathBuf>,
-}
-
-impl WebhookFile {
-    fn resolve(self, base: &Path) -> engine::Webhook {
-        let at = |file: Option<PathBuf>| file.map(|file| base.join(file));
-        engine::Webhook { url: self.url, token_file: at(self.token_file), ca_file: at(self.ca_file) }
-    }
-}
-
 /// Object ownership, by S3's names.
 #[derive(Clone, Copy, Default, Deserialize, JsonSchema)]
 enum OwnershipFile {
@@ -202,7 +170,7 @@ struct LimitsFile {
     connections_max: Option<u32>,
     /// Connections at once from one IPv4 address or IPv6 /64; those beyond it get 503 (512).
     connections_per_address_max: Option<u32>,
-    /// Problems signatures a minute for one access key from one address, before both wait (30).
+    /// Wrong signatures a minute for one access key from one address, before both wait (30).
     failed_logins_per_minute_max: Option<u32>,
 }
 
@@ -402,12 +370,14 @@ impl StoreFile {
             parity,
             scrub_days: scrub_days.unwrap_or_else(engine::scrub_days),
             had_store: false,
+            free_locked_after_days: self.free_locked_after_days,
             s3_listen: problems.address("store.s3_listen", &s3_listen),
             s3_tls_dir: s3_tls_dir.map(at),
             audit_dir: audit_dir.map(at),
             audit_bucket: audit_bucket.map(AuditBucketFile::resolve),
             audit_webhook: audit_webhook.map(|webhook| webhook.resolve(base)),
-            event_receivers: self.event_receivers.into_iter().map(|receiver| receiver.resolve(base)).collect(),
+            event_receivers: self.event_receivers.into_iter().filter_map(|to| to.resolve(base, problems)).collect(),
+            tiers: self.tiers.into_iter().map(|tier| tier.resolve(base)).collect(),
             encryption_keys_file: encryption_keys_file.map(at),
             encryption_vault: self.encryption_vault.map(|vault| vault.resolve(base)),
             customer_keys_over_http,
@@ -501,7 +471,8 @@ impl LimitsFile {
 /// catches.
 fn add_contradictions(settings: &engine::Settings, problems: &mut Problems<'_>) {
     // The store reports mistakes as messages without a key. The first word of a message tells which key it belongs to.
-    const KEYS: [(&str, &str); 12] = [
+    const KEYS: [(&str, &str); 13] = [
+        ("the tier", "store.tiers"),
         ("limits", "store.limits"),
         ("parity", "store.parity"),
         ("region", "store.region"),
@@ -542,19 +513,7 @@ pub fn missing_files(settings: &engine::Settings) -> Vec<(&'static str, String)>
         let how = "write a line `name:key` into it, the key from `openssl rand -base64 32`, and keep a copy elsewhere";
         ("store.encryption_keys_file", format!("there is no file {}; {how}", file.display()))
     });
-    let webhooks = settings.event_receivers.iter().map(|receiver| {
-        let engine::ReceiverKind::Webhook(webhook) = &receiver.kind;
-        ("store.event_receivers", webhook)
-    });
-    let webhooks = settings.audit_webhook.iter().map(|webhook| ("store.audit_webhook", webhook)).chain(webhooks);
-    let webhooks = settings.encryption_vault.iter().map(|vault| ("store.encryption_vault", vault)).chain(webhooks);
-    let of_webhooks = webhooks.flat_map(|(key, webhook)| {
-        let files = [(&webhook.token_file, "the token"), (&webhook.ca_file, "the CAs (PEM)")];
-        let absent = files.into_iter().filter_map(|(file, what)| Some((file.as_ref()?, what)));
-        let absent = absent.filter(|(file, _)| !file.is_file());
-        absent.map(move |(file, what)| (key, format!("there is no file {}; write {what} into it", file.display())))
-    });
-    absent.map(problem).chain(of_listener).chain(keys).chain(of_webhooks).collect()
+    absent.map(problem).chain(of_listener).chain(keys).chain(services::missing_files(settings)).collect()
 }
 
 fn api_listen() -> String {

@@ -60,6 +60,10 @@ impl SiteReport {
         self.add_keys(&mut all);
         let troubles = self.store.as_ref().map(|store| &store.event_troubles[..]).unwrap_or_default();
         all.add("EventsRefused", troubles.len(), "receivers that refuse events", status, troubles.join("; "));
+        let troubles = self.store.as_ref().map(|store| &store.tier_troubles[..]).unwrap_or_default();
+        all.add("TierFails", troubles.len(), "tiers that fail", status, troubles.join("; "));
+        let troubles = self.store.as_ref().map(|store| &store.inventory_troubles[..]).unwrap_or_default();
+        all.add("InventoryFails", troubles.len(), "inventories that are not written", status, troubles.join("; "));
         let down: Vec<&str> = self.peers.iter().filter(|p| !p.is_up).map(|p| p.peer.as_str()).collect();
         if let [first, ..] = down[..] {
             let (count, of, names) = (down.len(), self.peers.len(), down.join(", "));
@@ -222,6 +226,8 @@ mod tests {
         let keyless = StoreReport { key_troubles: vec!["key a is not there".into()], ..StoreReport::default() };
         let accounts = StoreReport { accounts_trouble: Some("site.yaml:3: x".into()), ..StoreReport::default() };
         let clock = |ms| PeerReport { is_up: true, clock_offset_ms: Some(ms), ..PeerReport::default() };
+        let tier = StoreReport { tier_troubles: vec!["COLD fails".into()], ..StoreReport::default() };
+        let inventory = StoreReport { inventory_troubles: vec!["no bucket".into()], ..StoreReport::default() };
         let refuses = StoreReport { event_troubles: vec!["pipeline refuses".into()], ..StoreReport::default() };
         let condition = ConditionReport { reason: "BucketNotFound".into(), message: "x".into(), holds: true };
         let refills = ConditionReport { reason: PEER_LOST_DATA.into(), message: "x".into(), holds: false };
@@ -239,6 +245,8 @@ mod tests {
             ("ClockDoubted", SiteReport { store: Some(doubt), ..SiteReport::default() }),
             ("KeyMissing", SiteReport { store: Some(keyless), ..SiteReport::default() }),
             ("EventsRefused", SiteReport { store: Some(refuses), ..SiteReport::default() }),
+            ("TierFails", SiteReport { store: Some(tier), ..SiteReport::default() }),
+            ("InventoryFails", SiteReport { store: Some(inventory), ..SiteReport::default() }),
             ("ClockOff", SiteReport { peers: vec![clock(60_000), clock(-600_000)], ..SiteReport::default() }),
             ("VersionsParked", link(|l| l.parked_versions = 1)),
             ("MassDelete", link(|l| l.braked_since = Some(1))),

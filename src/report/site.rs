@@ -141,6 +141,12 @@ pub struct StoreReport {
     /// Which receivers refuse events, and why, a sentence each.
     #[serde(default)]
     pub event_troubles: Vec<String>,
+    /// The same for tiers that fail.
+    #[serde(default)]
+    pub tier_troubles: Vec<String>,
+    /// The same for inventories that cannot be written.
+    #[serde(default)]
+    pub inventory_troubles: Vec<String>,
     /// What each bucket has; empty if there is none, or it is not known.
     #[serde(default)]
     pub buckets: Vec<BucketReport>,
@@ -234,6 +240,8 @@ impl From<StoreHealth> for StoreReport {
             key_troubles: health.key_troubles,
             accounts_trouble: health.accounts_trouble,
             event_troubles: health.event_troubles,
+            tier_troubles: health.tier_troubles,
+            inventory_troubles: health.inventory_troubles,
             buckets: health.buckets.into_iter().map(bucket).collect(),
         }
     }

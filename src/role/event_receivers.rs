@@ -1,4 +1,5 @@
 //! The ways of this process to the receivers of events. The store decides what they are told, and when it comes again.
+use crate::broker::{Publisher, amqp, kafka, nats};
 use crate::https::client::AddressClient;
 use anyhow::Context;
 use async_trait::async_trait;
@@ -28,9 +29,19 @@ pub async fn attach(node: &mut StoreNode, settings: &Settings) -> anyhow::Result
 }
 
 async fn connect(receiver: &EventReceiverSettings) -> anyhow::Result<Arc<dyn EventReceiver>> {
-    let ReceiverKind::Webhook(webhook) = &receiver.kind;
-    let (token, ca) = (webhook.token_file.as_deref(), webhook.ca_file.as_deref());
-    Ok(Arc::new(Webhook(AddressClient::new(&webhook.url, token, ca, PATIENCE).await?)))
+    Ok(match receiver.kind.clone() {
+        ReceiverKind::Webhook(webhook) => {
+            let (token, ca) = (webhook.token_file.as_deref(), webhook.ca_file.as_deref());
+            Arc::new(Webhook(AddressClient::new(&webhook.url, token, ca, PATIENCE).await?))
+        }
+        ReceiverKind::Kafka { broker, topic, mechanism } => {
+            Arc::new(Publisher::new(broker, kafka::Topic { name: topic, mechanism }))
+        }
+        ReceiverKind::Nats { broker, subject } => Arc::new(Publisher::new(broker, nats::Subject(subject))),
+        ReceiverKind::Amqp { broker, vhost, exchange, routing_key } => {
+            Arc::new(Publisher::new(broker, amqp::Exchange { vhost, name: exchange, routing_key }))
+        }
+    })
 }
 
 struct Webhook(AddressClient);

@@ -1,7 +1,7 @@
 //! A bucket at an S3 endpoint that is not isthmus, as a replication target: the requests to it, and its dialect.
 //!
 //! It knows versions, but no links, journals or rules. It sends each request once and reports the outcome. Its only
-//! caller, `replicator/send/foreign.rs`, decides which requests are needed.
+//! caller, `replicator/send/foreign.rs`, decides which requests are needed. `tier` uses the same client for another job.
 pub mod connect;
 pub mod dialect;
 mod error;
@@ -11,6 +11,7 @@ pub mod list;
 mod patience;
 pub mod probe;
 pub mod send;
+pub mod tier;
 pub mod upload;
 
 pub use connect::{Endpoint, Keys};

@@ -122,6 +122,7 @@ impl Collector for StoreMetrics {
         for (receiver, counts) in &snapshot.events {
             refuses.encode_family(&[("receiver", receiver.as_str())])?.encode_gauge(&i64::from(counts.refuses))?;
         }
+        self.encode_filters(&mut to)?;
         self.encode_certificates(&mut to)?;
         let mut refused = counter(&mut to, "store_callers_refused", "Callers the private API refused")?;
         for (reason, count) in &snapshot.callers_refused {
@@ -132,6 +133,29 @@ impl Collector for StoreMetrics {
 }
 
 impl StoreMetrics {
+    /// The request metrics that buckets ask for.
+    fn encode_filters(&self, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let filters = self.metrics.filters.read();
+        let mut requests = counter(to, "store_bucket_requests", "Requests that a metrics filter of a bucket covers")?;
+        for ((bucket, filter), count) in &filters {
+            for ((operation, code), count) in &count.requests {
+                let code = code.to_string();
+                add(
+                    &mut requests,
+                    &[("bucket", bucket), ("filter", filter), ("operation", operation), ("code", &code)],
+                    *count,
+                )?;
+            }
+        }
+        let mut bytes = counter(to, "store_bucket_transferred_bytes", "Bytes of those requests and of their answers")?;
+        for ((bucket, filter), count) in &filters {
+            for (direction, count) in [("up", count.uploaded_bytes), ("down", count.downloaded_bytes)] {
+                add(&mut bytes, &[("bucket", bucket), ("filter", filter), ("direction", direction)], count)?;
+            }
+        }
+        Ok(())
+    }
+
     /// From when and until when the certificate of each listener is valid. A listener without one has no series.
     fn encode_certificates(&self, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let s3 = self.certificate.as_ref().map(|certificate| ("s3", certificate.valid_millis()));

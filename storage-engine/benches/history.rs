@@ -114,7 +114,7 @@ async fn compare_all(objects: &Objects) {
     .await;
     compare(objects, "PUT", async |objects, key| _ = put(objects, key).await).await;
     compare(objects, "PUT if", async |objects, key| {
-        let conditions = Conditions { if_none_match: true, ..Conditions::default() };
+        let conditions = Conditions::only_new();
         let body = stream::iter([Ok(vec![7; 1_024].into())]).boxed();
         let refused = objects.put(BUCKET, key, NewObject { conditions, ..NewObject::default() }, body).await;
         assert!(refused.is_err(), "the key exists");

@@ -1,6 +1,11 @@
 //! Settings of a store node: values only, checked before anything is bound or opened.
+mod services;
+
+pub use services::{Broker, EventReceiverSettings, ReceiverKind, SaslMechanism, TierSettings, Webhook};
+
 use crate::access::{Declared, DeclaredUser, Ownership, Users};
 use serde::{Deserialize, Serialize};
+use services::is_address;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -37,6 +42,9 @@ pub struct Settings {
     /// Who can be told of events; buckets choose among them.
     #[serde(default)]
     pub event_receivers: Vec<EventReceiverSettings>,
+    /// Where lifecycles may move the bytes of old versions.
+    #[serde(default)]
+    pub tiers: Vec<TierSettings>,
     /// Whether clients may send encryption keys of their own over plain HTTP.
     #[serde(default)]
     pub customer_keys_over_http: bool,
@@ -46,6 +54,9 @@ pub struct Settings {
     /// In how many days everything on the drives is read once to find damage; 0: never.
     #[serde(default = "scrub_days")]
     pub scrub_days: u32,
+    /// After how many days replicated buckets with object lock free what was deleted for good; absent: never.
+    #[serde(default)]
+    pub free_locked_after_days: Option<u32>,
     /// There was a store on these drives: if all are empty, their disks are most likely not mounted.
     #[serde(default)]
     pub had_store: bool,
@@ -85,49 +96,6 @@ pub struct AuditBucket {
     pub keep_days: u32,
 }
 
-/// Who can be told of events.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct EventReceiverSettings {
-    /// The name that buckets know.
-    pub name: String,
-    /// How it is reached.
-    pub kind: ReceiverKind,
-    /// Whether it is also told of what came from other sites.
-    #[serde(default)]
-    pub replicated: bool,
-}
-
-/// How a receiver of events is reached.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ReceiverKind {
-    Webhook(Webhook),
-}
-
-impl ReceiverKind {
-    /// Its name, in ARNs.
-    pub fn name(&self) -> &'static str {
-        match self {
-            ReceiverKind::Webhook(_) => "webhook",
-        }
-    }
-}
-
-/// An address that something is posted to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Webhook {
-    /// It is http or https.
-    pub url: String,
-    /// File with a bearer token.
-    #[serde(default)]
-    pub token_file: Option<PathBuf>,
-    /// File with the CAs to trust (PEM); absent: those of the system.
-    #[serde(default)]
-    pub ca_file: Option<PathBuf>,
-}
-
 /// Limits of the S3 listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -146,13 +114,6 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Limits { connections_max: 1024, connections_per_address_max: 512, failed_logins_per_minute_max: 30 }
-    }
-}
-
-impl Webhook {
-    /// An address that wants no token, of a server that the system's CAs vouch for.
-    pub fn to(url: &str) -> Webhook {
-        Webhook { url: url.into(), token_file: None, ca_file: None }
     }
 }
 
@@ -328,9 +289,11 @@ impl Settings {
             audit_bucket: None,
             audit_webhook: None,
             event_receivers: Vec::new(),
+            tiers: Vec::new(),
             customer_keys_over_http: false,
             s3_domains: Vec::new(),
             scrub_days: 0,
+            free_locked_after_days: None,
             had_store: false,
             region: region(),
             users: Vec::new(),
@@ -402,18 +365,9 @@ impl Settings {
                 problems.push(format!("encryption_vault.url {url:?} is no address; write it like {like}"));
             }
         }
-        for EventReceiverSettings { name, kind, .. } in &self.event_receivers {
-            if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_') {
-                problems.push(format!(
-                    "the receiver {name:?} needs a name of letters, digits, - and _, which stands in ARNs"
-                ));
-            }
-            let ReceiverKind::Webhook(Webhook { url, .. }) = kind;
-            if !is_address(url) {
-                let how = "write it like https://pipeline.example.org/events";
-                problems.push(format!("the receiver {name} has the url {url:?}, which is no address; {how}"));
-            }
-        }
+        problems.extend(self.event_receivers.iter().flat_map(EventReceiverSettings::problems));
+        problems.extend(self.tiers.iter().flat_map(TierSettings::problems));
+        problems.extend(twice("the tier", self.tiers.iter().map(|tier| tier.class.clone())));
         for domain in &self.s3_domains {
             let is_name =
                 |label: &str| !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
@@ -494,10 +448,6 @@ pub fn users_of(users: &[User], groups: &[Group], policies: &[PolicySettings]) -
         groups: groups.iter().map(|group| (group.name.as_str(), group.policies.as_slice())).collect(),
         users: users.iter().map(User::declared).collect(),
     })
-}
-
-fn is_address(url: &str) -> bool {
-    ["http://", "https://"].iter().any(|scheme| url.starts_with(scheme))
 }
 
 fn twice(what: &str, names: impl Iterator<Item = String>) -> Vec<String> {

@@ -40,7 +40,7 @@ pub use standing::{FilledLog, LogPlaces, Members, ScrubPlace, Standing};
 use crate::metrics::Distribution;
 use crate::quorum::forget::DeletedVersion;
 use crate::quorum::participant::{DriveReply, DriveRequest, KeyView};
-use crate::record::{BucketId, Coded};
+use crate::record::{BucketId, Coded, Record};
 use crate::version::{Ballot, Hlc, VersionId};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -190,6 +190,10 @@ pub trait Drive: Send + Sync + 'static {
     }
     /// Frees the shards of such blobs, where no other version needs them.
     async fn free_blobs(&self, _blobs: Vec<DroppedBlob>) -> Result<(), Error> {
+        Ok(())
+    }
+    /// Treats the blobs of this record as dropped, because a tier has their bytes. The drive may forget that at a restart.
+    async fn release_blobs(&self, _record: &Record) -> Result<(), Error> {
         Ok(())
     }
     /// What a bucket has on this drive.

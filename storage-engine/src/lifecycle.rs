@@ -9,7 +9,7 @@ mod due;
 #[cfg(test)]
 mod tests;
 
-pub use due::{Due, Fate, History, midnight_after};
+pub use due::{Due, Fate, History, Transition, midnight_after};
 
 use crate::version::{Hlc, Version, VersionKind};
 use std::collections::BTreeMap;
@@ -32,6 +32,10 @@ pub struct LifecycleRule {
     pub noncurrent: Option<Noncurrent>,
     /// Uploads in parts are aborted this many days after they were begun.
     pub aborts_after_days: Option<u32>,
+    /// When the bytes of the latest version move to a tier, and its storage class.
+    pub transition: Option<(Expires, String)>,
+    /// The same for the versions below it.
+    pub noncurrent_transition: Option<(Noncurrent, String)>,
 }
 
 /// Which objects a rule is about; all conditions must hold.
@@ -45,7 +49,7 @@ pub struct Covered {
     pub smaller_than: Option<u64>,
 }
 
-/// When the latest version of a key expires.
+/// When the latest version of a key expires, or moves to a tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expires {
     /// This many days after it was written, at the next midnight.
@@ -67,13 +71,20 @@ impl Lifecycle {
     /// When this version expires while it is the latest of its key, and by which rule; `None`: never.
     pub fn expiry(&self, version: &Version) -> Option<(Hlc, usize)> {
         let born = version.birth.as_ref().filter(|birth| birth.kind == VersionKind::Object)?.order.hlc.millis();
-        self.earliest(|rule| {
-            let expires = rule.expires.filter(|_| rule.covers.has(version))?;
-            Some(match expires {
-                Expires::AfterDays(days) => midnight_after(born, days),
-                Expires::At(millis) => millis.max(midnight_after(born, 0)),
-            })
-        })
+        self.earliest(|rule| Some(rule.expires.filter(|_| rule.covers.has(version))?.of(born)))
+    }
+
+    /// The storage classes that transitions name.
+    pub fn classes(&self) -> impl Iterator<Item = &str> {
+        self.rules.iter().flat_map(LifecycleRule::classes)
+    }
+
+    /// Leaves out the transitions to other classes than these.
+    pub fn retain_classes(&mut self, is_known: impl Fn(&str) -> bool) {
+        for rule in &mut self.rules {
+            rule.transition.take_if(|(_, class)| !is_known(class));
+            rule.noncurrent_transition.take_if(|(_, class)| !is_known(class));
+        }
     }
 
     /// When an upload to this key is aborted, and by which rule.
@@ -86,7 +97,12 @@ impl Lifecycle {
 
     /// The prefixes under which versions may be due: every such key is under exactly one of them.
     pub fn prefixes(&self) -> Vec<&str> {
-        let acts = |rule: &&LifecycleRule| rule.expires.is_some() || rule.removes_markers || rule.noncurrent.is_some();
+        let acts = |rule: &&LifecycleRule| {
+            rule.expires.is_some()
+                || rule.removes_markers
+                || rule.noncurrent.is_some()
+                || rule.classes().next().is_some()
+        };
         let mut prefixes: Vec<&str> = self.rules.iter().filter(acts).map(|rule| rule.covers.prefix.as_str()).collect();
         prefixes.sort_unstable();
         // Sorted, whatever lies under a prefix follows it.
@@ -97,7 +113,24 @@ impl Lifecycle {
     /// The earliest of the times that the rules give, in Unix milliseconds, and the first rule that gives it.
     fn earliest(&self, at: impl Fn(&LifecycleRule) -> Option<u64>) -> Option<(Hlc, usize)> {
         let times = self.rules.iter().enumerate().filter_map(|(number, rule)| Some((at(rule)?, number)));
-        times.min().map(|(millis, number)| (Hlc::from_millis(millis), number))
+        times.min().map(|(millis, number)| (Hlc::from_millis(millis.min(due::MILLIS_MAX)), number))
+    }
+}
+
+impl LifecycleRule {
+    fn classes(&self) -> impl Iterator<Item = &str> {
+        let of_latest = self.transition.iter().map(|(_, class)| class.as_str());
+        of_latest.chain(self.noncurrent_transition.iter().map(|(_, class)| class.as_str()))
+    }
+}
+
+impl Expires {
+    /// The time for a version that was written at `born`; both in Unix milliseconds.
+    fn of(self, born: u64) -> u64 {
+        match self {
+            Expires::AfterDays(days) => midnight_after(born, days),
+            Expires::At(millis) => millis.max(midnight_after(born, 0)),
+        }
     }
 }
 

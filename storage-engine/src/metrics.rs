@@ -1,4 +1,6 @@
 //! The counters of a store, as plain numbers. The process that reads them decides on their text format.
+pub mod filters;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
@@ -74,6 +76,7 @@ pub struct Metrics {
     removed_by_lifecycle: Reasons,
     /// By receiver. Bounded: the configuration names them.
     events: Mutex<BTreeMap<String, EventCounts>>,
+    pub filters: filters::FilterCounts,
 }
 
 /// What a receiver of events made of them.
@@ -110,8 +113,8 @@ pub const CALLER_REFUSALS: [&str; 4] = ["handshake", "certificate", "name", "unk
 pub const LOGIN_FAILURES: [&str; 4] = ["signature", "clock", "denied", "too_often"];
 
 /// What a lifecycle removes: objects that expire, versions below the latest one, delete markers with nothing below them,
-/// uploads.
-pub const LIFECYCLE_REMOVALS: [&str; 4] = ["expired", "purged", "marker", "upload"];
+/// uploads; and versions whose bytes it moves to a tier.
+pub const LIFECYCLE_REMOVALS: [&str; 5] = ["moved", "expired", "purged", "marker", "upload"];
 
 /// The counters at one moment.
 #[derive(Clone, Debug, PartialEq)]
@@ -163,6 +166,7 @@ impl Default for Metrics {
             logins_failed: Reasons::of(&LOGIN_FAILURES),
             removed_by_lifecycle: Reasons::of(&LIFECYCLE_REMOVALS),
             events: Mutex::default(),
+            filters: Default::default(),
         }
     }
 }

@@ -11,8 +11,8 @@ use crate::event::{EventBook, EventReceiver, EventSenders};
 use crate::identity::{self, Identity, ServerCertificate};
 use crate::listen::bind;
 use crate::metrics::Metrics;
-use crate::object::{self, Collector, Expirer, Healer, Objects};
-use crate::s3::{self, AuditKeeper, AuditLog, AuditReceiver, AuditSender};
+use crate::object::{self, Collector, Expirer, Healer, Objects, TierKeeper};
+use crate::s3::{self, AuditKeeper, AuditLog, AuditReceiver, AuditSender, InventoryWriter};
 use crate::seal::{KeyService, key_file, service};
 use crate::version::Origin;
 use futures::future::{BoxFuture, OptionFuture, join_all};
@@ -119,10 +119,13 @@ impl StoreNode {
             }
         };
         let node = StoreNode::with_audit(drives, parity, settings, (declared, audit), clock, origin);
-        let healer = Some(Healer::new(node.objects.clone(), slots, settings.scrub_days));
+        let healer = Healer::new(node.objects.clone(), slots, settings.scrub_days);
+        if let Some(days) = settings.free_locked_after_days {
+            healer.free_locked_after(Duration::from_hours(24) * days);
+        }
         let audit_keeper = node.audit.clone().zip(settings.audit_bucket.clone());
         let audit_keeper = audit_keeper.map(|(log, bucket)| AuditKeeper::new(log, node.objects.clone(), bucket));
-        let node = StoreNode { certificate, healer, audit_keeper, ..node };
+        let node = StoreNode { certificate, healer: Some(healer), audit_keeper, ..node };
         if let Some(file) = &settings.encryption_keys_file {
             node.objects.keys().set_file(file.clone());
         }
@@ -313,8 +316,10 @@ impl StoreNode {
         let events = async { tokio::join!(send_events, end_listening) };
         let keep_keys = self.keep_master_keys(&stop);
         let keep_quotas = self.keep_quotas(self.read_again.clone(), &stop);
-        let free = async { tokio::join!(collector.run(&stop), expirer.run(&stop)) };
-        tokio::join!(api, s3, heal, accounts, keep_audit, send_audit, events, keep_keys, keep_quotas, free);
+        let (tiers, inventories) = (TierKeeper::new(self.objects()), InventoryWriter::new(self.objects()));
+        let chores =
+            async { tokio::join!(collector.run(&stop), expirer.run(&stop), tiers.run(&stop), inventories.run(&stop)) };
+        tokio::join!(api, s3, heal, accounts, keep_audit, send_audit, events, keep_keys, keep_quotas, chores);
         self.close().await;
         bound
     }

@@ -6,11 +6,11 @@
 //! - Objects: `put`, `get`, `delete`, `list`, `tag`, `lock`, `multipart`; `condition` tests If-Match and
 //!   If-None-Match.
 //! - Replication: `apply` and `pieces` take versions from other sites; `changes`, `backlog`, `end` and `consumer` serve
-//!   the change feed; `scan` gives all that is held of a range of keys.
+//!   the change feed; `scan` gives all that is held of a range of keys, with the tombstones that were `packed`.
 //! - Buckets: `bucket`; `fence` turns clients of a bucket away for a while.
 //! - Drives: `heal` fills new ones and gives the others what they missed; `collect` frees what nobody needs, except what
 //!   `pins` says is in use.
-//! - Age: `lifecycle` removes what the rules of a bucket say.
+//! - Age: `lifecycle` removes what the rules of a bucket say, or moves its bytes to a `tier`.
 //! - Below them: `ballot` and `join` write a record, `resolve` reads and decides a key, `blob` stores and reads bytes,
 //!   `document` keeps the store's own records; `master_keys` knows which keys may encrypt.
 pub(crate) mod apply;
@@ -41,6 +41,7 @@ pub(crate) mod multipart;
 pub(crate) mod neighbour;
 pub(crate) mod objects;
 mod older;
+mod packed;
 pub(crate) mod pieces;
 pub(crate) mod pins;
 pub(crate) mod put;
@@ -49,6 +50,8 @@ pub(crate) mod scan;
 pub(crate) mod tag;
 #[cfg(test)]
 mod tests;
+mod tier;
+mod troubles;
 
 pub use apply::Applied;
 pub use body::{Body, BodyClaims};
@@ -73,3 +76,4 @@ pub use objects::Objects;
 pub use pieces::PieceLayout;
 pub use put::{NewObject, WrittenVersion};
 pub use scan::Stretch;
+pub use tier::{ColdCopy, Restore, Tier, TierKeeper};

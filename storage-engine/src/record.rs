@@ -22,6 +22,11 @@ impl BucketId {
     pub const SYSTEM: BucketId = BucketId(Uuid::nil());
 }
 
+/// The keys of the documents that say where in a tier bytes are begin with this.
+pub const COLD_COPIES: &str = "cold/";
+/// The same for packs of tombstones.
+pub const PACKS: &str = "packed/";
+
 /// A group of shards, one per drive, that encode the bytes of one part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blob {
@@ -139,6 +144,12 @@ impl Record {
         let asks = self.version.birth.as_ref().is_some_and(|birth| birth.encryption.is_some());
         asks || self.blobs.iter().any(|blob| blob.seal.is_some())
     }
+    /// Whether it is a document that stands in for shards or tombstones which the drives no longer have. Earlier programs would
+    /// overlook it.
+    pub fn is_stand_in(&self) -> bool {
+        self.bucket == BucketId::SYSTEM && [COLD_COPIES, PACKS].iter().any(|kind| self.key().starts_with(kind))
+    }
+
     /// The record as bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut f = self.unknown.clone();

@@ -1,16 +1,20 @@
-//! Of what is deleted nothing stays on the drives, unless another site may have it.
+//! Of what is deleted nothing stays on the drives, but a packed tombstone where another site may have it.
+mod tier;
+
 use futures::StreamExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use storage_engine::clock::SystemClock;
 use storage_engine::drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_engine::drive::{Drive, DriveSlot};
 use storage_engine::object::{
-    Body, BodyClaims, Collector, Conditions, Healer, NewObject, Objects, PartRef, Versioning,
+    Applied, Body, BodyClaims, Collector, Conditions, DocumentKind, Error, Expirer, Healer, NewObject, Objects,
+    PartRef, Versioning,
 };
 use storage_engine::record::BucketId;
 use storage_engine::version::{Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
+use tier::{Later, MOVE_ALL, MemoryTier};
 use tokio::time::timeout;
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -20,15 +24,17 @@ struct Store {
     slots: Vec<Arc<DriveSlot>>,
     objects: Objects,
     healer: Healer,
+    clock: Later,
 }
 
 impl Store {
     fn start(disks: &[Arc<MemoryDisk>]) -> Store {
         let (bays, slots): (Vec<_>, Vec<_>) = MemoryBay::start(disks).into_iter().unzip();
         let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
-        let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("here"));
+        let clock = Later::default();
+        let objects = Objects::new(drives, 2, Arc::new(clock.clone()), Origin::new("here"));
         let healer = Healer::new(objects.clone(), slots.clone(), 0);
-        Store { bays, slots, objects, healer }
+        Store { bays, slots, objects, healer, clock }
     }
 
     async fn put(&self, bucket: &str, key: &str) -> VersionId {
@@ -50,6 +56,35 @@ impl Store {
             most = most.max(held);
         }
         most
+    }
+
+    /// All that a comparison reads, `limit` keys at a time.
+    async fn compared(&self, bucket: &str, prefix: &str, limit: usize) -> Vec<Version> {
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let stretch = self.objects.stretch(bucket, prefix, after.as_deref(), limit).await.unwrap();
+            assert!(stretch.versions.is_sorted_by_key(|version| &version.key));
+            all.extend(stretch.versions);
+            after = stretch.through;
+            if after.is_none() {
+                all.sort_by_key(|version| (version.key.clone(), version.id));
+                return all;
+            }
+        }
+    }
+
+    /// The consumer `ams` has all changes of the bucket.
+    async fn pass(&self, bucket: &str) {
+        self.objects.settle().await;
+        let head = self.objects.head(bucket).await.unwrap();
+        self.objects.commit(bucket, "ams", &head, &head).await.unwrap();
+    }
+
+    /// Bytes on all disks, after what can be freed was freed.
+    async fn used(&self) -> u64 {
+        self.objects.settle().await;
+        Collector::with_grace(self.objects.clone(), Duration::ZERO).collect().await.unwrap();
+        self.bays.iter().map(|bay| bay.disk().used()).sum()
     }
 
     async fn forget(&self) {
@@ -106,11 +141,11 @@ async fn what_is_deleted_is_forgotten_unless_another_site_may_have_it() {
         objects.delete("plain", &format!("k{n}"), None, Conditions::default(), false).await.unwrap();
     }
     objects.delete_bucket("gone").await.unwrap();
-    for bucket in ["here", "plain", "gone"] {
+    for bucket in ["here", "plain", "gone", "sent", "received", "vault"] {
         store.is_forgotten(buckets[bucket], "k").await;
     }
-    for bucket in ["sent", "received", "vault"] {
-        assert_eq!(store.left(buckets[bucket], "k").await, 20, "{bucket}");
+    for (bucket, packed) in [("sent", 20), ("received", 20), ("here", 0), ("vault", 0)] {
+        assert_eq!(store.compared(bucket, "k", 7).await.len(), packed, "{bucket}");
     }
     let versions = objects.versions("here", "stays").await.unwrap();
     assert_eq!(versions.iter().map(|version| version.id).collect::<Vec<_>>(), [kept]);
@@ -186,4 +221,112 @@ async fn a_write_that_failed_before_the_loss_of_drives_was_noticed_leaves_nothin
     };
     timeout(DEADLINE, healed).await.expect("the new drives are filled");
     assert_eq!(store.objects.open("box", "key", None).await.unwrap().version.id, acked);
+}
+
+#[tokio::test]
+async fn packed_tombstones_answer_as_their_records_did_wherever_packing_is_cut_off() {
+    let store = Store::start(&MemoryBay::format(4, 2));
+    let objects = &store.objects;
+    let bucket = objects.create_bucket("box", Versioning::Enabled).await.unwrap().id;
+    objects.register("box", "ams", true).await.unwrap();
+    for round in 0..3 {
+        // Long keys in no order, so that packs are split, and one key with more tombstones than a pack holds.
+        for n in 0..300 {
+            let key = format!("k{:x<600}", if n % 3 == 0 { 5 } else { (n * 7919 + round) % 500 });
+            let id = store.put("box", &key).await;
+            store.purge("box", &key, id).await;
+        }
+        store.put("box", ["a", "l", "z"][round]).await;
+        let (before, left) = (store.compared("box", "", 1_000).await, store.left(bucket, "k").await);
+        store.forget().await;
+        store.forget().await;
+        assert_eq!(store.left(bucket, "k").await, left, "the consumer lacks them");
+        store.pass("box").await;
+        for step in 1..20 {
+            drop(timeout(Duration::from_millis(4 * step), store.forget()).await);
+            assert!(store.compared("box", "", 100).await == before, "round {round}, step {step}");
+        }
+        // Reading a version while the drives forget it logs its delete again.
+        for _ in 0..8 {
+            store.pass("box").await;
+            store.forget().await;
+        }
+        store.is_forgotten(bucket, "k").await;
+        for (prefix, limit) in [("", 1_000), ("", 17), ("k1", 1), ("k5", 3), ("b", 5)] {
+            let wanted: Vec<_> = before.iter().filter(|version| version.key.starts_with(prefix)).cloned().collect();
+            assert!(store.compared("box", prefix, limit).await == wanted, "{prefix:?} by {limit}");
+        }
+        for tombstone in before.iter().filter(|version| !version.is_live()).step_by(5) {
+            assert_eq!(objects.stat("box", &tombstone.key, tombstone.id).await.unwrap().as_ref(), Some(tombstone));
+            let stale = Version { purges: Default::default(), ..tombstone.clone() };
+            assert_eq!(objects.apply("box", stale, Some(body(300)), None).await.unwrap(), Applied::Superseded);
+            assert_eq!(objects.apply("box", tombstone.clone(), None, None).await.unwrap(), Applied::AlreadyPresent);
+        }
+        assert_eq!(store.left(bucket, "k").await, 0);
+    }
+    assert!(store.left(BucketId::SYSTEM, "packed/").await > 5);
+    assert!(matches!(objects.changes("box", None, 1).await, Err(Error::Expired)), "a new link has to compare");
+    assert_eq!(objects.apply("box", foreign(), None, None).await.unwrap(), Applied::Applied, "old, but never deleted");
+
+    for version in objects.versions_after("box", None, 10).await.unwrap() {
+        store.purge("box", &version.key, version.id).await;
+    }
+    objects.delete_bucket("box").await.unwrap();
+    store.is_forgotten(BucketId::SYSTEM, "packed/").await;
+}
+
+#[tokio::test]
+async fn a_replicated_bucket_with_object_lock_frees_bytes_only_after_the_days_that_were_set() {
+    let store = Store::start(&MemoryBay::format(4, 2));
+    store.objects.create_locked_bucket("vault").await.unwrap();
+    store.objects.register("vault", "ams", true).await.unwrap();
+    let written = store.objects.put("vault", "key", NewObject::default(), body(3_000_000)).await.unwrap();
+    store.purge("vault", "key", written.version.id).await;
+    store.pass("vault").await;
+    store.clock.0.store(10, Relaxed);
+    for (days, megabytes) in [(None, 6), (Some(11), 6), (Some(9), 0)] {
+        days.into_iter().for_each(|days| store.healer.free_locked_after(Duration::from_hours(24 * days)));
+        for _ in 0..4 {
+            store.forget().await;
+        }
+        assert_eq!(store.used().await / 1_000_000, megabytes, "after {days:?} days");
+    }
+}
+
+#[tokio::test]
+async fn what_is_in_a_tier_takes_no_space_and_is_missed_neither_by_healing_nor_by_scrubbing() {
+    let (store, tier) = (Store::start(&MemoryBay::format(4, 2)), Arc::new(MemoryTier::default()));
+    let objects = &store.objects;
+    tier.serve(objects);
+    objects.create_locked_bucket("vault").await.unwrap();
+    objects.register("vault", "ams", true).await.unwrap();
+    for len in [2_000_000, 3_000_000] {
+        objects.put("vault", "key", NewObject::default(), body(len)).await.unwrap();
+    }
+    let rules = format!("<LifecycleConfiguration>{MOVE_ALL}</LifecycleConfiguration>");
+    objects.set_bucket_document("vault", DocumentKind::Lifecycle, Some(rules)).await.unwrap();
+    for (day, moved) in [(0, 0), (1, 0), (2, 2)] {
+        // Nothing moves that a peer lacks.
+        if day == 2 {
+            store.pass("vault").await;
+        }
+        store.clock.0.store(day, Relaxed);
+        Expirer::new(objects.clone()).take_turns(DEADLINE).await.unwrap();
+        assert_eq!(tier.count(), moved, "day {day}");
+    }
+    assert!(store.used().await < 1_000_000);
+
+    store.bays[0].replace(MemoryDisk::default());
+    store.healer.look_at(&store.slots[0]).await;
+    let healed = async {
+        while !store.healer.is_done() {
+            store.healer.heal().await;
+        }
+    };
+    timeout(DEADLINE, healed).await.expect("the new drive is filled");
+    for slot in &store.slots {
+        let head = *slot.head().borrow();
+        assert!(store.healer.scrub(slot, 0, head).await);
+    }
+    assert_eq!(objects.metrics().snapshot().shards_lost, 0);
 }

@@ -3,18 +3,25 @@
 //!
 //! What must hold: what was acked is read with its own bytes, also when only a read quorum of drives is left; what was
 //! deleted stays deleted; a value that was read once is not replaced by an older one; the change feed shows everything.
+mod tier;
+
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
+use tier::{Later, MOVE_ALL, MemoryTier};
+
 use storage_engine::drive::disk::Disk;
 use storage_engine::drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_engine::drive::{Drive, DriveSlot};
 use storage_engine::feed::Cursor;
-use storage_engine::object::{Collector, Conditions, Error, Healer, ListQuery, NewObject, Objects, Versioning};
-use storage_engine::version::{Origin, VersionId};
+use storage_engine::object::{
+    Applied, Collector, Conditions, DocumentKind, Error, Expirer, Healer, ListQuery, NewObject, Objects, TierKeeper,
+    Versioning,
+};
+use storage_engine::version::{Origin, Version, VersionId};
 use tokio::time::timeout;
 
 const BUCKET: &str = "box";
@@ -74,6 +81,16 @@ struct World {
     /// Bits were flipped on a disk since all were last read.
     has_rotten: bool,
     parity: usize,
+    outside: Outside,
+}
+
+/// What outlives the processes of a world.
+#[derive(Default)]
+struct Outside {
+    clock: Later,
+    tier: Arc<MemoryTier>,
+    /// Days pass, bytes move to the tier, and the bucket counts as replicated, so its tombstones are packed.
+    ages: bool,
 }
 
 fn bytes_of(value: u64) -> Vec<u8> {
@@ -88,28 +105,42 @@ impl World {
     async fn new(seed: u64) -> World {
         let mut dice = Dice(seed);
         let (drives, parity) = [(4, 2), (8, 4), (6, 3), (3, 1)][dice.roll(4)];
-        let world = World::start(dice, &MemoryBay::format(drives, parity), parity.into());
+        let world = World::start(dice, &MemoryBay::format(drives, parity), parity.into(), Outside::default());
         world.objects.create_bucket(BUCKET, Versioning::Enabled).await.expect("a write quorum");
         world
     }
 
-    fn start(dice: Dice, disks: &[Arc<MemoryDisk>], parity: usize) -> World {
+    fn start(dice: Dice, disks: &[Arc<MemoryDisk>], parity: usize, outside: Outside) -> World {
         let (bays, slots): (Vec<_>, Vec<_>) = MemoryBay::start(disks).into_iter().unzip();
         let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
-        let clock: Arc<dyn Clock> = Arc::new(SystemClock);
-        let objects = Objects::new(drives, parity, clock, Origin::new("here"));
+        let objects = Objects::new(drives, parity, Arc::new(outside.clock.clone()), Origin::new("here"));
+        outside.tier.serve(&objects);
         let healer = Healer::new(objects.clone(), slots.clone(), 0);
         let collector = Collector::with_grace(objects.clone(), Duration::ZERO);
         let copies = slots.iter().map(|_| None).collect();
         let (known, cursor, spoiled, has_rotten) = Default::default();
-        World { dice, bays, slots, objects, healer, collector, known, cursor, copies, spoiled, has_rotten, parity }
+        World {
+            dice,
+            bays,
+            slots,
+            objects,
+            healer,
+            collector,
+            known,
+            cursor,
+            copies,
+            spoiled,
+            has_rotten,
+            parity,
+            outside,
+        }
     }
 
     /// Cuts the power of all drives and starts a new process. Superblocks say only every few seconds how far the logs of
     /// the other drives are, so a disk that was swapped just before is looked at first.
     async fn restart(self) -> World {
         self.look().await;
-        let World { mut dice, bays, known, cursor, copies, spoiled, has_rotten, parity, .. } = self;
+        let World { mut dice, bays, known, cursor, copies, spoiled, has_rotten, parity, outside, .. } = self;
         let loss = match dice.roll(3) {
             0 => Loss::All,
             1 => Loss::None,
@@ -121,7 +152,7 @@ impl World {
             disk
         };
         let disks: Vec<_> = bays.iter().map(cut).collect();
-        World { known, cursor, copies, spoiled, has_rotten, ..World::start(dice, &disks, parity) }
+        World { known, cursor, copies, spoiled, has_rotten, ..World::start(dice, &disks, parity, outside) }
     }
 
     async fn put(&mut self) {
@@ -363,7 +394,42 @@ impl World {
         self.spoiled = None;
     }
 
+    async fn begin_to_age(&mut self) {
+        self.outside.ages = true;
+        let rules = format!("<LifecycleConfiguration>{MOVE_ALL}</LifecycleConfiguration>");
+        self.objects.set_bucket_document(BUCKET, DocumentKind::Lifecycle, Some(rules)).await.unwrap();
+        self.objects.register(BUCKET, "a former peer", false).await.unwrap();
+        self.objects.deregister(BUCKET, "a former peer").await.unwrap();
+    }
+
+    /// A day passes: bytes move to the tier, come back from it and are deleted there. That may be cut off anywhere.
+    async fn age(&mut self) {
+        self.outside.clock.0.fetch_add(1, Relaxed);
+        let (key, patience) = (KEYS[self.dice.roll(KEYS.len())], Duration::from_micros(200 << self.dice.roll(14)));
+        let keeper = TierKeeper::new(self.objects.clone());
+        let restore = async {
+            if let Ok(Some(cold)) = self.objects.open(BUCKET, key, None).await.map(|opened| opened.cold) {
+                drop(self.objects.restore(&cold, 1).await);
+            }
+            keeper.restore().await
+        };
+        let expirer = Expirer::new(self.objects.clone());
+        drop(timeout(patience, async { tokio::join!(expirer.take_turns(DEADLINE), keeper.sweep(), restore) }).await);
+    }
+
+    /// A peer that missed the deletes sends those versions again.
+    async fn check_stale_peer(&self) {
+        for (key, id) in &self.known.purged {
+            let tombstone = self.objects.stat(BUCKET, key, *id).await.unwrap().expect("a tombstone");
+            let stale = Version { birth: tombstone.birth, ..Version::blank(key, *id) };
+            assert_eq!(self.objects.apply(BUCKET, stale, None, None).await.unwrap(), Applied::Superseded);
+        }
+    }
+
     async fn step(&mut self) {
+        if self.outside.ages && self.dice.roll(6) == 0 {
+            self.age().await;
+        }
         match self.dice.roll(26) {
             0..=6 => self.put().await,
             7 => self.delete().await,
@@ -447,12 +513,20 @@ impl World {
         self = self.restart().await;
         self.until_whole().await;
         self.check_versions("when what is deleted was forgotten").await;
+        let ages = self.outside.ages;
         let seen = async {
             while !self.known.versions.keys().all(|(_, id)| self.known.followed.contains(id)) {
                 self.follow().await;
             }
         };
-        assert!(timeout(DEADLINE, seen).await.is_ok(), "the feed lacks a version");
+        if ages {
+            drop(seen);
+            self.check_stale_peer().await;
+            assert!(self.outside.tier.count() > 0, "nothing was moved");
+            assert_eq!(self.objects.metrics().snapshot().shards_lost, 0);
+        } else {
+            assert!(timeout(DEADLINE, seen).await.is_ok(), "the feed lacks a version");
+        }
         let first = self.dice.roll(self.slots.len());
         for at in 0..self.parity {
             self.bays[(first + at) % self.slots.len()].replace(MemoryDisk::default());
@@ -465,10 +539,13 @@ impl World {
 }
 
 /// Runs one world. It panics if something is wrong.
-fn run(seed: u64) {
+fn run(seed: u64, ages: bool) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let mut world = World::new(seed).await;
+        if ages {
+            world.begin_to_age().await;
+        }
         for _ in 0..3 {
             for _ in 0..40 {
                 world.step().await;
@@ -495,7 +572,15 @@ fn seeds() -> std::ops::Range<u64> {
 fn drives_that_are_lost_and_healed_lose_nothing() {
     for seed in seeds() {
         println!("seed {seed}");
-        run(seed);
+        run(seed, false);
+    }
+}
+
+#[test]
+fn tiers_and_packed_tombstones_lose_nothing_either() {
+    for seed in seeds().step_by(2) {
+        println!("seed {seed}");
+        run(seed, true);
     }
 }
 
@@ -512,7 +597,7 @@ mod planted {
             let seed = *seed;
             let world = std::thread::spawn(move || {
                 plant(Some(bug));
-                run(seed);
+                run(seed, false);
             });
             world.join().is_err()
         };

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use storage_engine::clock::SystemClock;
 use storage_engine::drive::{Drive, OpenedStore, open_slots};
 use storage_engine::object::{Collector, Conditions, Healer, NewObject, Objects, Versioning};
+use storage_engine::record::BucketId;
 use storage_engine::version::{Origin, VersionId};
 
 /// So many that the newest rows, which are only in memory, hardly matter.
@@ -49,10 +50,13 @@ async fn what_a_tombstone_takes() {
     let (objects, healer) = open(&dirs).await;
     objects.create_bucket("box", Versioning::Enabled).await.unwrap();
     say("nothing", &dirs);
+    // A bucket that was replicated packs its tombstones.
+    objects.register("box", "a peer", false).await.unwrap();
+    objects.deregister("box", "a peer").await.unwrap();
     let put = |n: usize| {
         let objects = objects.clone();
         async move {
-            let body = futures::stream::iter([Ok(bytes::Bytes::from_static(&[7; 64]))]).boxed();
+            let body = futures::stream::iter([Ok(format!("{n:064}").into())]).boxed();
             objects
                 .put("box", &format!("2026/11/22/object-{n:08}"), NewObject::default(), body)
                 .await
@@ -83,4 +87,10 @@ async fn what_a_tombstone_takes() {
     println!("forgotten within {:.1} s", begun.elapsed().as_secs_f64());
     collector.collect().await.unwrap();
     say("forgotten", &dirs);
+    let packs = objects.drives()[0].count(BucketId::SYSTEM);
+    println!(
+        "{} packs; {} bytes of them for each tombstone, before parity",
+        packs.versions,
+        packs.bytes / VERSIONS as i64
+    );
 }

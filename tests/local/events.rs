@@ -59,7 +59,7 @@ impl Webhook {
     }
 }
 
-async fn until(what: &str, site: &Site, holds: impl AsyncFn() -> bool) {
+pub async fn until(what: &str, site: &Site, holds: impl AsyncFn() -> bool) {
     let deadline = Instant::now() + DEADLINE;
     while !holds().await {
         assert!(Instant::now() < deadline, "{what}: {}", crate::process::tail(&site.dir.join("log")));
@@ -67,7 +67,7 @@ async fn until(what: &str, site: &Site, holds: impl AsyncFn() -> bool) {
     }
 }
 
-fn configuration(arn: &str, events: &[&str]) -> NotificationConfiguration {
+pub fn configuration(arn: &str, events: &[&str]) -> NotificationConfiguration {
     let suffix = FilterRule::builder().name(FilterRuleName::Suffix).value(".csv").build();
     let filter = NotificationConfigurationFilter::builder().key(S3KeyFilter::builder().filter_rules(suffix).build());
     let events = events.iter().map(|event| Event::from(*event)).collect();

@@ -5,6 +5,7 @@
 //! ring's work (`storage-engine/tests/crash.rs`). Clocks cannot be faked here either; the simulator does.
 mod bad_input;
 mod behind;
+mod brokers;
 mod collector;
 mod dice;
 mod documents;
@@ -27,6 +28,7 @@ mod refill;
 mod s3;
 mod shape;
 mod site;
+mod tiers;
 mod topologies;
 mod trace;
 mod verbs;

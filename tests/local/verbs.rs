@@ -9,7 +9,7 @@ use tokio::process::Command;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs a verb against a site.
-async fn verb(site: &Site, args: &[&str]) -> Output {
+pub async fn verb(site: &Site, args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
     command.args(args).arg("--socket").arg(site.socket());
     command.output().await.expect("run isthmus")
@@ -21,7 +21,7 @@ fn said(output: &Output) -> String {
 
 /// Runs a verb that must end with this code; what it said.
 #[track_caller]
-fn ended(output: &Output, code: i32) -> String {
+pub fn ended(output: &Output, code: i32) -> String {
     assert_eq!(output.status.code(), Some(code), "{}", said(output));
     said(output)
 }

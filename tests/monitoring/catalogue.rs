@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What three sites without Kubernetes have no reason to show: an API server, S3 over TLS, a quota, a rule's promise, receivers
 /// of events; what is absent where all is well.
-const ELSEWHERE: [&str; 14] = [
+const ELSEWHERE: [&str; 16] = [
     "site_degraded",
     "bucket_quota_used_ratio",
     "leader",
@@ -17,6 +17,8 @@ const ELSEWHERE: [&str; 14] = [
     "store_certificate_issued_timestamp_seconds",
     "store_certificate_expiry_timestamp_seconds",
     "store_events",
+    "store_bucket_requests",
+    "store_bucket_transferred_bytes",
     "store_event_receiver_refuses",
     "peer_frames_refused",
 ];

@@ -32,7 +32,17 @@ pub(super) const STORE: Section = Section {
             &["store_lifecycle_removals"],
             &["kind"],
             "what lifecycles removed: objects that `expired`, older versions that were `purged`, each delete `marker` with \
-             nothing below it, each unfinished `upload`",
+             nothing below it, each unfinished `upload`; and versions that were `moved` to a tier",
+        ),
+        counter(
+            &["store_bucket_requests"],
+            &["bucket", "filter", "operation", "code"],
+            "requests under the prefixes for which a bucket asks for [request metrics](reports.md#request-metrics)",
+        ),
+        counter(
+            &["store_bucket_transferred_bytes"],
+            &["bucket", "filter", "direction"],
+            "bytes of those requests (`up`) and of their answers (`down`)",
         ),
         counter(
             &["store_events"],

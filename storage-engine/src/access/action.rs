@@ -23,7 +23,7 @@ pub fn is_of_object(action: &str) -> bool {
 
 /// Every action on buckets and objects that S3 has, without `s3:`; also those that no request here needs, so that
 /// policies written for other stores can be used.
-const ALL: [&str; 80] = [
+const ALL: [&str; 82] = [
     "AbortMultipartUpload",
     "BypassGovernanceRetention",
     "CreateBucket",
@@ -91,7 +91,9 @@ const ALL: [&str; 80] = [
     "PutBucketVersioning",
     "PutBucketWebsite",
     "PutEncryptionConfiguration",
+    "PutInventoryConfiguration",
     "PutLifecycleConfiguration",
+    "PutMetricsConfiguration",
     "PutObject",
     "PutObjectAcl",
     "PutObjectLegalHold",

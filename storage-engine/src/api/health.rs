@@ -20,6 +20,10 @@ pub struct StoreHealth {
     pub accounts_trouble: Option<String>,
     /// Which receivers refuse events, and why, a sentence each.
     pub event_troubles: Vec<String>,
+    /// The same for tiers that fail.
+    pub tier_troubles: Vec<String>,
+    /// The same for inventories that cannot be written.
+    pub inventory_troubles: Vec<String>,
     /// What each bucket has; empty: there is none, or it is not known.
     pub buckets: Vec<BucketUsage>,
 }
@@ -73,6 +77,8 @@ impl Objects {
             key_troubles: self.keys().held().troubles.clone(),
             accounts_trouble: self.accounts_trouble(),
             event_troubles: self.event_troubles(),
+            tier_troubles: self.0.tiers.troubles.sentences(),
+            inventory_troubles: self.0.inventory_troubles.sentences(),
             buckets: Vec::new(),
         }
     }

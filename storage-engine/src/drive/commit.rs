@@ -16,7 +16,7 @@ use super::standing::{Members, Standing};
 use super::state::{CLOSED, DriveState};
 use super::superblock::Superblock;
 use crate::quorum::participant::{DriveContext, DriveOp, DriveReply, DriveRequest, DriveVerdict, Effect, decide};
-use crate::record::BucketId;
+use crate::record::{BucketId, Record};
 use crate::version::{Ballot, Hlc, VersionId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -347,9 +347,12 @@ impl Committer {
         if batch.changes.is_empty() {
             return Ok(());
         }
-        if !self.superblock.is_encrypted && batch.changes.iter().any(|change| change.entry.effect.is_encrypted()) {
+        let brings = |is_of_kind| batch.changes.iter().any(|change| change.entry.effect.brings(is_of_kind));
+        let before = (self.superblock.is_encrypted, self.superblock.has_stand_ins);
+        let kinds = (before.0 || brings(Record::is_encrypted), before.1 || brings(Record::is_stand_in));
+        if kinds != before {
             // Before the first such record: from then on earlier programs refuse the drive.
-            self.superblock.is_encrypted = true;
+            (self.superblock.is_encrypted, self.superblock.has_stand_ins) = kinds;
             self.store_superblock()?;
         }
         let at = self.log.append(&batch.bytes, batch.changes.len() as u64).map_err(|e| match e {

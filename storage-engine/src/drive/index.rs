@@ -225,6 +225,11 @@ impl Index {
             false => (needed(view, id), counted(view, id)),
         };
         let (needed_before, count_before) = measure(&held.view);
+        if matches!(&entry.effect, Effect::Restate { state, .. } if state.is_empty()) {
+            // The version is forgotten, so bytes that the object lock of its bucket kept can go too.
+            let blobs = held.view.records.iter().filter(|r| r.id() == id).flat_map(|r| &r.blobs);
+            out.extend(blobs.map(|blob| (rows::dropped(lsn, blob.id), Some(BucketId::SYSTEM.0.as_bytes().to_vec()))));
+        }
         held.change(&prefix, id, entry, place, out);
         let (needed, count) = measure(&held.view);
         for blob in needed_before.difference(&needed) {

@@ -18,7 +18,7 @@ use super::superblock::Superblock;
 use super::{Drive, DriveStatus, DroppedBlob, Error, Heads, Logged, Lsn, OlderVersions, ShardSink};
 use crate::quorum::forget::DeletedVersion;
 use crate::quorum::participant::{DriveReply, DriveRequest, KeyView};
-use crate::record::{BucketId, Recent};
+use crate::record::{BucketId, Recent, Record};
 use crate::version::{Ballot, Hlc, VersionId};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -444,6 +444,9 @@ impl Drive for LocalDrive {
     }
     async fn free_blobs(&self, blobs: Vec<DroppedBlob>) -> Result<(), Error> {
         self.free_shards(blobs).await
+    }
+    async fn release_blobs(&self, record: &Record) -> Result<(), Error> {
+        self.release_shards(record).await
     }
     fn count(&self, bucket: BucketId) -> Count {
         self.0.buckets.of(bucket)

@@ -20,7 +20,7 @@ use super::{
 use crate::entropy;
 use crate::quorum::forget::DeletedVersion;
 use crate::quorum::participant::{DriveReply, DriveRequest, KeyView};
-use crate::record::BucketId;
+use crate::record::{BucketId, Record};
 use crate::version::{Ballot, Hlc, VersionId};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -208,6 +208,9 @@ impl Drive for MemoryDrive {
     }
     async fn free_blobs(&self, blobs: Vec<DroppedBlob>) -> Result<(), Error> {
         self.reachable()?.free_blobs(blobs).await
+    }
+    async fn release_blobs(&self, record: &Record) -> Result<(), Error> {
+        self.reachable()?.release_blobs(record).await
     }
     fn count(&self, bucket: BucketId) -> Count {
         self.drive.count(bucket)

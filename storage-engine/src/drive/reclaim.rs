@@ -12,7 +12,7 @@ use super::log::segment::LogEntry;
 use super::planted::{self, Planted};
 use super::shard::shard_name;
 use crate::quorum::participant::Effect;
-use crate::record::BucketId;
+use crate::record::{BucketId, Record};
 use crate::version::VersionId;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -37,6 +37,8 @@ pub struct RestatedVersion {
 pub enum ReclaimMessage {
     /// Forget the shards of these blobs, unless a version needs them. Answers with the files that can be removed.
     Forget(Vec<DroppedBlob>, oneshot::Sender<Result<Vec<String>, Error>>),
+    /// The version of this record no longer needs its blobs.
+    Release(Box<Record>, oneshot::Sender<Result<(), Error>>),
     /// Log these versions again, which have entries in this segment.
     Restate(u64, Vec<RestatedVersion>, oneshot::Sender<Result<(), Error>>),
     /// Free this segment.
@@ -55,6 +57,14 @@ impl LocalDrive {
         // What is not removed here is an orphan, which the next open removes.
         self.files().blocking(move |files| names.iter().for_each(|name| drop(files.disk.remove(name)))).await;
         Ok(())
+    }
+
+    /// Notes that the version of this record no longer needs its blobs.
+    ///
+    /// # Errors
+    /// The drive is offline, or its index is damaged.
+    pub(super) async fn release_shards(&self, record: &Record) -> Result<(), Error> {
+        self.reclaim(|answer| ReclaimMessage::Release(Box::new(record.clone()), answer)).await
     }
 
     /// Frees the segment with the most dead bytes, if they are at least this part of it. `false`: there is none.
@@ -135,6 +145,7 @@ impl Committer {
             ReclaimMessage::Forget(blobs, answer) => drop(answer.send(self.forget(&blobs))),
             ReclaimMessage::Restate(segment, versions, answer) => drop(answer.send(self.restate(segment, versions))),
             ReclaimMessage::Free(segment, answer) => drop(answer.send(self.free_segment(segment))),
+            ReclaimMessage::Release(record, answer) => drop(answer.send(self.release(&record))),
             ReclaimMessage::Floor(message) => self.step(message),
         }
     }
@@ -157,6 +168,20 @@ impl Committer {
         }
         self.apply(rows).map_err(|e| self.failed(e))?;
         Ok(files)
+    }
+
+    fn release(&mut self, record: &Record) -> Result<(), Error> {
+        self.state.check_online()?;
+        let (prefix, mut rows) = (rows::key_prefix(record.bucket, record.key()), Vec::new());
+        for blob in &record.blobs {
+            if self.index.is_needed(blob.id).map_err(|e| self.damaged(&e))? {
+                rows.push((rows::owner(blob.id, &prefix, record.id()), None));
+                // At the next place of the log, so that readers get their full grace. Not in the name of the bucket:
+                // its object lock needs no shards while a tier has the bytes.
+                rows.push((rows::dropped(self.log.next(), blob.id), Some(BucketId::SYSTEM.0.as_bytes().to_vec())));
+            }
+        }
+        self.apply(rows).map_err(|e| self.failed(e))
     }
 
     fn restate(&mut self, segment: u64, versions: Vec<RestatedVersion>) -> Result<(), Error> {

@@ -5,7 +5,7 @@ use super::standing::Standing;
 use super::{Count, Drive, DriveStatus, DroppedBlob, Error, Heads, Logged, Lsn, OlderVersions, OpenError, ShardSink};
 use crate::quorum::forget::DeletedVersion;
 use crate::quorum::participant::{DriveReply, DriveRequest, KeyView};
-use crate::record::BucketId;
+use crate::record::{BucketId, Record};
 use crate::version::{Ballot, Hlc, VersionId};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -291,6 +291,9 @@ impl Drive for DriveSlot {
     }
     async fn free_blobs(&self, blobs: Vec<DroppedBlob>) -> Result<(), Error> {
         self.writer()?.free_blobs(blobs).await
+    }
+    async fn release_blobs(&self, record: &Record) -> Result<(), Error> {
+        self.writer()?.release_blobs(record).await
     }
     fn count(&self, bucket: BucketId) -> Count {
         self.voter().map_or_else(|_| Count::default(), |drive| drive.count(bucket))

@@ -20,8 +20,10 @@ const JOINING_VERSION: u32 = 2;
 const COMPACTED_VERSION: u32 = 3;
 /// The format of a drive that may hold encrypted versions: earlier programs would take their bytes for plain ones.
 const ENCRYPTED_VERSION: u32 = 4;
+/// The format of a drive whose store uses tiers or packs tombstones: earlier programs would miss bytes and deletes.
+const STAND_IN_VERSION: u32 = 5;
 /// The latest format that this program reads.
-pub const NEWEST_VERSION: u32 = ENCRYPTED_VERSION;
+pub const NEWEST_VERSION: u32 = STAND_IN_VERSION;
 const MAGIC: [u8; 8] = *b"ISTHMSUP";
 /// Bytes of a superblock: one page, so that it is torn at few places.
 const BLOCK: usize = 4096;
@@ -56,6 +58,8 @@ pub struct Superblock {
     pub is_compacted: bool,
     /// There is an encrypted version in its log, or there is about to be.
     pub is_encrypted: bool,
+    /// The same for a document that stands in for shards or tombstones.
+    pub has_stand_ins: bool,
     /// It may have forgotten deleted versions whose attempts are at or below this ballot.
     pub gc_floor: Hlc,
     /// The drives of the set as known when the block was written; empty: from a version that did not write them.
@@ -82,6 +86,7 @@ impl Superblock {
             standing: Standing::default(),
             is_compacted: false,
             is_encrypted: false,
+            has_stand_ins: false,
             gc_floor: Hlc::ZERO,
             members: LogPlaces::new(),
             unknown: Fields::default(),
@@ -101,6 +106,7 @@ impl Superblock {
         f.put(
             7,
             &match joins_above {
+                _ if self.has_stand_ins => STAND_IN_VERSION,
                 _ if self.is_encrypted => ENCRYPTED_VERSION,
                 _ if self.is_compacted => COMPACTED_VERSION,
                 Some(_) => JOINING_VERSION,
@@ -181,6 +187,7 @@ impl Superblock {
             // Programs that know this format know the earlier ones too.
             is_compacted: version >= COMPACTED_VERSION,
             is_encrypted: version >= ENCRYPTED_VERSION,
+            has_stand_ins: version >= STAND_IN_VERSION,
             gc_floor: Hlc::from_bits(f.take(21)?.unwrap_or(0)),
             members: take_places(&mut f, 15)?.unwrap_or_default(),
             unknown: f,

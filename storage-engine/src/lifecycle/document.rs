@@ -5,8 +5,7 @@ use s3s::xml::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
 
 impl Lifecycle {
-    /// The enabled rules of a stored document. Transitions to other storage classes, which earlier versions may have
-    /// taken, are left out; the rest of such a rule counts.
+    /// The enabled rules of a stored document.
     ///
     /// # Errors
     /// A sentence about what cannot be read. Then none of the rules may be carried out.
@@ -39,14 +38,23 @@ fn rule(rule: dto::LifecycleRule) -> Result<LifecycleRule, String> {
         Some(bytes) => u64::try_from(bytes).map(Some).map_err(|_| fault("a negative size")),
         None => Ok(None),
     };
+    let when = |after: Option<i32>, date: Option<dto::Timestamp>| {
+        let date = date.map(|date| millis(&date).ok_or_else(|| fault("a date before 1970"))).transpose()?;
+        Ok::<_, String>(days(after)?.map(Expires::AfterDays).or(date.map(Expires::At)))
+    };
+    let older = |after: Option<i32>, kept: Option<i32>| {
+        Ok::<_, String>(Noncurrent { days: days(after)?.unwrap_or(0), kept: days(kept)?.unwrap_or(0) })
+    };
+    let class = |class: Option<dto::TransitionStorageClass>| class.map(|class| class.as_str().to_owned());
     let expiration = rule.expiration.unwrap_or_default();
-    let date =
-        expiration.date.as_ref().map(|date| millis(date).ok_or_else(|| fault("a date before 1970"))).transpose()?;
-    let expires = days(expiration.days)?.map(Expires::AfterDays).or(date.map(Expires::At));
-    let noncurrent = rule.noncurrent_version_expiration.map(|noncurrent| {
-        let kept = days(noncurrent.newer_noncurrent_versions)?.unwrap_or(0);
-        Ok::<_, String>(Noncurrent { days: days(noncurrent.noncurrent_days)?.unwrap_or(0), kept })
-    });
+    let expires = when(expiration.days, expiration.date)?;
+    let noncurrent =
+        rule.noncurrent_version_expiration.map(|of| older(of.noncurrent_days, of.newer_noncurrent_versions));
+    let first = rule.transitions.into_iter().flatten().next().unwrap_or_default();
+    let transition = when(first.days, first.date)?.zip(class(first.storage_class));
+    let first = rule.noncurrent_version_transitions.into_iter().flatten().next().unwrap_or_default();
+    let noncurrent_transition =
+        Some(older(first.noncurrent_days, first.newer_noncurrent_versions)?).zip(class(first.storage_class));
     let filter = rule.filter.unwrap_or_default();
     let and = filter.and.unwrap_or_default();
     let all_tags = filter.tag.into_iter().chain(and.tags.unwrap_or_default());
@@ -62,7 +70,16 @@ fn rule(rule: dto::LifecycleRule) -> Result<LifecycleRule, String> {
     let aborts_after_days = days(aborts)?;
     let noncurrent = noncurrent.transpose()?;
     let removes_markers = expiration.expired_object_delete_marker == Some(true);
-    Ok(LifecycleRule { id, covers, expires, removes_markers, noncurrent, aborts_after_days })
+    Ok(LifecycleRule {
+        id,
+        covers,
+        expires,
+        removes_markers,
+        noncurrent,
+        aborts_after_days,
+        transition,
+        noncurrent_transition,
+    })
 }
 
 /// Unix milliseconds of a date; `None`: it is before 1970.

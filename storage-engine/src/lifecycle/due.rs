@@ -41,6 +41,15 @@ pub struct Due {
     pub is_held: bool,
 }
 
+/// When the bytes of a version move to a tier.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transition {
+    pub class: String,
+    pub at: Hlc,
+    /// The number of the rule.
+    pub rule: usize,
+}
+
 impl Lifecycle {
     /// What becomes of the latest of these versions of one key, which are given newest first; `None`: it stays.
     pub fn latest_due<'v>(&self, versions: impl IntoIterator<Item = &'v Version>) -> Option<Due> {
@@ -74,6 +83,22 @@ impl<'r> History<'r> {
     /// No version was taken yet.
     pub fn new(rules: &'r Lifecycle) -> Self {
         History { rules, removed: Vec::new(), successor: None, marker: None, newer: 0 }
+    }
+
+    /// The first transition that covers the version that is taken next.
+    pub fn transition(&self, version: &Version) -> Option<Transition> {
+        let birth = version.birth.as_ref().filter(|birth| birth.size_bytes > 0 && version.is_live())?;
+        let times = self.rules.rules.iter().enumerate().filter_map(|(number, rule)| {
+            let (millis, class) = match self.successor {
+                None => rule.transition.as_ref().map(|(when, class)| (when.of(birth.order.hlc.millis()), class))?,
+                Some(newer_at) => {
+                    let (when, class) = rule.noncurrent_transition.as_ref()?;
+                    (self.newer >= when.kept).then(|| (midnight_after(newer_at.millis(), when.days), class))?
+                }
+            };
+            rule.covers.has(version).then_some((millis.min(MILLIS_MAX), number, class))
+        });
+        times.min().map(|(millis, rule, class)| Transition { class: class.clone(), at: Hlc::from_millis(millis), rule })
     }
 
     /// Takes the next older version, which may be deleted already. Returns what goes, now that this one is known.
@@ -175,4 +200,4 @@ fn due(version: &Version, fate: Fate, at: Hlc, rule: Option<usize>) -> Option<Du
 }
 
 /// The last millisecond that a clock reading has room for.
-const MILLIS_MAX: u64 = (1 << 48) - 1;
+pub(super) const MILLIS_MAX: u64 = (1 << 48) - 1;

@@ -180,7 +180,7 @@ fn uploads_end_by_prefix_and_days_and_other_rules_leave_them() {
 }
 
 #[test]
-fn only_enabled_rules_count_and_transitions_of_earlier_versions_are_left_out() {
+fn only_enabled_rules_count() {
     let text = "<LifecycleConfiguration><Rule><ID>a</ID><Status>Disabled</Status><Prefix/><Expiration><Days>1</Days>\
         </Expiration></Rule><Rule><ID>b</ID><Status>Enabled</Status><Prefix>x</Prefix><Transition><Days>3</Days>\
         <StorageClass>GLACIER</StorageClass></Transition><Expiration><Days>9</Days></Expiration></Rule>\

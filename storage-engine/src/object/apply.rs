@@ -91,7 +91,14 @@ impl Inner {
         traceparent: Option<String>,
     ) -> Result<Applied, Error> {
         let found = self.read_one(bucket.id, &version.key, version.id).await?;
-        let held = found.map_or_else(|| Version::blank(&version.key, version.id), |(record, _)| record.version);
+        let mut held = found.map_or_else(|| Version::blank(&version.key, version.id), |(record, _)| record.version);
+        let born = version.birth.as_ref().map(|birth| birth.order.hlc);
+        if held.birth.is_none()
+            && let Some(packed) = self.packed(bucket, &version.key, version.id, born).await?
+        {
+            // Without its birth: if a guard makes the purge void, the bytes must come again.
+            merge::join(&mut held, &Version { birth: None, ..packed });
+        }
         let superseded = held.purged().is_some();
         let mut whole = held.clone();
         merge::join(&mut whole, &version);
@@ -101,6 +108,10 @@ impl Inner {
             let Some(data) = self.take_bytes(bucket, &version, birth, source).await? else {
                 return Ok(Applied::NeedsBody);
             };
+            // The bytes may have taken so long that the version was purged and packed meanwhile.
+            if held.purges.is_empty() && self.packed(bucket, &version.key, version.id, born).await?.is_some() {
+                return Err(Error::Unavailable("the version was deleted while it arrived".into()));
+            }
             let id = NewId::Given(version.id);
             self.store_replica(bucket, &version, id, data, None, traceparent).await?;
             if whole.has_void_purge() && !was_void {

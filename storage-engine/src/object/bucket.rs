@@ -21,7 +21,7 @@ use super::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use super::{Bucket, BucketLock, Error, Inner, ListQuery, Objects, Versioning};
 use crate::entropy;
 use crate::record::BucketId;
-use crate::version::Order;
+use crate::version::{Hlc, Order};
 use lock::{DAYS_MAX, YEARS_MAX};
 use quota::Quota;
 use state::{DefaultEncryption, StoredBucket};
@@ -77,6 +77,8 @@ impl Objects {
             owner,
             created_millis,
             is_only_here: true,
+            uses_tiers: false,
+            packed_through: None,
         };
         match self.0.swap_bucket(name, None, Some(&to_content(&bucket, false))).await {
             Err(err) if is_race(&err) => Err(Error::BucketExists),
@@ -286,6 +288,8 @@ const MARKED: &str = "marked";
 const BUCKET_KEY: &str = "bucket_key";
 const ONLY_HERE: &str = "only_here";
 const OWNER: &str = "owner";
+const PACKED_THROUGH: &str = "packed_through";
+const USES_TIERS: &str = "uses_tiers";
 
 fn document_key(name: &str) -> String {
     format!("{PREFIX}{name}")
@@ -308,6 +312,10 @@ fn to_content(bucket: &Bucket, is_marked: bool) -> DocumentContent {
     if bucket.is_only_here {
         fields.insert(ONLY_HERE.to_owned(), String::new());
     }
+    if bucket.uses_tiers {
+        fields.insert(USES_TIERS.to_owned(), String::new());
+    }
+    fields.extend(bucket.packed_through.map(|hlc| (PACKED_THROUGH.to_owned(), hlc.bits().to_string())));
     fields.extend(bucket.owner.clone().map(|owner| (OWNER.to_owned(), owner)));
     lock::put_fields(bucket.lock, &mut fields);
     quota::put_fields(bucket.quota, &mut fields);
@@ -343,6 +351,12 @@ fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
         owner: fields.get(OWNER).cloned(),
         created_millis: field(CREATED)?.parse().map_err(|_| broken(CREATED))?,
         is_only_here: fields.contains_key(ONLY_HERE),
+        uses_tiers: fields.contains_key(USES_TIERS),
+        packed_through: fields
+            .get(PACKED_THROUGH)
+            .map(|bits| bits.parse().map(Hlc::from_bits))
+            .transpose()
+            .map_err(|_| broken(PACKED_THROUGH))?,
     };
     Ok(StoredBucket { bucket, order: document.order.clone(), is_marked: fields.contains_key(MARKED) })
 }

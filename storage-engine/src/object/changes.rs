@@ -3,7 +3,7 @@
 //!
 //! `feed/merge.rs` says what may be shown, `resolve` decides attempts that nobody finished. A place is never passed
 //! before its change was shown; if a change cannot be decided, the feed stalls.
-use super::{Error, Inner, Objects};
+use super::{Bucket, Error, Inner, Objects};
 use crate::drive::{self, Drive, Lsn};
 use crate::feed::cursor::{DriveLog, Position, SetLogs};
 use crate::feed::key_order::{self, Reach};
@@ -45,7 +45,7 @@ impl Objects {
     /// or aborted: its cursor has moved on, and a reader that kept the old one would see a backlog.
     ///
     /// # Errors
-    /// - [`Error::Expired`]: the cursor is of another store; reconcile instead.
+    /// - [`Error::Expired`]: the cursor is of another store, or the beginning lacks deletes that were packed; reconcile instead.
     /// - [`Error::Unavailable`]: too few drives answer to say that nothing is missing; call again.
     /// - [`Error::NoSuchBucket`]: also when it is deleted while the call waits, or made again under its name.
     pub async fn changes(&self, name: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
@@ -73,7 +73,10 @@ impl Objects {
         in_order: bool,
     ) -> Result<FeedBatch, Error> {
         let mut buckets = self.0.buckets.changes();
-        let bucket = self.bucket(name).await?.id;
+        let Bucket { id: bucket, packed_through, .. } = self.bucket(name).await?;
+        if cursor.is_none() && packed_through.is_some() {
+            return Err(Error::Expired);
+        }
         let batch = |events, position: &Position| FeedBatch {
             events,
             cursor: position.to_cursor(),

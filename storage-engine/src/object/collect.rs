@@ -165,7 +165,10 @@ impl Collector {
             }
             let mut free = Vec::new();
             for dropped in found {
-                if self.may_free(dropped.blob, locked.as_ref().and_then(|locked| locked.get(&dropped.bucket))).await {
+                if self
+                    .may_free(&**drive, dropped.blob, locked.as_ref().and_then(|locked| locked.get(&dropped.bucket)))
+                    .await
+                {
                     free.push(dropped);
                 }
             }
@@ -185,11 +188,15 @@ impl Collector {
     ///
     /// A guard that the delete had not seen makes it void, and then the bytes are needed. Another site may send one at
     /// any time; one that was set here stands on some drive.
-    async fn may_free(&self, blob: Uuid, locked: Option<&Bucket>) -> bool {
+    async fn may_free(&self, drive: &dyn Drive, blob: Uuid, locked: Option<&Bucket>) -> bool {
         match locked {
             _ if self.objects.0.pins.has(blob) => false,
             None => true,
-            Some(bucket) if !bucket.is_only_here => false,
+            // The shard goes when its tombstone is packed. Then only this note of it is left.
+            Some(bucket) if bucket.keeps_purged() => {
+                bucket.packed_through.is_some()
+                    && matches!(drive.read_shard(blob, 0..0).await, Err(crate::drive::Error::NoShard { .. }))
+            }
             Some(_) => {
                 let needs = join_all(self.objects.drives().iter().map(|drive| drive.needs_blob(blob))).await;
                 needs.iter().all(|needs| matches!(needs, Ok(false)))

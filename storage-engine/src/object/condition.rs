@@ -9,8 +9,8 @@ use crate::version::VersionKind;
 pub struct Conditions {
     /// ETag, without quotes, that the latest version must have; `*`: any.
     pub if_match: Option<String>,
-    /// The key must not exist (`If-None-Match: *`).
-    pub if_none_match: bool,
+    /// ETag that the latest version must not have; `*`: the key must not exist.
+    pub if_none_match: Option<String>,
     /// Bytes that the latest version must have.
     pub size_bytes: Option<u64>,
     /// Unix seconds at which it must have been written.
@@ -24,7 +24,7 @@ impl Conditions {
     }
     /// Only if the key does not exist.
     pub fn only_new() -> Conditions {
-        Conditions { if_none_match: true, ..Conditions::default() }
+        Conditions { if_none_match: Some("*".into()), ..Conditions::default() }
     }
 }
 
@@ -35,7 +35,7 @@ impl Conditions {
 pub(super) fn conditions_hold(records: &[Record], conditions: &Conditions) -> Result<(), Error> {
     let latest = newest(records).and_then(|r| r.version.birth.as_ref());
     let object = latest.filter(|b| b.kind == VersionKind::Object);
-    if conditions.if_none_match && object.is_some() {
+    if conditions.if_none_match.as_ref().zip(object).is_some_and(|(etag, birth)| etag == "*" || *etag == birth.etag) {
         return Err(Error::PreconditionFailed("If-None-Match"));
     }
     let Conditions { if_match, size_bytes, written_seconds, .. } = conditions;

@@ -47,7 +47,7 @@ pub(crate) struct SystemDocument {
 
 impl SystemDocument {
     /// Finds the document among the records of its key, newest first; `None`: it does not exist.
-    fn of(records: &[Record]) -> Option<SystemDocument> {
+    pub(super) fn of(records: &[Record]) -> Option<SystemDocument> {
         let record = records.iter().find(|r| r.version.is_live())?;
         let birth = record.version.birth.as_ref().filter(|b| b.kind == VersionKind::Object)?;
         Some(SystemDocument {

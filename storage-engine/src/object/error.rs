@@ -58,6 +58,9 @@ pub enum Error {
     /// More than m shards of a block are lost or corrupt.
     #[error("too many shards of {0} are lost or corrupt")]
     Corrupt(String),
+    /// A tier does not take bytes, or does not give them back. Try again.
+    #[error("the tier {class} fails: {why}")]
+    Tier { class: String, why: String },
     /// The cursor belongs to a store that no longer exists: reconcile instead.
     #[error("the cursor has expired")]
     Expired,

@@ -3,7 +3,8 @@
 //! Metadata comes from a read quorum, bytes from any k shards (`blob`). A version that is not here yet can be read
 //! from the neighbour.
 use super::blob::read_parts;
-use super::{Body, Bucket, Error, Objects, ReadRange, RemoteVersion, Versioning};
+use super::tier::ColdId;
+use super::{Body, Bucket, ColdCopy, Error, Objects, ReadRange, RemoteVersion, Versioning, packed};
 use crate::record::Record;
 use crate::seal::CustomerKey;
 use crate::version::{EncryptionMethod, Version, VersionId, VersionKind};
@@ -24,6 +25,8 @@ pub struct OpenedVersion {
     pub customer_key: Option<CustomerKey>,
     /// Set if another store holds it.
     pub elsewhere: Option<RemoteVersion>,
+    /// Set if a tier holds its bytes.
+    pub cold: Option<Arc<ColdCopy>>,
 }
 
 impl Objects {
@@ -45,7 +48,7 @@ impl Objects {
         if record.version.is_delete_marker() {
             return Err(Error::DeleteMarker { version_id: record.id(), is_latest });
         }
-        Ok(self.opened(&bucket, record, is_latest))
+        self.opened(&bucket, record, is_latest).await
     }
 
     /// As [`Objects::open`], but a version that this store neither holds nor knows to be deleted is opened at its
@@ -93,6 +96,7 @@ impl Objects {
             objects: self.clone(),
             customer_key: None,
             elsewhere: Some(found),
+            cold: None,
         })
     }
 
@@ -101,8 +105,9 @@ impl Objects {
         self.0.neighbour.get().is_some_and(|neighbour| neighbour.is_incomplete())
     }
 
-    fn opened(&self, bucket: &Bucket, record: Record, is_latest: bool) -> OpenedVersion {
-        OpenedVersion {
+    async fn opened(&self, bucket: &Bucket, record: Record, is_latest: bool) -> Result<OpenedVersion, Error> {
+        let cold = self.0.cold_copy(ColdId::of(&record).filter(|_| bucket.uses_tiers)).await?.map(Arc::new);
+        Ok(OpenedVersion {
             version: record.version.clone(),
             is_latest,
             versioned: bucket.versioning != Versioning::Unversioned,
@@ -110,7 +115,8 @@ impl Objects {
             objects: self.clone(),
             customer_key: None,
             elsewhere: None,
-        }
+            cold,
+        })
     }
 
     /// All that is held of one version, even if it is purged or has no birth yet; `None`: nothing is.
@@ -119,7 +125,10 @@ impl Objects {
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn stat(&self, bucket: &str, key: &str, version: VersionId) -> Result<Option<Version>, Error> {
         let bucket = self.0.bucket_by_name(bucket).await?;
-        Ok(self.0.read_one(bucket.id, key, version).await?.map(|(record, _)| record.version))
+        match self.0.read_one(bucket.id, key, version).await?.map(|(record, _)| record.version) {
+            Some(held) if held.birth.is_some() => Ok(Some(held)),
+            held => Ok(packed::joined(held, self.0.packed(&bucket, key, version, None).await?)),
+        }
     }
 
     /// Every version of a key that S3 shows, markers included, newest first.
@@ -140,7 +149,7 @@ impl Objects {
         let bucket = self.0.bucket_by_name(bucket).await?;
         let found = self.0.read_one(bucket.id, key, version).await?;
         let (record, is_latest) = found.filter(|(r, _)| r.version.is_live()).ok_or(Error::NoSuchVersion)?;
-        Ok(self.opened(&bucket, record, is_latest))
+        self.opened(&bucket, record, is_latest).await
     }
 
     /// Some of the bytes of a version, as other sites get them: what a client's key sealed stays sealed.
@@ -215,8 +224,8 @@ impl OpenedVersion {
         let sent: ReadRange = match &self.elsewhere {
             Some(elsewhere) => elsewhere.read.clone(),
             None => {
-                let (objects, record) = (self.objects.clone(), self.record.clone());
-                Arc::new(move |range| objects.read_record(&record, range))
+                let (objects, record, cold) = (self.objects.clone(), self.record.clone(), self.cold.clone());
+                Arc::new(move |range| objects.read_record(&record, cold.clone(), range))
             }
         };
         read_parts(&self.version, range, sent, key)
@@ -234,7 +243,7 @@ impl OpenedVersion {
     fn read_sent(&self, range: Range<u64>) -> Body {
         match &self.elsewhere {
             Some(elsewhere) => (elsewhere.read)(range),
-            None => self.objects.read_record(&self.record, range),
+            None => self.objects.read_record(&self.record, self.cold.clone(), range),
         }
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! [`Expirer`] runs beside the clients of a store. It walks every bucket that has rules from its first key to its last, once
 //! a day and after the rules were changed, and leaves the drives to clients in between. `walk` finds what is due,
-//! `removal` removes it under the conditions by which it was due, `pass` keeps how far it is; `forecast` only counts, and
-//! `known` tells clients when an object expires.
+//! `removal` removes it under the conditions by which it was due, `moves` sends bytes to tiers, `pass` keeps how far it is;
+//! `forecast` only counts, and `known` tells clients when an object expires.
 //!
 //! What is guarded waits, and so does what a registered consumer of the bucket does not have yet.
 mod forecast;
 mod known;
+mod moves;
 mod pass;
 mod removal;
 mod walk;
@@ -145,6 +146,9 @@ impl Expirer {
         loop {
             let (place, until) = (pass.place.as_ref(), pass.begun_millis);
             let page = inner.due_page(bucket.id, &set.rules, place, until, &mut |_| {}).await?;
+            if !inner.move_all(bucket, &page.moves, begun + turn, pass).await? {
+                return Ok(());
+            }
             let mut due = page.due.as_slice();
             while !due.is_empty() {
                 let (batch, later) = due.split_at(due.len().min(at_once * ROUNDS));
@@ -248,6 +252,9 @@ impl Inner {
         let Some((text, stamp)) = document.and_then(|document| Some((document.text?, document.stamp))) else {
             return Ok(None);
         };
-        Ok(Some(SetRules { rules: Lifecycle::parse(&text).map_err(Error::Corrupt)?, stamp }))
+        let mut rules = Lifecycle::parse(&text).map_err(Error::Corrupt)?;
+        // Rules from another site may name tiers that only that site has.
+        rules.retain_classes(|class| self.tiers.has(class));
+        Ok(Some(SetRules { rules, stamp }))
     }
 }

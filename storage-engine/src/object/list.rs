@@ -4,7 +4,8 @@
 //! the page ends. The other half feeds it from `scan.rs`.
 use super::resolve::newest;
 use super::scan::Depth;
-use super::{Error, Inner, Objects};
+use super::tier::ColdId;
+use super::{ColdCopy, Error, Inner, Objects};
 use crate::record::{BucketId, Record};
 use crate::version::{Order, Version, VersionId, VersionKind};
 
@@ -26,6 +27,9 @@ pub(crate) const KEY_BYTES_MAX: usize = 1_024;
 pub struct ListEntry {
     pub version: Version,
     pub is_latest: bool,
+    /// Set if a tier holds its bytes.
+    pub cold: Option<Box<ColdCopy>>,
+    cold_id: Option<ColdId>,
 }
 
 /// A page of a list.
@@ -73,7 +77,13 @@ impl Objects {
     /// Amazon S3 API Reference, ListObjectsV2 and ListObjectVersions.
     pub async fn list(&self, bucket: &str, list: ListQuery) -> Result<ListPage, Error> {
         let bucket = self.0.bucket_by_name(bucket).await?;
-        self.0.list_versions(bucket.id, list).await
+        let mut page = self.0.list_versions(bucket.id, list).await?;
+        if bucket.uses_tiers {
+            for entry in &mut page.entries {
+                entry.cold = self.0.cold_copy(entry.cold_id).await?.map(Box::new);
+            }
+        }
+        Ok(page)
     }
 
     /// The versions that S3 shows after this one, by key, newest first within a key, at most `limit`.
@@ -241,7 +251,8 @@ impl ListWalk {
             if !self.has_room(ListMarker { key: key.to_owned(), version }) {
                 return;
             }
-            self.page.entries.push(ListEntry { is_latest: is_latest(&record), version: record.version });
+            let (is_latest, cold_id) = (is_latest(&record), ColdId::of(&record));
+            self.page.entries.push(ListEntry { version: record.version, is_latest, cold: None, cold_id });
         }
     }
 

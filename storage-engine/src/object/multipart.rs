@@ -392,7 +392,7 @@ impl Inner {
             }
             conditions_hold(records, &whole.conditions)
         };
-        let is_conditional = whole.conditions.if_none_match || whole.conditions.if_match.is_some();
+        let is_conditional = whole.conditions.if_none_match.is_some() || whole.conditions.if_match.is_some();
         let id = whole.order.version_id;
         let draft = RecordDraft {
             bucket: bucket.id,

@@ -4,6 +4,8 @@ use super::collect::Leftover;
 use super::heal::Misses;
 use super::lifecycle::KnownLifecycles;
 use super::pins::Pins;
+use super::tier::Tiers;
+use super::troubles::Troubles;
 use super::{Fences, Neighbour};
 use crate::clock::{Clock, ClockDoubt, HlcClock};
 use crate::drive::Drive;
@@ -56,6 +58,10 @@ pub(crate) struct Inner {
     pub(super) lifecycles: KnownLifecycles,
     /// The master keys that seal what is encrypted.
     pub(crate) keys: Keyring,
+    /// Where the bytes of old versions may go.
+    pub(crate) tiers: Tiers,
+    /// Why inventories cannot be written.
+    pub(crate) inventory_troubles: Troubles,
     /// Bounds the bytes kept for slow drives, in KiB.
     stragglers: Arc<Semaphore>,
     fences: Arc<Fences>,
@@ -101,6 +107,8 @@ impl Objects {
             buckets: BucketCache::default(),
             lifecycles: KnownLifecycles::default(),
             keys: Keyring::default(),
+            tiers: Tiers::default(),
+            inventory_troubles: Troubles::default(),
             stragglers: Arc::new(Semaphore::new(STRAGGLERS_KIB)),
             fences: Arc::default(),
             accounts_trouble: Mutex::default(),

@@ -100,7 +100,8 @@ impl Inner {
     }
 
     async fn read_for(&self, scope: ReadScope, bucket: BucketId, key: &str) -> Result<Vec<Record>, Error> {
-        self.requests.fetch_add(1, Ordering::Relaxed);
+        // The store reads its own documents without any client, too.
+        self.requests.fetch_add(u64::from(bucket != BucketId::SYSTEM), Ordering::Relaxed);
         let wanted = self.quorum.read();
         let also = match scope {
             ReadScope::All => {

@@ -67,7 +67,8 @@ impl Objects {
         let bucket = self.0.bucket_by_name(bucket).await?;
         let scan = self.0.scan(bucket.id, prefix, after, limit.max(1), Depth::All).await?;
         let records = scan.keys.into_iter().flat_map(|key| key.records);
-        Ok(Stretch { versions: records.map(|r| r.version).collect(), through: scan.through })
+        let held = Stretch { versions: records.map(|r| r.version).collect(), through: scan.through };
+        self.0.with_packed(&bucket, (prefix, after), limit.max(1), held).await
     }
 }
 

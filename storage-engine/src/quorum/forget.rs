@@ -32,7 +32,9 @@ impl KeyView {
         let held = || self.records.iter().filter(|r| r.id() == id);
         let is_low = self.gc_floor >= floor
             && held().all(|r| r.ballot <= floor && r.version.max_hlc() <= floor)
-            && self.aborts.iter().all(|(of, ballot)| *of != id || *ballot <= floor);
+            // A change with an old date may have come from another site just now.
+&& held().all(|r| r.pending_since <= floor.millis())
+&& self.aborts.iter().all(|(of, ballot)| *of != id || *ballot <= floor);
         // A purge counts for all attempts at its version. Each null version stands for itself.
         let is_over = match id.is_null() {
             true => held().all(|r| is_deleted(bucket, &r.version)),

@@ -177,11 +177,11 @@ impl Effect {
             Effect::Restate { state, .. } => state.id,
         }
     }
-    /// Whether it brings an encrypted version.
-    pub fn is_encrypted(&self) -> bool {
+    /// Whether it brings a record of this kind.
+    pub fn brings(&self, is_of_kind: fn(&Record) -> bool) -> bool {
         match self {
-            Effect::Put { record, .. } | Effect::Join { record } => record.is_encrypted(),
-            Effect::Restate { state, .. } => state.records.iter().any(|(record, _)| record.is_encrypted()),
+            Effect::Put { record, .. } | Effect::Join { record } => is_of_kind(record),
+            Effect::Restate { state, .. } => state.records.iter().any(|(record, _)| is_of_kind(record)),
             Effect::Abort { .. } | Effect::Ack { .. } => false,
         }
     }

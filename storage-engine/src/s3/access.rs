@@ -7,6 +7,7 @@ mod needs;
 
 use super::auth::{self, RequestLabels, SessionToken};
 use super::door::version_id;
+use super::request_metrics::CountedRequest;
 use super::rules::{BucketRules, HeldPolicy, KnownRules};
 use super::tag::TagsInBody;
 use super::text::has_parameter;
@@ -97,8 +98,16 @@ impl Sender {
     /// # Errors
     /// 403, naming the action.
     pub fn may(&self, action: &str, bucket: &str, key: &str) -> S3Result<()> {
+        self.may_under(self.rules.as_deref(), action, bucket, key)
+    }
+
+    /// The same in a bucket with these rules.
+    ///
+    /// # Errors
+    /// 403, naming the action.
+    pub fn may_under(&self, rules: Option<&BucketRules>, action: &str, bucket: &str, key: &str) -> S3Result<()> {
         let (user, resource) = (self.user.as_deref(), access::resource(bucket, Some(key)));
-        let terms = self.rules.as_ref().map(|rules| rules.terms(user, None)).transpose()?.unwrap_or_default();
+        let terms = rules.map(|rules| rules.terms(user, None)).transpose()?.unwrap_or_default();
         permit(&AccessRequest { user, action, resource, facts: &*self.facts }, terms).map(drop)
     }
 
@@ -269,7 +278,12 @@ impl Guard {
             Some(name) if operation != "CreateBucket" => Some(self.rules_of(name).await?),
             _ => None,
         };
-        if let Some(rules) = &rules {
+        if let Some((rules, bucket)) = rules.as_ref().zip(target.bucket.as_ref()) {
+            if let Some(counted) =
+                CountedRequest::of(rules, operation, bucket, target.key.as_deref(), context.headers())
+            {
+                let _ = labels.counted.set(counted); // it counts once
+            }
             self.check_owner(rules, context.headers().get("x-amz-expected-bucket-owner"))?;
         }
         let has_rules = |rules: &BucketRules| rules.has_lists() || !matches!(rules.policy, HeldPolicy::None);
@@ -278,7 +292,10 @@ impl Guard {
             return Err(s3_error!(AccessDenied, "Access Denied"));
         }
         // Most requests are of users without policies in buckets without one: nobody asks anything about them.
-        let is_judged = user.as_ref().is_none_or(|user| !user.is_unrestricted) || is_ruled || needs.len() > 1;
+        let is_judged = operation == "PutBucketInventoryConfiguration"
+            || user.as_ref().is_none_or(|user| !user.is_unrestricted)
+            || is_ruled
+            || needs.len() > 1;
         let facts = Arc::new(match is_judged {
             true => {
                 let connection = context.extensions_mut().get::<Connection>().copied();

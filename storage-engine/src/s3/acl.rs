@@ -131,7 +131,9 @@ fn shown(list: &Acl, owner: &str, bucket_owner: &str) -> Vec<dto::Grant> {
             dto::Grantee { display_name: id.clone(), email_address: None, id, type_: Type::from_static(kind), uri };
         dto::Grant { grantee: Some(grantee), permission: Some(dto::Permission::from_static(grant.permission.name())) }
     };
-    list.grants.iter().map(one).collect()
+    // S3 promises no order. Groups come first, as with Ceph's gateway.
+    let (groups, users): (Vec<_>, Vec<_>) = list.grants.iter().partition(|grant| grant.to.uri().is_some());
+    groups.into_iter().chain(users).map(one).collect()
 }
 
 fn private() -> Acl {

@@ -3,6 +3,7 @@
 //! Every request passes [`admit`] before anything else reads it. It looks at the head only; the codec computes the
 //! signature with a secret from [`Secrets`]. What the sender may do is decided in `access.rs`.
 use super::encryption;
+use super::request_metrics::CountedRequest;
 use super::sts;
 use super::text::query_pairs;
 use crate::access::User;
@@ -356,6 +357,8 @@ pub struct RequestLabels {
     pub verdict: Arc<OnceLock<String>>,
     /// Keys that its body names, for the audit log.
     pub keys: Arc<Mutex<Vec<String>>>,
+    /// Set if its bucket asks for request metrics that cover it.
+    pub counted: Arc<OnceLock<CountedRequest>>,
 }
 
 #[cfg(test)]

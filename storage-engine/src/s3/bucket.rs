@@ -52,6 +52,7 @@ pub async fn delete(
     request: S3Request<DeleteBucketInput>,
 ) -> S3Result<S3Response<DeleteBucketOutput>> {
     door.objects.delete_bucket(&request.input.bucket).await.map_err(|e| door.fail(e))?;
+    door.metrics.filters.forget(&request.input.bucket, None);
     Ok(S3Response::new(DeleteBucketOutput::default()))
 }
 

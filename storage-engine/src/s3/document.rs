@@ -18,12 +18,15 @@ use s3s::{Body, HttpRequest, S3Error, S3Request, S3Result, s3_error};
 pub const DOCUMENT_BYTES_MAX: usize = 2 << 20;
 
 /// Query parameters of a PUT whose body is a document.
-const DOCUMENTS: [&str; 12] = [
+const DOCUMENTS: [&str; 15] = [
     "acl",
     "cors",
     "encryption",
+    "inventory",
     "legal-hold",
     "lifecycle",
+    "metrics",
+    "notification",
     "object-lock",
     "ownershipControls",
     "policy",
@@ -35,7 +38,7 @@ const DOCUMENTS: [&str; 12] = [
 
 /// Whether the body of a request is a document and not an object.
 pub fn carries_document(method: &Method, uri: &Uri) -> bool {
-    method == Method::POST && (has_parameter(uri, "delete") || has_parameter(uri, "uploadId"))
+    method == Method::POST && ["delete", "restore", "uploadId"].iter().any(|name| has_parameter(uri, name))
         || method == Method::PUT && DOCUMENTS.iter().any(|name| has_parameter(uri, name))
 }
 

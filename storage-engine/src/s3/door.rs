@@ -68,7 +68,7 @@ impl FrontDoor {
     }
     /// Changes one of the documents it says it with.
     pub async fn set_rule(&self, bucket: &str, kind: DocumentKind, text: Option<String>) -> S3Result<()> {
-        self.book.change(&self.objects, bucket, kind, text).await.map_err(|e| self.fail(e))
+        self.book.change(&self.objects, bucket, kind, &|_| text.clone()).await.map_err(|e| self.fail(e))
     }
     /// Who is shown as the owner of a bucket.
     pub fn owner_of<'a>(&'a self, rules: &'a BucketRules) -> &'a str {

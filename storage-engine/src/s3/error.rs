@@ -73,6 +73,9 @@ pub fn from_object(error: Error, by_id: bool) -> S3Error {
         Error::QuotaReached(why) => custom(QUOTA_REACHED, StatusCode::FORBIDDEN, format!("Bucket {why}.")),
         Error::Conflict(why) => S3Error::with_message(S3ErrorCode::OperationAborted, why),
         Error::Corrupt(_) => s3_error!(error, InternalError, "Too many shards of the object are lost or corrupt."),
+        Error::Tier { class, .. } => {
+            s3_error!(ServiceUnavailable, "The object is in the tier {class}, which fails. Please try again.")
+        }
         Error::Expired => s3_error!(error, InternalError),
         Error::Keys(why @ KeyError::Unset) => S3Error::with_message(S3ErrorCode::NotImplemented, sentence(&why)),
         Error::Keys(KeyError::Unknown(name)) => {
@@ -132,6 +135,11 @@ pub fn from_body(source: io::Error) -> S3Error {
     if let Some(error) = WrongSize::of(&source) {
         return error;
     }
+    // The body of a copy comes from this store, and the client is not to blame for it.
+    let source = match source.downcast::<Error>() {
+        Ok(unread) => return from_object(unread, false),
+        Err(source) => source,
+    };
     match source.kind() {
         io::ErrorKind::PermissionDenied => {
             s3_error!(source, SignatureDoesNotMatch, "A signature within the body does not match.")

@@ -19,6 +19,7 @@ pub fn check_document(kind: DocumentKind, document: &str) -> Result<(), String> 
         DocumentKind::Policy | DocumentKind::PublicAccess | DocumentKind::Acl | DocumentKind::Ownership => {
             Err("a policy never comes from another site".into())
         }
+        DocumentKind::Inventories | DocumentKind::RequestMetrics => Err("reports belong to one site".into()),
         DocumentKind::Notifications => Err("receivers of events belong to one site".into()),
     }
 }

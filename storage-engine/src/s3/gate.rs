@@ -109,6 +109,9 @@ impl RequestGate {
         response.headers_mut().extend(for_pages);
         let trace_id = operation.trace_id.get().map(String::as_str);
         let response = self.sent((name, trace_id), response, end.was_seen(), start);
+        if let Some(counted) = operation.counted.get() {
+            counted.count(&self.metrics, &response);
+        }
         if let Some((log, request)) = audited {
             let document = response.body().bytes().unwrap_or_default();
             let error =
@@ -238,6 +241,9 @@ fn dress(operation: &str, region: &str, response: &mut HttpResponse) {
         rewrite(response, |document| complete(document, region, &id));
     }
     listen::tell(response);
+    if let Some(status) = response.extensions_mut().remove::<StatusCode>() {
+        *response.status_mut() = status;
+    }
     let id = HeaderValue::try_from(id).expect("hexadecimal digits are a header value");
     response.headers_mut().insert("x-amz-request-id", id);
     if let Some(rows) = response.extensions_mut().remove::<VersionRows>() {

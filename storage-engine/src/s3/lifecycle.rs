@@ -5,7 +5,8 @@
 use super::door::{FrontDoor, timestamp};
 use super::text::{from_xml, percent_encode, to_xml};
 use crate::entropy;
-use crate::object::DocumentKind;
+use crate::lifecycle::Lifecycle;
+use crate::object::{DocumentKind, Error};
 use crate::version::Version;
 use s3s::dto::{
     BucketLifecycleConfiguration, DeleteBucketLifecycleInput, DeleteBucketLifecycleOutput, ExpirationStatus,
@@ -37,6 +38,8 @@ pub async fn set(
     let mut asked = input.lifecycle_configuration.ok_or_else(malformed)?;
     check(&asked)?;
     asked.rules.iter().try_for_each(check_filter)?;
+    let rules = Lifecycle::of(asked.clone()).map_err(Error::Invalid);
+    rules.and_then(|rules| door.objects.check_tiers(&rules)).map_err(|e| door.fail(e))?;
     for rule in asked.rules.iter_mut().filter(|rule| rule.id.as_ref().is_none_or(String::is_empty)) {
         rule.id = Some(entropy::id().as_simple().to_string());
     }
@@ -96,14 +99,10 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
         (Some(_), None) => {}
         _ => return Err(malformed()),
     }
-    if rule.transitions.as_ref().is_some_and(|t| !t.is_empty())
-        || rule.noncurrent_version_transitions.as_ref().is_some_and(|t| !t.is_empty())
-    {
-        return Err(s3_error!(NotImplemented, "There is one storage class; objects have nowhere to go."));
-    }
+    let moves = check_transitions(rule)?;
     let of_versions = rule.noncurrent_version_expiration.as_ref();
     let of_uploads = rule.abort_incomplete_multipart_upload.as_ref();
-    if rule.expiration.is_none() && of_versions.is_none() && of_uploads.is_none() {
+    if rule.expiration.is_none() && of_versions.is_none() && of_uploads.is_none() && !moves {
         return Err(s3_error!(InvalidRequest, "At least one action needs to be specified in a rule."));
     }
     if let Some(expiration) = &rule.expiration {
@@ -126,6 +125,38 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
     }
     let Some(abort) = of_uploads else { return Ok(()) };
     positive("DaysAfterInitiation' for AbortIncompleteMultipartUpload", abort.days_after_initiation)
+}
+
+/// Returns whether the rule has any.
+fn check_transitions(rule: &LifecycleRule) -> S3Result<bool> {
+    let of_latest = rule.transitions.as_deref().unwrap_or_default();
+    let of_older = rule.noncurrent_version_transitions.as_deref().unwrap_or_default();
+    if of_latest.len() > 1 || of_older.len() > 1 {
+        return Err(s3_error!(NotImplemented, "Objects do not move from tier to tier; give the rule one transition."));
+    }
+    let mut is_too_late = false;
+    for transition in of_latest {
+        if transition.storage_class.is_none() || transition.days.is_some() == transition.date.is_some() {
+            return Err(malformed());
+        }
+        if transition.date.as_ref().is_some_and(|date| !is_midnight(date)) {
+            return Err(s3_error!(InvalidArgument, "'Date' must be at midnight GMT"));
+        }
+        let expiration = rule.expiration.clone().unwrap_or_default();
+        is_too_late |= expiration.days.is_some() && transition.days >= expiration.days;
+        is_too_late |= expiration.date.is_some() && transition.date >= expiration.date;
+    }
+    for transition in of_older {
+        if transition.storage_class.is_none() || transition.noncurrent_days.is_none() {
+            return Err(malformed());
+        }
+        let expires = rule.noncurrent_version_expiration.as_ref().and_then(|expiration| expiration.noncurrent_days);
+        is_too_late |= expires.is_some() && transition.noncurrent_days >= expires;
+    }
+    if is_too_late {
+        return Err(s3_error!(InvalidArgument, "The expiration of a rule must come later than its transition."));
+    }
+    Ok(!of_latest.is_empty() || !of_older.is_empty())
 }
 
 /// Checks that a rule asks of markers and uploads nothing that they do not have. Earlier versions took such rules, so they

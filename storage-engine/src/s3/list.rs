@@ -3,7 +3,7 @@
 use super::door::{FrontDoor, owner, timestamp, version_id};
 use super::rules::BucketRules;
 use super::text::{is_beyond_xml, percent_encode};
-use super::{checksum, listen, storage_class};
+use super::{checksum, listen, restore, storage_class};
 use crate::object::{ListEntry, ListMarker, ListPage, ListQuery};
 use crate::version::Birth;
 use base64::Engine;
@@ -252,9 +252,9 @@ fn object(entry: &ListEntry, names: &Names, owners: Option<&Owners<'_>>) -> Opti
         key: Some(names.write(&entry.version.key)),
         last_modified: Some(timestamp(birth.order.hlc.millis())),
         owner: owners.map(|owners| owners.of(entry)),
-        restore_status: None,
+        restore_status: entry.cold.as_deref().and_then(restore::status),
         size: i64::try_from(birth.size_bytes).ok(),
-        storage_class: Some(ObjectStorageClass::from(storage_class::of(birth))),
+        storage_class: Some(ObjectStorageClass::from(storage_class::of(birth, entry.cold.as_deref()))),
     })
 }
 
@@ -268,9 +268,9 @@ fn version(entry: &ListEntry, names: &Names, owners: &Owners<'_>) -> Option<Obje
         key: Some(names.write(&entry.version.key)),
         last_modified: Some(timestamp(birth.order.hlc.millis())),
         owner: Some(owners.of(entry)),
-        restore_status: None,
+        restore_status: entry.cold.as_deref().and_then(restore::status),
         size: i64::try_from(birth.size_bytes).ok(),
-        storage_class: Some(ObjectVersionStorageClass::from(storage_class::of(birth))),
+        storage_class: Some(ObjectVersionStorageClass::from(storage_class::of(birth, entry.cold.as_deref()))),
         version_id: Some(entry.version.id.to_string()),
     })
 }

@@ -193,7 +193,7 @@ pub async fn complete(
 ) -> S3Result<S3Response<CompleteMultipartUploadOutput>> {
     let S3Request { input, headers, .. } = request;
     let stated = checksum::of_whole(&headers)?;
-    let conditions = conditions(input.if_match, input.if_none_match)?;
+    let conditions = conditions(input.if_match, input.if_none_match);
     let named = input.multipart_upload.and_then(|u| u.parts).unwrap_or_default();
     if named.is_empty() {
         return Err(s3_error!(MalformedXML, "Name at least one part."));

@@ -4,7 +4,7 @@ use super::body::outgoing;
 use super::checksum::{self, show_checksums};
 use super::door::{FrontDoor, timestamp, version_id};
 use super::error::{custom, header, with_headers};
-use super::{encryption, lenient, lifecycle, lock, storage_class, tag};
+use super::{encryption, lenient, lifecycle, lock, restore, storage_class, tag};
 use crate::object::OpenedVersion;
 use crate::version::{Birth, Part};
 use hyper::header::{HeaderName, HeaderValue};
@@ -171,7 +171,8 @@ macro_rules! describe {
         $out.server_side_encryption = encryption::shown($birth.encryption.as_ref());
         $out.ssekms_key_id = encryption::shown_key($birth.encryption.as_ref());
         lock::show!($out, $opened.version.guards());
-        $out.storage_class = storage_class::said($birth);
+        $out.storage_class = storage_class::said($birth, $opened.cold.as_deref());
+        $out.restore = $opened.cold.as_deref().and_then(restore::header);
         $out.version_id = $opened.versioned.then(|| $opened.version.id.to_string());
         // Checksums cover the whole object and would be misleading with a range.
         if $checksums && $span.content_range.is_none() {
@@ -261,7 +262,8 @@ pub async fn attributes(
     };
     output.e_tag = wants(ObjectAttributes::ETAG).then(|| ETag::Strong(birth.etag.clone()));
     output.object_size = i64::try_from(birth.size_bytes).ok().filter(|_| wants(ObjectAttributes::OBJECT_SIZE));
-    output.storage_class = wants(ObjectAttributes::STORAGE_CLASS).then(|| StorageClass::from(storage_class::of(birth)));
+    output.storage_class = wants(ObjectAttributes::STORAGE_CLASS)
+        .then(|| StorageClass::from(storage_class::of(birth, opened.cold.as_deref())));
     if wants(ObjectAttributes::CHECKSUM) {
         let mut sums = Checksum { checksum_type: checksum::kind(&birth.checksums), ..Default::default() };
         show_checksums!(sums, checksum::shown(birth));
@@ -370,7 +372,7 @@ fn hold(conditions: &ReadConditions, opened: &OpenedVersion, birth: &Birth) -> S
     }
 }
 
-fn http_date(millis: u64) -> S3Result<String> {
+pub fn http_date(millis: u64) -> S3Result<String> {
     let mut out = Vec::new();
     timestamp(millis).format(TimestampFormat::HttpDate, &mut out).map_err(S3Error::internal_error)?;
     String::from_utf8(out).map_err(S3Error::internal_error)

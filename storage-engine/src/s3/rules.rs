@@ -1,8 +1,10 @@
 //! All that a bucket says about access: its policy, its owner, whether lists count there, its own list and its public access
 //! block. The guard asks for it with every request, so it is read once.
+use super::named;
 use super::text::from_xml;
 use crate::access::{Acl, Lists, Owner, Ownership, Policy, Terms, User, acl};
 use crate::object::bucket::CACHED_BUCKETS_MAX;
+use crate::object::bucket::document::EditText;
 use crate::object::{DocumentKind, Error, Objects};
 use crate::record::BucketId;
 use s3s::dto::PublicAccessBlockConfiguration;
@@ -20,6 +22,8 @@ pub struct BucketRules {
     /// Its access control list, if it was ever given one.
     pub acl: Option<Acl>,
     pub block: PublicAccessBlockConfiguration,
+    /// The prefixes whose requests are counted, by the id of their filter.
+    pub counted: BTreeMap<String, String>,
 }
 
 /// The policy of a bucket.
@@ -111,6 +115,7 @@ impl KnownRules {
             }),
             acl: text(DocumentKind::Acl).await?.map(|text| Acl::of_text(&text)),
             block: block.unwrap_or_default(),
+            counted: named::read(text(DocumentKind::RequestMetrics).await?.as_deref()),
         });
         let mut known = self.lock();
         if known.generation == generation && !known.doubtful.contains(&bucket.id) {
@@ -122,7 +127,7 @@ impl KnownRules {
         Ok(rules)
     }
 
-    /// Sets or removes a document that decides who may do what.
+    /// Sets or removes a document that these rules are read from.
     ///
     /// # Errors
     /// As [`Objects::set_bucket_document`].
@@ -131,11 +136,11 @@ impl KnownRules {
         objects: &Objects,
         name: &str,
         kind: DocumentKind,
-        text: Option<String>,
+        edit: EditText<'_>,
     ) -> Result<(), Error> {
         let id = objects.bucket(name).await?.id;
         self.lock().forget(id, true);
-        objects.set_bucket_document(name, kind, text).await?;
+        objects.edit_bucket_document(name, kind, edit).await?;
         self.lock().forget(id, false);
         Ok(())
     }

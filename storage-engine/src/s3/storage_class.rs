@@ -1,6 +1,7 @@
-//! Storage classes: kept and shown as a name. Every object lies on the same drives and can be read at once, whatever its class.
+//! Storage classes. The one that a writer names is only kept and shown. An object in a tier shows the class of the tier.
 //!
 //! Source: Amazon S3 API Reference, `PutObject`, `x-amz-storage-class`.
+use crate::object::ColdCopy;
 use crate::version::Birth;
 use s3s::dto::StorageClass;
 use s3s::{S3Result, s3_error};
@@ -39,11 +40,15 @@ pub fn set(headers: &mut BTreeMap<String, String>, asked: Option<&StorageClass>)
 }
 
 /// The class of a version, as lists show it.
-pub fn of(birth: &Birth) -> String {
-    birth.headers.get(HEADER).map_or(STANDARD, String::as_str).to_owned()
+pub fn of(birth: &Birth, cold: Option<&ColdCopy>) -> String {
+    named(birth, cold).unwrap_or_else(|| STANDARD.to_owned())
 }
 
 /// The same as GET and HEAD show it: the standard class goes without saying.
-pub fn said(birth: &Birth) -> Option<StorageClass> {
-    birth.headers.get(HEADER).map(|class| StorageClass::from(class.clone()))
+pub fn said(birth: &Birth, cold: Option<&ColdCopy>) -> Option<StorageClass> {
+    named(birth, cold).map(StorageClass::from)
+}
+
+fn named(birth: &Birth, cold: Option<&ColdCopy>) -> Option<String> {
+    cold.map(|cold| &cold.class).or(birth.headers.get(HEADER)).cloned()
 }

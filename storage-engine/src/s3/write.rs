@@ -74,7 +74,7 @@ pub async fn put(door: &FrontDoor, mut request: S3Request<PutObjectInput>) -> S3
         protection: lock::asked!(input)?,
         encryption: encryption::asked(door, &headers, input.server_side_encryption.as_ref(), key.as_ref())?,
         expect,
-        conditions: conditions(input.if_match, input.if_none_match)?,
+        conditions: conditions(input.if_match, input.if_none_match),
         made_by: if is_form { MadeBy::FORM } else { MadeBy::UPLOAD },
         traceparent: traced.traceparent(),
         ..NewObject::default()
@@ -181,7 +181,7 @@ pub async fn delete(
     let conditions = object::Conditions {
         size_bytes: input.if_match_size.and_then(|size| u64::try_from(size).ok()),
         written_seconds: seconds(input.if_match_last_modified_time.as_ref())?,
-        ..conditions(input.if_match, None)?
+        ..conditions(input.if_match, None)
     };
     let bypass = sender(&extensions)?.bypasses(input.bypass_governance_retention, &input.bucket, &input.key);
     let how = DeleteOptions { conditions, bypass, traceparent: traced.traceparent() };
@@ -268,7 +268,7 @@ async fn delete_named(
     let conditions = object::Conditions {
         size_bytes: named.size.and_then(|size| u64::try_from(size).ok()),
         written_seconds: seconds(named.last_modified_time.as_ref())?,
-        ..conditions(if_match, None)?
+        ..conditions(if_match, None)
     };
     let how = DeleteOptions { conditions, bypass, traceparent: traceparent.clone() };
     let deleting = absent_is_deleted(door.objects.delete_for(bucket, &named.key, id, how));
@@ -307,20 +307,10 @@ pub fn metadata(given: Option<Metadata>) -> S3Result<BTreeMap<String, String>> {
     Ok(kept)
 }
 
-/// Conditions of a write: the ETag or `*` to match, or that the key does not exist.
-pub fn conditions(
-    if_match: Option<ETagCondition>,
-    if_none_match: Option<ETagCondition>,
-) -> S3Result<object::Conditions> {
-    let if_match = if_match.map(|c| c.as_etag().map_or_else(|| "*".to_owned(), |e| e.value().to_owned()));
-    let if_none_match = match if_none_match {
-        None => false,
-        Some(ETagCondition::Any) => true,
-        Some(ETagCondition::ETag(_)) => {
-            return Err(s3_error!(NotImplemented, "If-None-Match on a write takes only *."));
-        }
-    };
-    Ok(object::Conditions { if_match, if_none_match, ..object::Conditions::default() })
+/// Conditions of a write: an ETag or `*` that must match, and one that must not.
+pub fn conditions(if_match: Option<ETagCondition>, if_none_match: Option<ETagCondition>) -> object::Conditions {
+    let text = |condition: ETagCondition| condition.as_etag().map_or("*", ETag::value).to_owned();
+    object::Conditions { if_match: if_match.map(text), if_none_match: if_none_match.map(text), ..Default::default() }
 }
 
 /// The conditions for the target of a copy, which the codec does not read.
@@ -329,7 +319,7 @@ fn header_conditions(headers: &HeaderMap) -> S3Result<object::Conditions> {
         let Some(value) = checksum::text(headers, name)? else { return Ok(None) };
         value.parse().map(Some).map_err(|_| s3_error!(InvalidArgument, "The header {name} is not valid."))
     };
-    conditions(read("if-match")?, read("if-none-match")?)
+    Ok(conditions(read("if-match")?, read("if-none-match")?))
 }
 
 /// Bucket, key and version id of a copy source.

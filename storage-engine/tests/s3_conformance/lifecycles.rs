@@ -1,45 +1,36 @@
 //! A lifecycle as clients set it and see it work, on a store whose days a test lets pass.
 use crate::client::{Answer, Call, Store, settings};
+use crate::tier::Later;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
 use storage_engine::node::StoreNode;
 use storage_engine::object::{Expirer, Objects};
 use storage_engine::version::Origin;
 use tokio::time::{sleep, timeout};
 
-const DAY: u64 = 86_400;
-
-/// Seconds ahead of the machine, by whose time requests are signed and checked.
-#[derive(Clone, Default)]
-struct Later(Arc<AtomicU64>);
-
-impl Clock for Later {
-    fn now_millis(&self) -> u64 {
-        SystemClock.now_millis() + self.0.load(Ordering::Relaxed) * 1_000
-    }
-}
-
-struct Days {
-    store: Store,
-    objects: Objects,
-    clock: Later,
+pub struct Days {
+    pub store: Store,
+    pub objects: Objects,
+    pub clock: Later,
 }
 
 impl Days {
-    async fn begin() -> Days {
+    pub async fn begin() -> Days {
         let dir = tempfile::tempdir().unwrap();
         (0..4).for_each(|i| std::fs::create_dir(dir.path().join(format!("drive{i}"))).unwrap());
         let clock = Later::default();
-        let node = StoreNode::open(&settings(&dir), Arc::new(clock.clone()), Origin::new("here")).await.unwrap();
+        let (mut settings, keys) = (settings(&dir), dir.path().join("keys"));
+        std::fs::write(&keys, format!("one:{}=", "A".repeat(43))).unwrap();
+        settings.encryption_keys_file = Some(keys);
+        let node = StoreNode::open(&settings, Arc::new(clock.clone()), Origin::new("here")).await.unwrap();
         let objects = node.objects();
         Days { store: Store::serve(dir, node).await, objects, clock }
     }
-    async fn call(&self, call: Call) -> Answer {
+    pub async fn call(&self, call: Call) -> Answer {
         self.store.call(call).await
     }
-    async fn set(&self, rules: &str) -> Answer {
+    pub async fn set(&self, rules: &str) -> Answer {
         let document = format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>");
         self.call(Call::new("PUT", "/box").query("lifecycle", "").body(document.as_bytes()).with_md5()).await
     }
@@ -48,12 +39,12 @@ impl Days {
         (listed.text().matches("<Version>").count(), listed.text().matches("<DeleteMarker>").count())
     }
     /// The store looks at the rules of its buckets, as it does every minute.
-    async fn look(&self) {
+    pub async fn look(&self) {
         Expirer::new(self.objects.clone()).take_turns(Duration::ZERO).await.unwrap();
     }
     /// Lets days pass until the bucket has so many versions and delete markers.
     async fn until(&self, day: u64, versions: (usize, usize)) {
-        self.clock.0.store(day * DAY, Ordering::Relaxed);
+        self.clock.0.store(day, Ordering::Relaxed);
         let carried_out = async {
             while self.versions().await != versions {
                 self.look().await;
@@ -102,8 +93,8 @@ async fn rules_that_cannot_be_carried_out_are_refused() {
     for (rest, status, code) in [
         (
             "<Prefix/><Transition><Days>3</Days><StorageClass>GLACIER</StorageClass></Transition>".into(),
-            501,
-            "NotImplemented",
+            400,
+            "InvalidArgument",
         ),
         ("<Prefix/><Expiration><Days>3</Days><Hours>1</Hours></Expiration>".into(), 400, "MalformedXML"),
         (format!("{tag}{abort}"), 400, "InvalidRequest"),

@@ -14,7 +14,11 @@ mod lists;
 mod locks;
 mod objects;
 mod patience;
+mod reports;
 mod teams;
+#[path = "../tier/mod.rs"]
+mod tier;
+mod tiers;
 mod tls;
 mod uploads;
 mod versions;

@@ -214,6 +214,8 @@ async fn conditions_hold_reads_and_writes() {
     let get = |name: &str, value: &str| store.call(Call::new("GET", "/box/k").header(name, value));
     put("if-none-match", "*").await.expect(200);
     put("if-none-match", "*").await.error(412, "PreconditionFailed");
+    put("if-none-match", &etag(b"new")).await.error(412, "PreconditionFailed");
+    put("if-none-match", &etag(b"other")).await.expect(200);
     put("if-match", "\"other\"").await.error(412, "PreconditionFailed");
     put("if-match", &etag(b"new")).await.expect(200);
     get("if-match", &etag(b"new")).await.expect(200);

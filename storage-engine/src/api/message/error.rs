@@ -14,6 +14,7 @@ pub fn error_to_bytes(error: &Error) -> Vec<u8> {
         Error::BadDigest(what) => (4, what.clone()),
         Error::Body(err) => (5, err.to_string()),
         Error::Unavailable(why) => (6, why.clone()),
+        Error::Tier { .. } => (6, error.to_string()),
         Error::Full => (7, String::new()),
         Error::Conflict(why) => (8, why.clone()),
         Error::Corrupt(what) => (9, what.clone()),

@@ -105,6 +105,8 @@ impl ApiReply {
                 key_troubles,
                 accounts_trouble,
                 event_troubles,
+                tier_troubles,
+                inventory_troubles,
                 buckets,
             }) => {
                 let row = |d: &DriveHealth| (d.slot, d.offline.clone(), d.free_bytes, d.total_bytes);
@@ -124,8 +126,12 @@ impl ApiReply {
                     f.put(tag::KEY_TROUBLES, key_troubles);
                 }
                 f.put_some(tag::ACCOUNTS_TROUBLE, accounts_trouble);
-                if !event_troubles.is_empty() {
-                    f.put(tag::EVENT_TROUBLES, event_troubles);
+                for (tag, troubles) in [
+                    (tag::EVENT_TROUBLES, event_troubles),
+                    (tag::TIER_TROUBLES, tier_troubles),
+                    (tag::INVENTORY_TROUBLES, inventory_troubles),
+                ] {
+                    f.put_some(tag, &(!troubles.is_empty()).then_some(troubles));
                 }
                 if !buckets.is_empty() {
                     let row = |b: &BucketUsage| (b.bucket.clone(), b.objects, b.bytes, b.quota.bytes, b.quota.objects);
@@ -219,6 +225,8 @@ impl ApiReply {
                     key_troubles: f.take(tag::KEY_TROUBLES)?.unwrap_or_default(),
                     accounts_trouble: f.take(tag::ACCOUNTS_TROUBLE)?,
                     event_troubles: f.take(tag::EVENT_TROUBLES)?.unwrap_or_default(),
+                    tier_troubles: f.take(tag::TIER_TROUBLES)?.unwrap_or_default(),
+                    inventory_troubles: f.take(tag::INVENTORY_TROUBLES)?.unwrap_or_default(),
                     buckets: f.take::<Vec<UsageRow>>(tag::USAGE)?.unwrap_or_default().into_iter().map(usage).collect(),
                 })
             }

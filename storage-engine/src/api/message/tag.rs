@@ -63,6 +63,8 @@ pub const ENCRYPTED: u32 = 60;
 pub const KEY_TROUBLES: u32 = 61;
 pub const ACCOUNTS_TROUBLE: u32 = 70;
 pub const EVENT_TROUBLES: u32 = 80;
+pub const TIER_TROUBLES: u32 = 82;
+pub const INVENTORY_TROUBLES: u32 = 83;
 pub const BORN_SINCE: u32 = 81;
 
 /// A value with names for its fields, as text.

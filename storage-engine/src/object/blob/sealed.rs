@@ -2,7 +2,7 @@
 //!
 //! Healing, scrubbing and the drives see sealed bytes only, and need no key.
 use super::task_error;
-use crate::object::{Body, Error, Inner, Objects, ReadRange};
+use crate::object::{Body, ColdCopy, Error, Inner, Objects, ReadRange};
 use crate::record::{Blob, BucketId, Record, Seal};
 use crate::seal::block::{self, PLAIN_BYTES, SEALED_BYTES};
 use crate::seal::{CustomerKey, DataKey};
@@ -107,9 +107,9 @@ impl Objects {
     ///
     /// The stream ends with an error, whose source is an [`Error`], in the cases of `read_blobs`, and with
     /// [`Error::Keys`] where the key is missing.
-    pub(crate) fn read_record(&self, record: &Record, range: Range<u64>) -> Body {
+    pub(crate) fn read_record(&self, record: &Record, cold: Option<Arc<ColdCopy>>, range: Range<u64>) -> Body {
         if record.blobs.iter().all(|blob| blob.seal.is_none()) {
-            return self.0.read_blobs(record, range);
+            return self.read_stored(record, cold.as_deref(), range);
         }
         let extents = record.blobs.iter().map(|blob| Extent { plain: blob.plain_bytes(), stored: blob.size_bytes });
         let extents: Vec<Extent> = extents.collect();
@@ -120,7 +120,12 @@ impl Objects {
             let place = Owner::of(&held, seal.is_of_version).place(held.blobs[at].plain_bytes());
             Ok(Some(of_keys.0.keys.unwrap(seal, &place)?))
         };
-        read_extents(&extents, range, Arc::new(move |stored| objects.0.read_blobs(&record, stored)), key)
+        read_extents(
+            &extents,
+            range,
+            Arc::new(move |stored| objects.read_stored(&record, cold.as_deref(), stored)),
+            key,
+        )
     }
 }
 

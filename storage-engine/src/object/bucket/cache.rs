@@ -121,6 +121,8 @@ mod tests {
                 owner: None,
                 created_millis: 0,
                 is_only_here: true,
+                uses_tiers: false,
+                packed_through: None,
             },
             order: Order { hlc: Hlc::from_millis(millis), origin: Origin::new("a"), version_id: VersionId::NULL },
             is_marked: false,

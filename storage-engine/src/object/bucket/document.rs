@@ -11,6 +11,9 @@ use std::collections::BTreeMap;
 /// Most bytes of one document; a lifecycle with 1,000 rules is smaller.
 pub const TEXT_BYTES_MAX: usize = 512 << 10;
 
+/// Makes the new text of a document from the old one; `None`: there is no document.
+pub(crate) type EditText<'a> = &'a (dyn Fn(Option<&str>) -> Option<String> + Sync);
+
 /// The kinds of documents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DocumentKind {
@@ -22,11 +25,13 @@ pub enum DocumentKind {
     Acl,
     Ownership,
     Notifications,
+    Inventories,
+    RequestMetrics,
 }
 
 impl DocumentKind {
     /// Every kind.
-    pub const ALL: [DocumentKind; 8] = [
+    pub const ALL: [DocumentKind; 10] = [
         DocumentKind::Tags,
         DocumentKind::Cors,
         DocumentKind::Lifecycle,
@@ -35,6 +40,8 @@ impl DocumentKind {
         DocumentKind::Acl,
         DocumentKind::Ownership,
         DocumentKind::Notifications,
+        DocumentKind::Inventories,
+        DocumentKind::RequestMetrics,
     ];
 
     /// Its name, in keys and on the wire.
@@ -48,6 +55,8 @@ impl DocumentKind {
             DocumentKind::Acl => "acl",
             DocumentKind::Ownership => "ownership",
             DocumentKind::Notifications => "notifications",
+            DocumentKind::Inventories => "inventories",
+            DocumentKind::RequestMetrics => "request-metrics",
         }
     }
     /// The kind of this name.
@@ -121,10 +130,23 @@ impl Objects {
         kind: DocumentKind,
         text: Option<String>,
     ) -> Result<(), Error> {
+        self.edit_bucket_document(bucket, kind, &|_| text.clone()).await
+    }
+
+    /// Replaces the text of a document by what `edit` makes of it. Of two edits at the same time none is lost.
+    ///
+    /// # Errors
+    /// As [`Objects::set_bucket_document`].
+    pub(crate) async fn edit_bucket_document(
+        &self,
+        bucket: &str,
+        kind: DocumentKind,
+        edit: EditText<'_>,
+    ) -> Result<(), Error> {
         let write = |held: Option<&BucketDocument>| {
             let above = held.map_or(Hlc::ZERO, |held| held.stamp.hlc);
             let stamp = Stamp::new(self.0.clock.stamp(above), self.0.origin.clone());
-            Some(BucketDocument { kind, stamp, text: text.clone() })
+            Some(BucketDocument { kind, stamp, text: edit(held.and_then(|held| held.text.as_deref())) })
         };
         self.0.change_document(bucket, kind, &write).await.map(|_| ())
     }

@@ -29,8 +29,12 @@ pub struct Bucket {
     pub owner: Option<String>,
     pub created_millis: u64,
     /// None of its versions was ever at another site: it had no consumer, and nothing was applied to it. Only then may the
-    /// tombstones of its versions go.
+    /// tombstones of its versions go without being packed.
     pub is_only_here: bool,
+    /// Bytes of some of its versions may be in a tier, so readers must look.
+    pub uses_tiers: bool,
+    /// No packed tombstone is later than this; `None`: there is none.
+    pub packed_through: Option<Hlc>,
 }
 
 /// The encryption of new versions in a bucket.
@@ -52,6 +56,11 @@ pub(crate) struct StoredBucket {
 }
 
 impl Bucket {
+    /// Whether the bytes of purged versions must stay: a guard from another site can still make a purge void.
+    pub(crate) fn keeps_purged(&self) -> bool {
+        self.lock.is_some() && !self.is_only_here
+    }
+
     /// Checks whether versions born at `now_millis` may have this protection.
     ///
     /// # Errors

@@ -5,8 +5,8 @@ use crate::drive::planted::{self, Planted};
 use crate::drive::{self, Drive, LogPlaces, Lsn};
 use crate::feed::cursor::Position;
 use crate::feed::merge::{Decisions, DriveTail, SettledChange, merge};
+use crate::object::Error;
 use crate::object::blob::RebuildError;
-use crate::object::{Bucket, Error};
 use crate::quorum::participant::{DriveOp, DriveRequest, DriveVerdict, has_no_components, later_components};
 use crate::record::{BucketId, Record};
 use crate::version::merge as joined;
@@ -89,8 +89,8 @@ impl Healer {
             let to: Vec<Lsn> = begin.iter().zip(heads).map(|(from, to)| from + (to - from) * span / spans).collect();
             let stretch = Stretch { from: &position, heads: &to };
             self.copy(targets, BucketId::SYSTEM, true, &stretch).await?;
-            for Bucket { id, lock, is_only_here, .. } in self.objects.buckets().await? {
-                self.copy(targets, id, lock.is_some() && !is_only_here, &stretch).await?;
+            for bucket in self.objects.buckets().await? {
+                self.copy(targets, bucket.id, bucket.keeps_purged(), &stretch).await?;
             }
             for (slot, lsn) in to.iter().enumerate() {
                 if position.reads(slot) {
@@ -228,7 +228,9 @@ impl Healer {
         }
         let mut copy = Record { acked: true, is_late: target.votes, ..(**record).clone() };
         let mut shards = Vec::new();
-        if lacks_shard {
+        if lacks_shard && self.objects.0.is_cold(record).await.map_err(|err| err.to_string())? {
+            copy.missing &= !slot_bit;
+        } else if lacks_shard {
             match self.objects.0.rebuild(&record.blobs, record.missing, drive).await {
                 Ok(rebuilt) => {
                     shards = rebuilt;

@@ -1,16 +1,15 @@
 //! Lets the drives forget deleted versions: rule 29, whose reasons are in `quorum/forget.rs`.
 //!
-//! Only what was never at another site is forgotten: uploads, their parts and pieces that are over, and versions of buckets
-//! that never had another site as a consumer, or a version from elsewhere. In a bucket with object lock a guard may still come, so there the
-//! tombstones stay.
+//! What was never at another site is forgotten without a trace: uploads, their parts and pieces that are over, and versions of
+//! buckets that were never replicated. The tombstones of other buckets are packed first (`object/packed.rs`).
 use super::Healer;
 use crate::drive::{self, Drive, DriveSlot, Logged, Lsn};
 use crate::object::document::DocumentContent;
-use crate::object::{Error, Inner};
+use crate::object::{Bucket, Error, Inner};
 use crate::quorum::forget::{DeletedVersion, is_deleted};
 use crate::quorum::participant::KeyView;
-use crate::record::BucketId;
-use crate::version::{Ballot, Hlc};
+use crate::record::{BucketId, COLD_COPIES, PACKS};
+use crate::version::{Ballot, Hlc, Version, VersionKind};
 use futures::future::{join_all, try_join_all};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,7 +24,7 @@ const AGAIN_EVERY: Duration = Duration::from_secs(6 * 3_600);
 /// Changes that are read at a time.
 const PAGE: usize = 256;
 /// Documents whose keys are never used again once they are deleted.
-const PREFIXES: [&str; 5] = ["upload/", "part/", "piece/", "lifecycle/", FORMER];
+const PREFIXES: [&str; 7] = [COLD_COPIES, PACKS, "upload/", "part/", "piece/", "lifecycle/", FORMER];
 /// Documents that name deleted buckets with something left to forget.
 const FORMER: &str = "former-bucket/";
 
@@ -48,6 +47,8 @@ struct State {
     source: usize,
     /// When the first of them was looked at.
     begun: Option<Instant>,
+    /// How long a replicated bucket with object lock keeps what was purged; `None`: for ever.
+    locked_for: Option<Duration>,
 }
 
 /// A floor that all drives have promised.
@@ -80,6 +81,12 @@ fn unavailable(err: drive::Error) -> Error {
 }
 
 impl Healer {
+    /// Lets replicated buckets with object lock free what was purged so long ago. A guard that arrives from another site
+    /// after that finds no bytes here.
+    pub fn free_locked_after(&self, time: Duration) {
+        self.forgetting.state().locked_for = Some(time);
+    }
+
     /// Takes the next step, and forgets what can be forgotten. To be called after [`heal`](Healer::heal). Returns how many
     /// versions one of the drives forgot.
     ///
@@ -146,10 +153,22 @@ impl Healer {
     }
 
     async fn forget_below(&self, floor: Ballot) -> Result<usize, Error> {
-        let mut count = self.forget_in(BucketId::SYSTEM, floor).await?.0;
+        let source = &self.slots[self.forgetting.state().source];
+        let mut count = self.forget_from(source, BucketId::SYSTEM, floor, None).await?.0;
         for bucket in self.objects.buckets().await? {
-            if bucket.is_only_here && bucket.lock.is_none() {
-                count += self.forget_in(bucket.id, floor).await?.0;
+            let floor = match (bucket.keeps_purged(), self.forgetting.state().locked_for) {
+                (false, _) => floor,
+                (true, Some(time)) => {
+                    // By the clock as well: the floor may be ahead of it.
+                    let now = floor.millis().min(self.objects.now_millis());
+                    Hlc::from_millis(now.saturating_sub(time.as_millis() as u64))
+                }
+                (true, None) => continue,
+            };
+            match self.forget_from(source, bucket.id, floor, (!bucket.is_only_here).then_some(&bucket)).await {
+                // A pack needs room, which the other buckets may free.
+                Err(Error::Full | Error::NoSuchBucket(_)) => {}
+                forgotten => count += forgotten?.0,
             }
         }
         Ok(count + self.forget_former(floor).await?)
@@ -165,8 +184,11 @@ impl Healer {
             let is_there = self.objects.buckets().await?.iter().any(|bucket| bucket.id == id);
             let mut is_done = true;
             for slot in self.slots.iter().filter(|_| !is_there) {
-                let (forgotten, is_all) = self.forget_from(slot, id, floor).await?;
+                let (forgotten, is_all) = self.forget_from(slot, id, floor, None).await?;
                 (count, is_done) = (count + forgotten, is_done && is_all);
+            }
+            if !is_there {
+                self.inner().delete_packs(id).await?;
             }
             if is_done {
                 self.inner().delete_document(&document).await?;
@@ -175,16 +197,17 @@ impl Healer {
         Ok(count)
     }
 
-    async fn forget_in(&self, bucket: BucketId, floor: Ballot) -> Result<(usize, bool), Error> {
-        let source = self.forgetting.state().source;
-        self.forget_from(&self.slots[source], bucket, floor).await
-    }
-
     /// Forgets what can be forgotten of the deleted versions of a bucket that this drive knows of. Also says whether those
-    /// were all.
-    async fn forget_from(&self, source: &DriveSlot, bucket: BucketId, floor: Ballot) -> Result<(usize, bool), Error> {
+    /// were all. `packs`: the bucket, if another site may have its versions.
+    async fn forget_from(
+        &self,
+        source: &DriveSlot,
+        bucket: BucketId,
+        floor: Ballot,
+        packs: Option<&Bucket>,
+    ) -> Result<(usize, bool), Error> {
         let place = (bucket, source.slot());
-        // A receiver of events has to be told of a delete first.
+        // Every link and every receiver of events has to be told of a delete first.
         let read_by_all = self.inner().read_by_all(bucket, source.slot()).await?;
         let mut after = self.forgetting.state().places.get(&place).copied().unwrap_or(0);
         let (mut count, mut is_all) = (0, true);
@@ -200,7 +223,10 @@ impl Healer {
             };
             let is_late = |logged: &&Logged| {
                 let (record, is_read) = (&logged.record, logged.lsn <= read_by_all);
-                !is_read || record.ballot > floor || record.version.max_hlc() > floor
+                !is_read
+                    || record.ballot > floor
+                    || record.version.max_hlc() > floor
+                    || record.pending_since > floor.millis()
             };
             let late = found.iter().filter(is_over).find(is_late).map(|logged| logged.lsn);
             let deleted = found.iter().filter(is_over).take_while(|logged| late.is_none_or(|late| logged.lsn < late));
@@ -209,8 +235,11 @@ impl Healer {
                 key: record.key().to_owned(),
                 id: record.id(),
             });
-            let deleted: Vec<DeletedVersion> = deleted.collect();
+            let mut deleted: Vec<DeletedVersion> = deleted.collect();
             let wanted = deleted.len();
+            if let Some(bucket) = packs {
+                deleted = self.pack(bucket, deleted, floor).await?;
+            }
             let forgotten = self.forget_versions(deleted, floor).await?;
             (count, is_all) = (count + forgotten, is_all && late.is_none() && forgotten == wanted);
             after = late.map_or(last, |late| late - 1);
@@ -223,6 +252,44 @@ impl Healer {
             }
         }
         Ok((count, false))
+    }
+
+    /// Packs the tombstones that only other sites still need, and returns those.
+    async fn pack(
+        &self,
+        bucket: &Bucket,
+        deleted: Vec<DeletedVersion>,
+        floor: Ballot,
+    ) -> Result<Vec<DeletedVersion>, Error> {
+        let (mut packed, mut tombstones) = (Vec::new(), Vec::new());
+        // The tombstone of the null version orders the next write of its key.
+        for deleted in deleted.into_iter().filter(|deleted| !deleted.id.is_null()) {
+            let Some((record, _)) = self.inner().read_one(bucket.id, &deleted.key, deleted.id).await? else { continue };
+            let version = record.version;
+            if version.purged().is_some()
+                && version.max_hlc() <= floor
+                && !self.guides_lifecycle(bucket.id, &version).await?
+            {
+                packed.push(deleted);
+                tombstones.push(version);
+            }
+        }
+        self.inner().pack(bucket, floor, tombstones).await.map(|()| packed)
+    }
+
+    /// Whether a lifecycle decides by this removed delete marker (`lifecycle/due.rs`): it hides older versions that arrive late,
+    /// or it is not to be made again.
+    async fn guides_lifecycle(&self, bucket: BucketId, removed: &Version) -> Result<bool, Error> {
+        let Some(marker) = removed.birth.as_ref().filter(|birth| birth.kind == VersionKind::DeleteMarker) else {
+            return Ok(false);
+        };
+        match marker.base.as_ref().filter(|_| removed.is_expiry_marker()) {
+            None => Ok(removed.is_by_lifecycle()),
+            Some(base) => {
+                let expired = self.inner().read_one(bucket, &removed.key, base.version_id).await?;
+                Ok(expired.is_some_and(|(record, _)| record.version.is_live()))
+            }
+        }
     }
 
     /// Step 4 of the rule. Returns how many versions all drives agree about.

@@ -119,6 +119,10 @@ impl Healer {
         if record.missing & (1 << drive.slot()) != 0 {
             return Ok(());
         }
+        let _pin = self.inner().pins.keep_all(&record.blobs);
+        if self.inner().is_cold(record).await.map_err(|_| Ended::Unreachable)? {
+            return Ok(());
+        }
         for blob in &record.blobs {
             // The bytes of a purged version may have been freed (`object/collect.rs`).
             let is_purged = record.version.purged().is_some();

@@ -1,8 +1,8 @@
-//! What the rules of a bucket would take, and how far they are carried out. Changes nothing.
+//! What the rules of a bucket would take, and how far they are carried out. A person who has seen that may set them.
 use super::LifecyclePass;
 use super::walk::Place;
 use crate::lifecycle::{Due, Fate, Lifecycle, midnight_after};
-use crate::object::{Error, Objects};
+use crate::object::{DocumentKind, Error, Objects};
 use serde::{Deserialize, Serialize};
 
 /// Keys that are named as examples of what a rule takes.
@@ -24,6 +24,9 @@ pub struct ForecastRow {
     pub bytes: u64,
     /// Of all those, what waits because of a retention or a legal hold.
     pub guarded: u64,
+    /// Versions whose bytes go to a tier.
+    #[serde(skip_serializing_if = "super::pass::is_zero")]
+    pub moves: u64,
     /// Objects under its prefix.
     pub objects: u64,
     /// Some of the keys.
@@ -62,6 +65,9 @@ pub struct LifecycleQuestion {
     /// Where the forecast goes on; absent: at the first key.
     #[serde(default)]
     pub place: Option<Place>,
+    /// These rules replace those of the bucket.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sets: bool,
 }
 
 /// The answer.
@@ -70,6 +76,9 @@ pub struct LifecycleQuestion {
 pub struct LifecycleAnswer {
     pub state: LifecycleState,
     pub forecast: Forecast,
+    /// The rules were set. An earlier version of the store ignores that wish.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_set: bool,
 }
 
 impl Objects {
@@ -79,8 +88,17 @@ impl Objects {
     /// As [`Objects::lifecycle_state`]; [`Error::Invalid`]: the rules asked about cannot be read.
     pub async fn lifecycle(&self, question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error> {
         let rules = question.rules.as_deref().map(Lifecycle::parse).transpose().map_err(Error::Invalid)?;
+        rules.iter().try_for_each(|rules| self.check_tiers(rules))?;
+        let is_set = question.sets && rules.is_some();
+        if is_set {
+            self.set_bucket_document(&question.bucket, DocumentKind::Lifecycle, question.rules.clone()).await?;
+        }
         let state = self.lifecycle_state(&question.bucket).await?;
-        Ok(LifecycleAnswer { state, forecast: self.forecast(&question.bucket, rules, question.place.as_ref()).await? })
+        Ok(LifecycleAnswer {
+            state,
+            is_set,
+            forecast: self.forecast(&question.bucket, rules, question.place.as_ref()).await?,
+        })
     }
 
     /// How far the lifecycle of a bucket is carried out, at most some seconds ago.
@@ -135,6 +153,7 @@ impl Objects {
             found.iter_mut().filter(|rule| key.starts_with(&rule.prefix)).for_each(|rule| rule.objects += 1);
         };
         let page = self.0.due_page(bucket.id, &rules, place, until_millis, &mut sees).await?;
+        page.moves.iter().for_each(|(_, transition)| found[transition.rule].moves += 1);
         for due in &page.due {
             if let Some(rule) = due.rule {
                 found[rule].count(due);

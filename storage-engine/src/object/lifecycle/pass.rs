@@ -35,6 +35,9 @@ pub struct LifecyclePass {
     pub uploads: u64,
     /// Bytes of all those versions.
     pub bytes: u64,
+    /// Versions whose bytes went to a tier.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub moved: u64,
     /// What is due but must not be deleted yet, because of a retention or a legal hold.
     pub guarded: u64,
     /// By consumer of the bucket, what is due but not yet at its end.
@@ -44,6 +47,10 @@ pub struct LifecyclePass {
     pub(super) starts_millis: u64,
     /// What could not be removed because too few drives answered, or because one key had too much of it.
     pub postponed: u64,
+}
+
+pub(super) fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// Most consumers that are named; the others are counted with the last one.
@@ -107,7 +114,7 @@ impl LifecyclePass {
         }
     }
 
-    fn count_lacking(&mut self, consumer: &str) {
+    pub(super) fn count_lacking(&mut self, consumer: &str) {
         let is_full = self.lacking.len() >= CONSUMERS_MAX && !self.lacking.contains_key(consumer);
         match self.lacking.last_entry().filter(|_| is_full) {
             Some(mut last) => *last.get_mut() += 1,
@@ -155,6 +162,7 @@ impl LifecyclePass {
             ("purged", &mut self.purged),
             ("uploads", &mut self.uploads),
             ("bytes", &mut self.bytes),
+            ("moved", &mut self.moved),
             ("guarded", &mut self.guarded),
             ("postponed", &mut self.postponed),
             ("starts_millis", &mut self.starts_millis),

@@ -1,9 +1,9 @@
 //! Finds what is due in a bucket, page by page, under the prefixes of its rules.
-use crate::lifecycle::{Due, History, Lifecycle};
+use crate::lifecycle::{Due, History, Lifecycle, Transition};
 use crate::object::scan::Depth;
 use crate::object::{Error, Inner};
 use crate::record::{BucketId, Record};
-use crate::version::VersionKind;
+use crate::version::{Version, VersionKind};
 use serde::{Deserialize, Serialize};
 
 /// Keys read at a time; few where a test needs several pages.
@@ -25,6 +25,8 @@ pub struct Place {
 /// What is due among some keys.
 pub(in crate::object) struct DuePage {
     pub(in crate::object) due: Vec<Due>,
+    /// Versions whose bytes should be in a tier and are not.
+    pub(in crate::object) moves: Vec<(Record, Transition)>,
     pub(in crate::object) keys: u64,
     /// Some key has more that is due.
     pub(in crate::object) is_cut: bool,
@@ -46,7 +48,7 @@ impl Inner {
         until_millis: u64,
         sees: &mut (dyn FnMut(&str) + Send),
     ) -> Result<DuePage, Error> {
-        let mut page = DuePage { due: Vec::new(), keys: 0, is_cut: false, next: None };
+        let mut page = DuePage { due: Vec::new(), moves: Vec::new(), keys: 0, is_cut: false, next: None };
         let mut prefixes = rules.prefixes().into_iter();
         // The rules may have changed since the place was kept.
         let is_ahead = |prefix: &&str| place.is_none_or(|place| *prefix >= place.prefix.as_str());
@@ -54,15 +56,22 @@ impl Inner {
         let after = place.filter(|place| place.prefix == prefix).and_then(|place| place.after.as_deref());
         let scan = self.scan(bucket, prefix, after, KEYS, Depth::Few).await?;
         for scanned in scan.keys {
-            let mut key = KeyWalk { history: History::new(rules), until_millis, due: Vec::new(), latest: None };
+            let mut key = KeyWalk {
+                history: History::new(rules),
+                until_millis,
+                due: Vec::new(),
+                moves: Vec::new(),
+                latest: None,
+            };
             match scanned.has_more {
-                false => key.take(&scanned.records),
+                false => self.take_some(&scanned.records, &mut key).await?,
                 true => page.is_cut |= !self.take_all(bucket, &scanned.key, &mut key).await?,
             }
             page.keys += 1;
             if key.latest == Some(VersionKind::Object) {
                 sees(&scanned.key);
             }
+            page.moves.append(&mut key.moves);
             page.due.extend(key.end());
         }
         let next = scan.through.map(|after| Place { prefix: prefix.to_owned(), after: Some(after) });
@@ -70,14 +79,25 @@ impl Inner {
         Ok(page)
     }
 
+    async fn take_some(&self, records: &[Record], key: &mut KeyWalk<'_>) -> Result<(), Error> {
+        for record in records {
+            if let Some(transition) = key.take(&record.version)
+                && !self.is_cold(record).await?
+            {
+                key.moves.push((record.clone(), transition));
+            }
+        }
+        Ok(())
+    }
+
     /// Takes the versions of a key with many. Returns whether it took all.
     async fn take_all(&self, bucket: BucketId, name: &str, key: &mut KeyWalk<'_>) -> Result<bool, Error> {
         let mut from = None;
         loop {
             let older = self.older_versions(bucket, name, from, VERSIONS).await?;
-            key.take(&older.records);
+            self.take_some(&older.records, key).await?;
             match older.next {
-                Some(_) if key.due.len() >= DUE_OF_KEY_MAX => return Ok(false),
+                Some(_) if key.due.len() + key.moves.len() >= DUE_OF_KEY_MAX => return Ok(false),
                 Some(next) => from = Some(next),
                 None => return Ok(true),
             }
@@ -90,19 +110,22 @@ struct KeyWalk<'r> {
     history: History<'r>,
     until_millis: u64,
     due: Vec<Due>,
+    moves: Vec<(Record, Transition)>,
     /// The kind of the latest version.
     latest: Option<VersionKind>,
 }
 
 impl KeyWalk<'_> {
-    fn take(&mut self, records: &[Record]) {
-        for version in records.iter().map(|record| &record.version) {
-            if version.is_live() {
-                self.latest = self.latest.or(version.birth.as_ref().map(|birth| birth.kind));
-            }
-            let due = self.history.take(version);
-            self.due.extend(due.filter(|due| due.at.millis() <= self.until_millis));
+    /// Notes the version if it goes. If it stays, returns the transition that is due for it.
+    fn take(&mut self, version: &Version) -> Option<Transition> {
+        if version.is_live() {
+            self.latest = self.latest.or(version.birth.as_ref().map(|birth| birth.kind));
         }
+        let transition = self.history.transition(version).filter(|due| due.at.millis() <= self.until_millis);
+        let due = self.history.take(version).filter(|due| due.at.millis() <= self.until_millis);
+        let stays = due.as_ref().is_none_or(|due| due.is_held);
+        self.due.extend(due);
+        transition.filter(|_| stays)
     }
 
     fn end(self) -> Vec<Due> {

@@ -133,7 +133,7 @@ impl UploadDocument {
             put(BASE, whole.base.as_ref().map(order_text));
             put(GUARDS, (!whole.guards.is_empty()).then(|| BASE64.encode(whole.guards.to_fields().to_bytes())));
             put(IF_MATCH, whole.conditions.if_match.clone());
-            put(IF_NONE_MATCH, whole.conditions.if_none_match.then(String::new));
+            put(IF_NONE_MATCH, whole.conditions.if_none_match.clone());
         }
         for (prefix, map) in [(HEADER, &self.headers), (METADATA, &self.metadata), (TAG, &self.tags)] {
             fields.extend(map.iter().map(|(k, v)| (format!("{prefix}{k}"), v.clone())));
@@ -161,7 +161,10 @@ impl UploadDocument {
                 },
                 conditions: Conditions {
                     if_match: fields.get(IF_MATCH).cloned(),
-                    if_none_match: fields.contains_key(IF_NONE_MATCH),
+                    // Earlier versions wrote `*` as an empty text.
+                    if_none_match: fields
+                        .get(IF_NONE_MATCH)
+                        .map(|etag| if etag.is_empty() { "*" } else { etag }.into()),
                     ..Conditions::default()
                 },
                 content: DocumentContent { fields: BTreeMap::new(), encryption: None, ..content.clone() },

@@ -1,0 +1,94 @@
+//! Publishes the events of buckets to message brokers: Kafka, NATS and AMQP, one file each.
+//!
+//! An event counts as taken only when the broker has confirmed that it keeps it. The store decides what comes again, and when.
+pub mod amqp;
+pub mod kafka;
+pub mod nats;
+
+use crate::document::file::read_secret;
+use crate::https;
+use anyhow::{Context, anyhow};
+use async_trait::async_trait;
+use rustls::ClientConfig;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_engine::config::Broker;
+use storage_engine::event::{EventMessage, EventReceiver};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+/// Longest time to connect, and to have an event confirmed.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// What it takes to log in. Its files are read for each connection, so they may change while the store runs.
+pub struct Login<'a> {
+    servers: &'a [String],
+    tls: Option<ClientConfig>,
+    user: Option<&'a str>,
+    password: Option<String>,
+}
+
+impl Login<'_> {
+    async fn read(broker: &Broker) -> anyhow::Result<Login<'_>> {
+        let ca = match &broker.ca_file {
+            Some(file) => Some(tokio::fs::read(file).await.with_context(|| format!("read {}", file.display()))?),
+            None => None,
+        };
+        let tls = broker.tls.then(|| https::tls(ca.as_deref())).transpose().map_err(anyhow::Error::msg)?;
+        let password = broker.password_file.as_deref().map(read_secret).transpose()?;
+        Ok(Login { servers: &broker.servers, tls, user: broker.user.as_deref(), password })
+    }
+}
+
+/// Where events go at a broker of one kind.
+#[async_trait]
+pub trait Destination: Send + Sync + 'static {
+    type Connection: Send + Sync;
+
+    async fn connect(&self, login: Login<'_>) -> anyhow::Result<Self::Connection>;
+    /// Returns once the broker has confirmed the event.
+    async fn publish(&self, connection: &Self::Connection, event: &EventMessage) -> anyhow::Result<()>;
+}
+
+/// A receiver of events at a broker. It connects for the first event, and again after every failure.
+pub struct Publisher<D: Destination> {
+    broker: Broker,
+    destination: D,
+    connection: Mutex<Option<Arc<D::Connection>>>,
+}
+
+impl<D: Destination> Publisher<D> {
+    pub fn new(broker: Broker, destination: D) -> Self {
+        Publisher { broker, destination, connection: Mutex::default() }
+    }
+
+    async fn connection(&self) -> anyhow::Result<Arc<D::Connection>> {
+        let mut held = self.connection.lock().await;
+        if let Some(connection) = &*held {
+            return Ok(connection.clone());
+        }
+        let connection = self.destination.connect(Login::read(&self.broker).await?).await?;
+        Ok(held.insert(Arc::new(connection)).clone())
+    }
+
+    async fn publish(&self, event: &EventMessage) -> anyhow::Result<()> {
+        let connection = in_time(self.connection()).await?;
+        let published = in_time(self.destination.publish(&connection, event)).await;
+        if published.is_err() {
+            self.connection.lock().await.take_if(|held| Arc::ptr_eq(held, &connection));
+        }
+        published
+    }
+}
+
+#[async_trait]
+impl<D: Destination> EventReceiver for Publisher<D> {
+    async fn take(&self, event: &EventMessage) -> Result<(), String> {
+        // The errors of these libraries repeat their causes, so the chain is not printed.
+        self.publish(event).await.map_err(|error| format!("{}: {error}", self.broker.servers.join(", ")))
+    }
+}
+
+async fn in_time<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    timeout(PATIENCE, work).await.map_err(|_| anyhow!("no answer within {} s", PATIENCE.as_secs()))?
+}

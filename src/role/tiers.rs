@@ -1,0 +1,34 @@
+//! Gives the store its clients for the tiers of its configuration.
+use crate::document::file::read_secret;
+use crate::store::s3::tier::S3Tier;
+use crate::store::s3::{Endpoint, Keys};
+use anyhow::Context;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use storage_engine::config::{Settings, TierSettings};
+use storage_engine::node::StoreNode;
+use storage_engine::object::Tier;
+
+/// # Errors
+/// A file cannot be used. A tier that is away does not keep the store from starting.
+pub async fn attach(node: &StoreNode, settings: &Settings) -> anyhow::Result<()> {
+    let mut tiers = BTreeMap::new();
+    for tier in &settings.tiers {
+        tiers.insert(tier.class.clone(), connect(tier).await.with_context(|| format!("store.tiers: {}", tier.class))?);
+    }
+    node.objects().set_tiers(tiers);
+    Ok(())
+}
+
+async fn connect(tier: &TierSettings) -> anyhow::Result<Arc<dyn Tier>> {
+    let secret = tier.secret_key_file.as_deref().map(read_secret).transpose()?;
+    let keys = |(access_key_id, secret_access_key)| Keys { access_key_id, secret_access_key, session_token: None };
+    let endpoint = Endpoint {
+        url: tier.endpoint.clone(),
+        region: tier.region.clone(),
+        path_style: tier.path_style,
+        keys: tier.access_key.clone().zip(secret).map(keys),
+        ca: tier.ca_file.as_ref().map(std::fs::read).transpose().context("read ca_file")?,
+    };
+    Ok(Arc::new(S3Tier::new(&endpoint, tier).await.map_err(anyhow::Error::msg)?))
+}

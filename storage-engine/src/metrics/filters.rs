@@ -1,0 +1,42 @@
+//! [`FilterCounts`]: requests and bytes under the prefixes for which buckets ask for request metrics.
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// What one filter has counted.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct FilterCount {
+    /// By operation and HTTP status.
+    pub requests: BTreeMap<(String, u16), u64>,
+    pub uploaded_bytes: u64,
+    pub downloaded_bytes: u64,
+}
+
+/// By bucket and id of the filter.
+pub type ByFilter = BTreeMap<(String, String), FilterCount>;
+
+/// The counts of all filters of a store.
+#[derive(Debug, Default)]
+pub struct FilterCounts(Mutex<ByFilter>);
+
+impl FilterCounts {
+    pub(crate) fn count(&self, bucket: &str, filter: &str, operation: &str, status: u16, (up, down): (u64, u64)) {
+        let mut all = self.lock();
+        let count = all.entry((bucket.to_owned(), filter.to_owned())).or_default();
+        *count.requests.entry((operation.to_owned(), status)).or_default() += 1;
+        count.uploaded_bytes = count.uploaded_bytes.saturating_add(up);
+        count.downloaded_bytes += down;
+    }
+
+    /// Drops the counts of one filter, or of all filters of the bucket.
+    pub(crate) fn forget(&self, bucket: &str, filter: Option<&str>) {
+        self.lock().retain(|(of, id), _| of != bucket || filter.is_some_and(|filter| filter != id));
+    }
+
+    pub fn read(&self) -> ByFilter {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ByFilter> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,53 @@
+//! Carries out the transitions that are due among some keys.
+use super::LifecyclePass;
+use crate::lifecycle::Transition;
+use crate::object::{Bucket, Error, Inner};
+use crate::record::Record;
+use futures::future::join_all;
+use tokio::time::Instant;
+
+/// Versions moved at the same time. Each holds one chunk in memory.
+const AT_ONCE: usize = 4;
+
+impl Inner {
+    /// Moves these versions to their tiers. `false`: the turn ended before the last one. The next turn reads the same keys
+    /// again, so what has to wait is only counted at the end.
+    pub(super) async fn move_all(
+        &self,
+        bucket: &Bucket,
+        moves: &[(Record, Transition)],
+        turn_ends: Instant,
+        pass: &mut LifecyclePass,
+    ) -> Result<bool, Error> {
+        let (mut lacking, mut postponed, moved_before) = (Vec::new(), 0, pass.moved);
+        for group in moves.chunks(AT_ONCE) {
+            if pass.moved > moved_before && Instant::now() >= turn_ends {
+                return Ok(false);
+            }
+            let (floors, mut moving) = (self.floors(bucket.id).await?, Vec::new());
+            for (record, Transition { class, .. }) in group {
+                // A link would have to fetch the bytes back from the tier.
+                match self.lacking(&floors, bucket.id, &record.version).await {
+                    Some(consumer) => lacking.push(consumer),
+                    None if self.tiers.troubles.has(class) => postponed += 1,
+                    None => moving.push(self.transition(bucket, record, class)),
+                }
+            }
+            for moved in join_all(moving).await {
+                match moved {
+                    Ok(()) => {
+                        self.metrics.removed_by_lifecycle("moved");
+                        pass.moved += 1;
+                    }
+                    Err(err) => {
+                        tracing::debug!(bucket = bucket.name, %err, "A version moves to its tier later.");
+                        postponed += 1;
+                    }
+                }
+            }
+        }
+        lacking.iter().for_each(|consumer| pass.count_lacking(consumer));
+        pass.postponed += postponed;
+        Ok(true)
+    }
+}

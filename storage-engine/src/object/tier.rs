@@ -1,0 +1,98 @@
+//! Tiers: colder stores outside that hold the bytes of old versions instead of the drives.
+//!
+//! The record of such a version does not change, so other sites and the change feed notice nothing. A document of the store
+//! (`copy`) says where the bytes are. `transition` moves them, `read` reads them there, `restore` brings a copy back for some
+//! days, and `keeper` deletes what nobody needs any more. `chunk` is their layout in the tier.
+mod chunk;
+mod copy;
+mod keeper;
+mod read;
+mod restore;
+mod transition;
+
+pub(crate) use copy::ColdId;
+pub use copy::{ColdCopy, Restore};
+pub use keeper::TierKeeper;
+
+use super::troubles::Troubles;
+use super::{Error, Objects};
+use crate::lifecycle::Lifecycle;
+use async_trait::async_trait;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+/// A store outside, such as a bucket at an S3 endpoint. The process that runs the store knows how to reach it.
+#[async_trait]
+pub trait Tier: Send + Sync + 'static {
+    /// Writes an object. On return it is durable.
+    async fn put(&self, name: &str, bytes: Bytes) -> Result<(), String>;
+    /// Reads a range of an object.
+    async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, String>;
+    /// Deletes an object. One that does not exist is no error.
+    async fn delete(&self, name: &str) -> Result<(), String>;
+}
+
+/// The tiers of a store.
+#[derive(Default)]
+pub(crate) struct Tiers {
+    by_class: OnceLock<BTreeMap<String, Arc<dyn Tier>>>,
+    restores: restore::RestoreQueue,
+    pub(crate) troubles: Troubles,
+}
+
+impl Tiers {
+    fn classes(&self) -> impl Iterator<Item = &str> {
+        self.by_class.get().into_iter().flat_map(BTreeMap::keys).map(String::as_str)
+    }
+
+    pub(super) fn has(&self, class: &str) -> bool {
+        self.classes().any(|known| known == class)
+    }
+
+    fn get(&self, class: &str) -> Result<&Arc<dyn Tier>, Error> {
+        let tier = self.by_class.get().and_then(|tiers| tiers.get(class));
+        tier.ok_or_else(|| self.failed(class, "it holds objects, but store.tiers lacks it; put it back"))
+    }
+
+    /// Writes an object and reads its end again: a 200 alone does not show that the tier keeps bytes and gives them back.
+    async fn put_checked(&self, class: &str, name: &str, bytes: Bytes) -> Result<(), Error> {
+        let tier = self.get(class)?;
+        tier.put(name, bytes.clone()).await.map_err(|why| self.failed(class, &why))?;
+        let from = bytes.len().saturating_sub(64);
+        let end = tier.get(name, from as u64..bytes.len() as u64).await.map_err(|why| self.failed(class, &why))?;
+        if end == bytes[from..] { Ok(()) } else { Err(self.failed(class, "it returns other bytes than it was given")) }
+    }
+
+    async fn delete(&self, class: &str, name: &str) -> Result<(), Error> {
+        self.get(class)?.delete(name).await.map_err(|why| self.failed(class, &why))
+    }
+
+    /// Notes the trouble, which stays until the keeper finds that the tier works.
+    fn failed(&self, class: &str, why: &str) -> Error {
+        let error = Error::Tier { class: class.to_owned(), why: why.to_owned() };
+        self.troubles.note(class, Some(error.to_string()));
+        error
+    }
+}
+
+impl Objects {
+    /// Gives the store its tiers, by the storage class that lifecycle rules name. Only the first call counts.
+    pub fn set_tiers(&self, tiers: BTreeMap<String, Arc<dyn Tier>>) {
+        let _ = self.0.tiers.by_class.set(tiers);
+    }
+
+    /// Checks that each transition of these rules names a tier.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`], with the tiers that there are.
+    pub(crate) fn check_tiers(&self, rules: &Lifecycle) -> Result<(), Error> {
+        let Some(class) = rules.classes().find(|class| !self.0.tiers.has(class)) else { return Ok(()) };
+        let remedy = match self.0.tiers.classes().collect::<Vec<_>>().join(", ") {
+            none if none.is_empty() => "Declare it under store.tiers in the configuration".to_owned(),
+            some => format!("It has: {some}"),
+        };
+        Err(Error::Invalid(format!("The storage class {class:?} is no tier of this store. {remedy}.")))
+    }
+}

@@ -1,0 +1,163 @@
+//! [`ColdCopy`]: the document that says in which tier the bytes of a version are.
+use super::chunk::{Chunk, chunks};
+use crate::object::blob::BlobSet;
+use crate::object::document::{DocumentContent, SystemDocument};
+use crate::object::{Error, Inner};
+use crate::record::{BucketId, COLD_COPIES, Record};
+use crate::version::{Order, VersionId};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// Names the bytes of one version. It is made of the random ids of their blobs, so a null version keeps it when it is tagged
+/// and gets another when it is overwritten.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ColdId(pub(super) u128);
+
+impl ColdId {
+    /// `None`: the version has no bytes.
+    pub(crate) fn of(record: &Record) -> Option<ColdId> {
+        let blobs = record.blobs.iter().map(|blob| blob.id.as_u128()).reduce(|all, id| all.rotate_left(1) ^ id)?;
+        Some(ColdId(blobs ^ u128::from_be_bytes(*record.id().as_bytes())))
+    }
+
+    fn document_key(self) -> String {
+        format!("{COLD_COPIES}{self}")
+    }
+}
+
+impl fmt::Display for ColdId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.0)
+    }
+}
+
+/// The bytes of a version in a tier.
+#[derive(Clone, Debug)]
+pub struct ColdCopy {
+    /// The tier.
+    pub class: String,
+    pub(super) id: ColdId,
+    pub(super) bucket: BucketId,
+    pub(super) key: String,
+    pub(super) version: VersionId,
+    /// As the drives held them: encrypted bytes stay encrypted.
+    pub(super) size_bytes: u64,
+    /// All chunks are in the tier. Until then the drives have the bytes.
+    pub(super) is_whole: bool,
+    /// Until when a client wants a copy on the drives, in Unix milliseconds.
+    pub(super) restore_until: Option<u64>,
+    /// That copy, once it is there.
+    pub(super) restored: BlobSet,
+    /// When the keeper first found the version deleted.
+    pub(super) deleted_at: Option<u64>,
+    /// The state of the document that was read, for compare-and-set.
+    pub(super) seen: Option<Order>,
+}
+
+/// How far a restore is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restore {
+    Ongoing,
+    /// The drives have a copy until then, in Unix milliseconds.
+    Until(u64),
+}
+
+impl ColdCopy {
+    pub(super) fn new(id: ColdId, record: &Record, class: &str) -> ColdCopy {
+        ColdCopy {
+            class: class.to_owned(),
+            id,
+            bucket: record.bucket,
+            key: record.key().to_owned(),
+            version: record.id(),
+            size_bytes: record.blobs.iter().map(|blob| blob.size_bytes).sum(),
+            is_whole: false,
+            restore_until: None,
+            restored: BlobSet::default(),
+            deleted_at: None,
+            seen: None,
+        }
+    }
+
+    /// `None`: nobody asked for a restore, or its days are over.
+    pub fn restore(&self) -> Option<Restore> {
+        let until = self.restore_until?;
+        Some(if self.restored.blobs.is_empty() { Restore::Ongoing } else { Restore::Until(until) })
+    }
+
+    pub(super) fn chunks(&self) -> Vec<Chunk> {
+        chunks(self.id, self.size_bytes, 0..self.size_bytes).collect()
+    }
+
+    fn to_content(&self) -> DocumentContent {
+        let fields = [
+            ("class", Some(self.class.clone())),
+            ("bucket", Some(self.bucket.0.to_string())),
+            ("key", Some(self.key.clone())),
+            ("version", Some(self.version.to_string())),
+            ("size_bytes", Some(self.size_bytes.to_string())),
+            ("whole", self.is_whole.then(String::new)),
+            ("restore_until", self.restore_until.map(|millis| millis.to_string())),
+            ("deleted_at", self.deleted_at.map(|millis| millis.to_string())),
+        ];
+        let fields = fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
+        DocumentContent { fields, data: self.restored.clone(), ..DocumentContent::default() }
+    }
+
+    pub(super) fn from_document(document: &SystemDocument) -> Result<ColdCopy, Error> {
+        let read = |fields: &BTreeMap<String, String>| {
+            let number = |name: &str| fields.get(name)?.parse().ok();
+            Some(ColdCopy {
+                class: fields.get("class")?.clone(),
+                id: ColdId(u128::from_str_radix(document.key.strip_prefix(COLD_COPIES)?, 16).ok()?),
+                bucket: BucketId(fields.get("bucket")?.parse().ok()?),
+                key: fields.get("key")?.clone(),
+                version: fields.get("version")?.parse().ok()?,
+                size_bytes: number("size_bytes")?,
+                is_whole: fields.contains_key("whole"),
+                restore_until: number("restore_until"),
+                restored: document.content.data.clone(),
+                deleted_at: number("deleted_at"),
+                seen: Some(document.order.clone()),
+            })
+        };
+        read(&document.content.fields).ok_or_else(|| Error::Corrupt(format!("document {}", document.key)))
+    }
+}
+
+impl Inner {
+    /// Where these bytes are if they have left the drives.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
+    pub(crate) async fn cold_copy(&self, id: Option<ColdId>) -> Result<Option<ColdCopy>, Error> {
+        let Some(id) = id else { return Ok(None) };
+        Ok(self.begun_copy(id).await?.filter(|copy| copy.is_whole))
+    }
+
+    /// Whether a tier has the bytes of this record, so that no drive needs its shards.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
+    pub(crate) async fn is_cold(&self, record: &Record) -> Result<bool, Error> {
+        Ok(record.bucket != BucketId::SYSTEM && self.cold_copy(ColdId::of(record)).await?.is_some())
+    }
+
+    /// The copy, whole or not.
+    pub(super) async fn begun_copy(&self, id: ColdId) -> Result<Option<ColdCopy>, Error> {
+        self.document(&id.document_key()).await?.as_ref().map(ColdCopy::from_document).transpose()
+    }
+
+    /// Writes the document, unless it was changed since it was read.
+    pub(super) async fn swap_copy(&self, copy: ColdCopy) -> Result<ColdCopy, Error> {
+        let order = self.swap_document(&copy.id.document_key(), copy.seen.as_ref(), Some(&copy.to_content())).await?;
+        Ok(ColdCopy { seen: Some(order), ..copy })
+    }
+
+    pub(super) async fn delete_chunks(&self, copy: &ColdCopy) -> Result<(), Error> {
+        for chunk in copy.chunks() {
+            self.tiers.delete(&copy.class, &chunk.name()).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,147 @@
+//! [`TierKeeper`]: checks that the tiers work, carries out restores, and once a day sweeps all cold copies.
+
+use super::{ColdCopy, ColdId, Restore};
+use crate::entropy;
+use crate::lifecycle::midnight_after;
+use crate::object::blob::BlobSet;
+use crate::object::document::SystemDocument;
+use crate::object::{Error, Objects};
+use crate::record::{BucketId, COLD_COPIES};
+use bytes::Bytes;
+use futures::stream::{self, StreamExt};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+/// Pause before something that failed is tried again.
+const AGAIN: Duration = Duration::from_secs(30);
+/// How long the chunks of a deleted version stay at least, for those who still read them.
+const GRACE_MILLIS: u64 = 12 * 3_600_000;
+const RESTORES_AT_ONCE: usize = 4;
+
+/// Looks after the tiers of one store.
+pub struct TierKeeper {
+    objects: Objects,
+    /// The object by which it checks a tier. Several stores may share one.
+    canary: String,
+}
+
+impl TierKeeper {
+    pub fn new(objects: Objects) -> Self {
+        TierKeeper { objects, canary: format!("canary-{}", entropy::id().as_simple()) }
+    }
+
+    /// Works until `stop` is cancelled. It may be dropped at any time.
+    pub async fn run(&self, stop: &CancellationToken) {
+        let tiers = &self.objects.0.tiers;
+        let checks = async {
+            self.check(|_| true).await;
+            loop {
+                sleep(AGAIN).await;
+                self.check(|class| tiers.troubles.has(class)).await;
+            }
+        };
+        let restores = async {
+            loop {
+                tiers.restores.asked.notified().await;
+                if !self.restore().await {
+                    sleep(AGAIN).await;
+                }
+            }
+        };
+        let sweeps = async {
+            let mut swept = None;
+            loop {
+                let day = Some(midnight_after(self.objects.now_millis(), 0));
+                if swept != day && self.objects.clock_doubt().is_none() && self.sweep().await.is_ok() {
+                    swept = day;
+                }
+                sleep(AGAIN).await;
+            }
+        };
+        stop.run_until_cancelled(async { tokio::join!(checks, restores, sweeps) }).await;
+    }
+
+    /// Writes, reads and deletes a small object in the chosen tiers. The health of the store shows the outcome.
+    pub async fn check(&self, is_chosen: impl Fn(&str) -> bool) {
+        let tiers = &self.objects.0.tiers;
+        let chosen: Vec<&str> = tiers.classes().filter(|class| is_chosen(class)).collect();
+        for class in chosen {
+            let written = tiers.put_checked(class, &self.canary, Bytes::from_static(b"isthmus")).await;
+            if written.is_ok() && tiers.delete(class, &self.canary).await.is_ok() {
+                tiers.troubles.note(class, None);
+            }
+        }
+    }
+
+    /// Carries out the restores that wait. `false`: some failed, and wait again.
+    pub async fn restore(&self) -> bool {
+        let queue = &self.objects.0.tiers.restores;
+        let fetch = async |id| (id, self.objects.fetch(id).await);
+        let mut fetches = stream::iter(queue.take()).map(fetch).buffer_unordered(RESTORES_AT_ONCE).boxed();
+        let mut is_done = true;
+        while let Some((id, fetched)) = fetches.next().await {
+            if let Err(err) = fetched {
+                tracing::debug!(%id, %err, "A version is restored later.");
+                queue.add(id);
+                is_done = false;
+            }
+        }
+        is_done
+    }
+
+    /// Looks at every cold copy: deletes those of deleted versions, ends restores whose days are over, and repeats what a
+    /// restart or an absent drive left undone.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]: they cannot be listed.
+    pub async fn sweep(&self) -> Result<(), Error> {
+        let mut after = None;
+        loop {
+            let begun = Instant::now();
+            let (documents, through) = self.objects.0.documents_after(COLD_COPIES, after.as_deref()).await?;
+            let buckets = if documents.is_empty() { Vec::new() } else { self.objects.buckets().await? };
+            let keep_purged = buckets.iter().filter(|bucket| bucket.keeps_purged()).map(|bucket| bucket.id).collect();
+            for document in &documents {
+                if let Err(err) = self.tend(document, &keep_purged).await {
+                    tracing::debug!(document = document.key, %err, "A cold copy is left to the next sweep.");
+                }
+            }
+            let Some(through) = through else { return Ok(()) };
+            after = Some(through);
+            // Clients come first: this takes a quarter of the time.
+            sleep(begun.elapsed() * 3).await;
+        }
+    }
+
+    async fn tend(&self, document: &SystemDocument, keep_purged: &BTreeSet<BucketId>) -> Result<(), Error> {
+        let (inner, now) = (&self.objects.0, self.objects.now_millis());
+        let mut copy = ColdCopy::from_document(document)?;
+        if copy.restore_until.is_some_and(|until| until <= now) {
+            copy = inner.swap_copy(ColdCopy { restore_until: None, restored: BlobSet::default(), ..copy }).await?;
+        }
+        let record = inner.read_one(copy.bucket, &copy.key, copy.version).await?.map(|(record, _)| record);
+        let is_same = record.as_ref().and_then(ColdId::of) == Some(copy.id);
+        let is_overwritten = copy.version.is_null() && !is_same;
+        let needed = record.filter(|r| !is_overwritten && (r.version.is_live() || keep_purged.contains(&r.bucket)));
+        match (needed, copy.deleted_at) {
+            (None, None) => drop(inner.swap_copy(ColdCopy { deleted_at: Some(now), ..copy }).await?),
+            (None, Some(at)) if now >= at + GRACE_MILLIS => {
+                inner.delete_chunks(&copy).await?;
+                inner.delete_document(document).await?;
+            }
+            // The delete turned out to be void.
+            (Some(_), Some(_)) => drop(inner.swap_copy(ColdCopy { deleted_at: None, ..copy }).await?),
+            (Some(record), None) if copy.is_whole && is_same => {
+                inner.tiers.get(&copy.class)?;
+                inner.release_shards(&record).await;
+                if copy.restore() == Some(Restore::Ongoing) {
+                    inner.tiers.restores.add(copy.id);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}

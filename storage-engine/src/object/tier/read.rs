@@ -1,0 +1,46 @@
+//! Reads the bytes of a version wherever they are: on the drives, in a tier, or in a restored copy.
+use super::ColdCopy;
+use super::chunk::{Chunk, chunks};
+use crate::object::{Body, Error, Objects};
+use crate::record::Record;
+use bytes::Bytes;
+use futures::future::ready;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use std::io;
+use std::ops::Range;
+
+/// Chunks read at the same time per reader: the one it takes and the next.
+const CHUNKS_AT_ONCE: usize = 2;
+
+impl Objects {
+    /// The bytes `range` of a record as they are stored, every block verified.
+    pub(in crate::object) fn read_stored(&self, record: &Record, cold: Option<&ColdCopy>, range: Range<u64>) -> Body {
+        match cold {
+            None => self.0.read_blobs(record, range),
+            Some(copy) if copy.restored.blobs.is_empty() => self.read_cold(copy, range),
+            Some(ColdCopy { restored, .. }) => {
+                let record = Record { blobs: restored.blobs.clone(), missing: restored.missing, ..record.clone() };
+                self.0.read_blobs(&record, range)
+            }
+        }
+    }
+
+    pub(super) fn read_cold(&self, copy: &ColdCopy, range: Range<u64>) -> Body {
+        let (objects, class) = (self.clone(), copy.class.clone());
+        stream::iter(chunks(copy.id, copy.size_bytes, range))
+            .map(move |chunk| objects.clone().read_chunk(class.clone(), chunk))
+            .buffered(CHUNKS_AT_ONCE)
+            // Nothing may follow an error: a reader that went on would get bytes with a gap.
+            .scan(false, |ended, read| ready((!std::mem::replace(ended, read.is_err())).then_some(read)))
+            .map_err(io::Error::other)
+            .map_ok(|blocks| stream::iter(blocks).map(Ok))
+            .try_flatten()
+            .boxed()
+    }
+
+    async fn read_chunk(self, class: String, chunk: Chunk) -> Result<Vec<Bytes>, Error> {
+        let (tiers, name) = (&self.0.tiers, chunk.name());
+        let stored = tiers.get(&class)?.get(&name, chunk.stored()).await.map_err(|why| tiers.failed(&class, &why))?;
+        chunk.verify(stored).ok_or_else(|| tiers.failed(&class, &format!("its object {name} is damaged")))
+    }
+}

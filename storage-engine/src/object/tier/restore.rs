@@ -1,0 +1,65 @@
+//! Restores: a copy of cold bytes on the drives, for some days. The document of the cold copy owns its blob, so it is healed
+//! and freed like any other.
+use super::{ColdCopy, ColdId, Restore};
+use crate::lifecycle::midnight_after;
+use crate::object::document::{RACES_MAX, is_race};
+use crate::object::{BodyClaims, Error, Objects};
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+use tokio::sync::Notify;
+
+/// Restores that wait for the keeper. After a restart it finds them in their documents.
+#[derive(Default)]
+pub(super) struct RestoreQueue {
+    waiting: Mutex<BTreeSet<ColdId>>,
+    pub(super) asked: Notify,
+}
+
+impl RestoreQueue {
+    pub(super) fn add(&self, id: ColdId) {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
+        self.asked.notify_one();
+    }
+
+    pub(super) fn take(&self) -> BTreeSet<ColdId> {
+        std::mem::take(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl Objects {
+    /// Asks for a copy on the drives until the midnight after so many days. One that is there gets this new end.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`], [`Error::Full`]: it may still take effect.
+    pub async fn restore(&self, cold: &ColdCopy, days: u32) -> Result<(), Error> {
+        let restore_until = Some(midnight_after(self.now_millis(), days));
+        self.change_copy(cold.id, |copy| ColdCopy { restore_until, ..copy }).await?;
+        self.0.tiers.restores.add(cold.id);
+        Ok(())
+    }
+
+    /// Brings the bytes to the drives, if that is asked for and not done.
+    pub(super) async fn fetch(&self, id: ColdId) -> Result<(), Error> {
+        let copy = self.0.cold_copy(Some(id)).await?;
+        let Some(copy) = copy.filter(|copy| copy.restore() == Some(Restore::Ongoing)) else { return Ok(()) };
+        let expect = BodyClaims { size_bytes: Some(copy.size_bytes), is_replica: true, ..BodyClaims::default() };
+        let stored = self.0.store_body(self.read_cold(&copy, 0..copy.size_bytes), expect, None).await?;
+        let keep = |now: ColdCopy| ColdCopy {
+            restored: stored.data.clone(),
+            restore_until: now.restore_until.or(copy.restore_until),
+            ..now
+        };
+        self.change_copy(id, keep).await
+    }
+
+    async fn change_copy(&self, id: ColdId, change: impl Fn(ColdCopy) -> ColdCopy) -> Result<(), Error> {
+        for _ in 0..RACES_MAX {
+            let copy = self.0.cold_copy(Some(id)).await?.ok_or(Error::NoSuchVersion)?;
+            match self.0.swap_copy(change(copy)).await {
+                Err(err) if is_race(&err) => {}
+                swapped => return swapped.map(drop),
+            }
+        }
+        Err(Error::Unavailable("the restore is changed all the time".into()))
+    }
+}

@@ -1,0 +1,58 @@
+//! Moves the bytes of one version to a tier.
+//!
+//! A crash may come after any step: the document is written first, so that the keeper finds every chunk; it says "whole" only
+//! after the last chunk was checked; and only then do the drives let their shards go.
+use super::{ColdCopy, ColdId};
+use crate::object::{Bucket, Error, Inner};
+use crate::record::Record;
+use bytes::Bytes;
+use futures::TryStreamExt;
+use futures::future::join_all;
+
+impl Inner {
+    /// Moves the bytes of a record to the tier of this class, unless some tier has them.
+    ///
+    /// # Errors
+    /// [`Error::Tier`], or those of the drives. The version can be read as before.
+    pub(in crate::object) async fn transition(
+        &self,
+        bucket: &Bucket,
+        record: &Record,
+        class: &str,
+    ) -> Result<(), Error> {
+        let Some(id) = ColdId::of(record) else { return Ok(()) };
+        let _pin = self.pins.keep_all(&record.blobs);
+        let begun = self.begun_copy(id).await?;
+        if begun.as_ref().is_some_and(|copy| copy.is_whole) {
+            return Ok(());
+        }
+        if !self.bucket_by_name(&bucket.name).await?.uses_tiers {
+            let mark = |bucket: &mut Bucket| {
+                bucket.uses_tiers = true;
+                Ok(())
+            };
+            self.change_bucket(&bucket.name, mark).await?;
+        }
+        let seen = begun.as_ref().and_then(|copy| copy.seen.clone());
+        let copy = self.swap_copy(ColdCopy { seen, ..ColdCopy::new(id, record, class) }).await?;
+        if let Some(former) = begun.filter(|former| former.class != class && self.tiers.has(&former.class)) {
+            // The rule names another tier than at the last attempt, perhaps because that one does not work.
+            drop(self.delete_chunks(&former).await);
+        }
+        for chunk in copy.chunks() {
+            let read: Vec<Bytes> =
+                self.read_blobs(record, chunk.bytes.clone()).try_collect().await.map_err(Error::Body)?;
+            let stored = chunk.frame(&read.concat());
+            drop(read);
+            self.tiers.put_checked(class, &chunk.name(), stored).await?;
+        }
+        self.swap_copy(ColdCopy { is_whole: true, ..copy }).await?;
+        self.release_shards(record).await;
+        Ok(())
+    }
+
+    /// Tells the drives that a tier has these bytes. The keeper repeats it for a drive that was away or has forgotten it.
+    pub(super) async fn release_shards(&self, record: &Record) {
+        join_all(self.drives.iter().map(|drive| drive.release_blobs(record))).await;
+    }
+}

@@ -1,0 +1,38 @@
+//! [`Troubles`]: why work in the background fails at the moment. The health of the store shows it.
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// One sentence for each thing that fails, by its name.
+#[derive(Default)]
+pub(crate) struct Troubles(Mutex<BTreeMap<String, String>>);
+
+impl Troubles {
+    /// Notes why something fails, or that it works (`None`). Logs when that changes.
+    pub(crate) fn note(&self, name: &str, why: Option<String>) {
+        let before = match &why {
+            Some(why) => self.lock().insert(name.to_owned(), why.clone()),
+            None => self.lock().remove(name),
+        };
+        match (before, why) {
+            (None, Some(why)) => tracing::warn!(name, why, "Work in the background fails. It is tried again."),
+            (Some(_), None) => tracing::info!(name, "Work in the background succeeds again."),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.lock().contains_key(name)
+    }
+
+    pub(crate) fn retain(&self, stays: impl Fn(&str) -> bool) {
+        self.lock().retain(|name, _| stays(name));
+    }
+
+    pub(crate) fn sentences(&self) -> Vec<String> {
+        self.lock().values().cloned().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,170 @@
+//! Inventories: lists of a bucket that the store writes into another bucket every day or week. This file sets and shows their
+//! configurations, `row` makes their lines, and `writer` writes them.
+//!
+//! Source: Amazon S3 API Reference, `PutBucketInventoryConfiguration`; User Guide, "Locating your inventory list".
+mod row;
+mod writer;
+
+pub use writer::InventoryWriter;
+
+use super::access::sender;
+use super::door::FrontDoor;
+use super::named;
+use crate::object::{DocumentKind, Error};
+use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+const KIND: DocumentKind = DocumentKind::Inventories;
+const ARN: &str = "arn:aws:s3:::";
+/// With the rest of its name, a file below such a prefix still has a valid key.
+const PREFIX_BYTES_MAX: usize = 512;
+
+/// One configuration, as it is kept.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Inventory {
+    is_enabled: bool,
+    is_weekly: bool,
+    has_all_versions: bool,
+    /// It lists the keys with this prefix.
+    prefix: Option<String>,
+    /// The optional columns.
+    fields: Vec<String>,
+    destination: String,
+    /// A bucket that is made again under that name may be somebody else's.
+    destination_id: Uuid,
+    destination_prefix: Option<String>,
+    destination_owner: Option<String>,
+    is_encrypted: bool,
+    /// `None`: the newest master key.
+    master_key: Option<String>,
+    /// When the last list was begun, in Unix milliseconds.
+    written_millis: Option<u64>,
+}
+
+impl Inventory {
+    /// What the keys of its files begin with.
+    fn folder(&self, bucket: &str, id: &str) -> String {
+        match self.destination_prefix.as_deref().unwrap_or_default().trim_end_matches('/') {
+            "" => format!("{bucket}/{id}/"),
+            prefix => format!("{prefix}/{bucket}/{id}/"),
+        }
+    }
+}
+
+pub async fn get(
+    door: &FrontDoor,
+    request: S3Request<dto::GetBucketInventoryConfigurationInput>,
+) -> S3Result<S3Response<dto::GetBucketInventoryConfigurationOutput>> {
+    let input = request.input;
+    let held = named::one(door, &input.bucket, KIND, &input.id).await?;
+    Ok(S3Response::new(dto::GetBucketInventoryConfigurationOutput {
+        inventory_configuration: Some(shown(input.id, held)),
+    }))
+}
+
+pub async fn list(
+    door: &FrontDoor,
+    request: S3Request<dto::ListBucketInventoryConfigurationsInput>,
+) -> S3Result<S3Response<dto::ListBucketInventoryConfigurationsOutput>> {
+    let all = named::all(door, &request.input.bucket, KIND).await?;
+    Ok(S3Response::new(dto::ListBucketInventoryConfigurationsOutput {
+        inventory_configuration_list: Some(all.into_iter().map(|(id, held)| shown(id, held)).collect()),
+        is_truncated: Some(false),
+        ..Default::default()
+    }))
+}
+
+pub async fn set(
+    door: &FrontDoor,
+    request: S3Request<dto::PutBucketInventoryConfigurationInput>,
+) -> S3Result<S3Response<dto::PutBucketInventoryConfigurationOutput>> {
+    let dto::PutBucketInventoryConfigurationInput { bucket, id, inventory_configuration: asked, .. } = request.input;
+    named::check_id(&id, &asked.id)?;
+    let mut inventory = read(asked)?;
+    let to = &inventory.destination;
+    inventory.destination_id = match door.objects.bucket(to).await {
+        Err(Error::NoSuchBucket(_)) => {
+            return Err(s3_error!(InvalidArgument, "The destination {to} is no bucket of this store; make it first."));
+        }
+        found => found.map_err(|e| door.unread(e))?.id.0,
+    };
+    // The store writes the files, but only where the sender could.
+    let rules = door.rules(to).await?;
+    sender(&request.extensions)?.may_under(Some(&rules), "s3:PutObject", to, &inventory.folder(&bucket, &id))?;
+    if inventory.destination_owner.as_ref().is_some_and(|owner| owner != door.owner_of(&rules)) {
+        return Err(s3_error!(InvalidArgument, "AccountId is not the user who owns {to}; leave it out."));
+    }
+    if inventory.is_encrypted {
+        door.objects.keys().check().map_err(|e| door.fail(e.into()))?;
+    }
+    named::set(door, &bucket, KIND, &id, inventory).await?;
+    Ok(S3Response::new(Default::default()))
+}
+
+pub async fn clear(
+    door: &FrontDoor,
+    request: S3Request<dto::DeleteBucketInventoryConfigurationInput>,
+) -> S3Result<S3Response<dto::DeleteBucketInventoryConfigurationOutput>> {
+    let input = request.input;
+    named::remove(door, &input.bucket, KIND, &input.id).await?;
+    Ok(S3Response::new(Default::default()))
+}
+
+fn read(asked: dto::InventoryConfiguration) -> S3Result<Inventory> {
+    let to = asked.destination.s3_bucket_destination;
+    if to.format.as_str() != dto::InventoryFormat::CSV {
+        return Err(s3_error!(NotImplemented, "Inventories are written as CSV only."));
+    }
+    if to.prefix.as_ref().is_some_and(|prefix| prefix.len() > PREFIX_BYTES_MAX) {
+        return Err(s3_error!(InvalidArgument, "The prefix of the destination has at most {PREFIX_BYTES_MAX} bytes."));
+    }
+    let fields: Vec<String> = asked.optional_fields.iter().flatten().map(|field| field.as_str().to_owned()).collect();
+    let known = row::OPTIONAL.map(|(name, _)| name);
+    if let Some(field) = fields.iter().find(|field| !known.contains(&field.as_str())) {
+        return Err(s3_error!(NotImplemented, "Inventories lack the field {field}. They have: {}.", known.join(", ")));
+    }
+    let is = |said: &str, this: &str, other: &str| match said == this || said == other {
+        true => Ok(said == this),
+        false => Err(s3_error!(MalformedXML, "Write {this} or {other} instead of {said}.")),
+    };
+    Ok(Inventory {
+        is_enabled: asked.is_enabled,
+        is_weekly: is(asked.schedule.frequency.as_str(), "Weekly", "Daily")?,
+        has_all_versions: is(asked.included_object_versions.as_str(), "All", "Current")?,
+        prefix: asked.filter.map(|filter| filter.prefix),
+        fields,
+        destination: to.bucket.trim_start_matches(ARN).to_owned(),
+        destination_prefix: to.prefix,
+        destination_owner: to.account_id,
+        is_encrypted: to.encryption.is_some(),
+        master_key: to.encryption.and_then(|how| how.ssekms).map(|kms| kms.key_id),
+        ..Inventory::default()
+    })
+}
+
+fn shown(id: String, held: Inventory) -> dto::InventoryConfiguration {
+    let encryption = dto::InventoryEncryption {
+        sses3: held.master_key.is_none().then(dto::SSES3::default),
+        ssekms: held.master_key.map(|key_id| dto::SSEKMS { key_id }),
+    };
+    let s3_bucket_destination = dto::InventoryS3BucketDestination {
+        account_id: held.destination_owner,
+        bucket: format!("{ARN}{}", held.destination),
+        encryption: held.is_encrypted.then_some(encryption),
+        format: dto::InventoryFormat::from_static(dto::InventoryFormat::CSV),
+        prefix: held.destination_prefix,
+    };
+    let versions = if held.has_all_versions { "All" } else { "Current" };
+    let frequency = dto::InventoryFrequency::from_static(if held.is_weekly { "Weekly" } else { "Daily" });
+    dto::InventoryConfiguration {
+        id,
+        is_enabled: held.is_enabled,
+        destination: dto::InventoryDestination { s3_bucket_destination },
+        filter: held.prefix.map(|prefix| dto::InventoryFilter { prefix }),
+        included_object_versions: dto::InventoryIncludedObjectVersions::from_static(versions),
+        optional_fields: (!held.fields.is_empty()).then(|| held.fields.into_iter().map(Into::into).collect()),
+        schedule: dto::InventorySchedule { frequency },
+    }
+}

@@ -1,0 +1,66 @@
+//! Configurations of which a bucket has several, each under an id: inventories and request metrics. One document of the bucket
+//! holds all of a kind, as JSON.
+use super::door::FrontDoor;
+use super::error::custom;
+use crate::object::DocumentKind;
+use hyper::StatusCode;
+use s3s::{S3Result, s3_error};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// Most of one kind in a bucket; so many fit one page of their list.
+const COUNT_MAX: usize = 100;
+const ID_BYTES_MAX: usize = 64;
+
+/// The configurations in the text of a document.
+pub fn read<T: DeserializeOwned>(text: Option<&str>) -> BTreeMap<String, T> {
+    text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+}
+
+pub async fn all<T: DeserializeOwned>(
+    door: &FrontDoor,
+    bucket: &str,
+    kind: DocumentKind,
+) -> S3Result<BTreeMap<String, T>> {
+    Ok(read(door.objects.bucket_document(bucket, kind).await.map_err(|e| door.unread(e))?.as_deref()))
+}
+
+pub async fn one<T: DeserializeOwned>(door: &FrontDoor, bucket: &str, kind: DocumentKind, id: &str) -> S3Result<T> {
+    let absent = || custom("NoSuchConfiguration", StatusCode::NOT_FOUND, "The specified configuration does not exist.");
+    all(door, bucket, kind).await?.remove(id).ok_or_else(absent)
+}
+
+/// Checks the id, which a request names in its query and again in its document.
+pub fn check_id(id: &str, in_document: &str) -> S3Result<()> {
+    let is_plain = id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    if !is_plain || !(1..=ID_BYTES_MAX).contains(&id.len()) {
+        return Err(s3_error!(InvalidArgument, "An id has 1 to {ID_BYTES_MAX} letters, digits, dots, - and _."));
+    }
+    if id == in_document { Ok(()) } else { Err(s3_error!(InvalidArgument, "The document has another Id than {id}.")) }
+}
+
+pub async fn set(door: &FrontDoor, bucket: &str, kind: DocumentKind, id: &str, value: impl Serialize) -> S3Result<()> {
+    if all::<Value>(door, bucket, kind).await?.keys().filter(|other| *other != id).count() >= COUNT_MAX {
+        let why = format!("A bucket has at most {COUNT_MAX} such configurations; delete one.");
+        return Err(custom("TooManyConfigurations", StatusCode::BAD_REQUEST, why));
+    }
+    let value = json!(value);
+    change(door, bucket, kind, id, Some(value)).await
+}
+
+pub async fn remove(door: &FrontDoor, bucket: &str, kind: DocumentKind, id: &str) -> S3Result<()> {
+    one::<Value>(door, bucket, kind, id).await?;
+    change(door, bucket, kind, id, None).await
+}
+
+async fn change(door: &FrontDoor, bucket: &str, kind: DocumentKind, id: &str, value: Option<Value>) -> S3Result<()> {
+    let edit = |text: Option<&str>| {
+        let mut all = read::<Value>(text);
+        all.remove(id);
+        all.extend(value.clone().map(|value| (id.to_owned(), value)));
+        Some(json!(all).to_string())
+    };
+    door.book.change(&door.objects, bucket, kind, &edit).await.map_err(|e| door.fail(e))
+}

@@ -1,0 +1,107 @@
+//! Request metrics of buckets: a client names a prefix, and the store counts the requests and bytes under it. They appear
+//! among its other metrics, where S3 would send them to CloudWatch.
+//!
+//! Source: Amazon S3 API Reference, `PutBucketMetricsConfiguration`.
+use super::door::FrontDoor;
+use super::named;
+use super::rules::BucketRules;
+use crate::metrics::Metrics;
+use crate::object::DocumentKind;
+use hyper::HeaderMap;
+use hyper::body::Body as _;
+use s3s::{HttpResponse, S3Request, S3Response, S3Result, dto, s3_error};
+
+const KIND: DocumentKind = DocumentKind::RequestMetrics;
+
+/// A request that some filters of its bucket cover.
+pub struct CountedRequest {
+    bucket: String,
+    filters: Vec<String>,
+    operation: String,
+    body_bytes: u64,
+}
+
+impl CountedRequest {
+    /// `None`: no filter covers it. A request without a key only counts for the whole bucket.
+    pub fn of(
+        rules: &BucketRules,
+        operation: &str,
+        bucket: &str,
+        key: Option<&str>,
+        headers: &HeaderMap,
+    ) -> Option<Self> {
+        let covering = rules.counted.iter().filter(|(_, prefix)| key.unwrap_or_default().starts_with(*prefix));
+        let filters: Vec<String> = covering.map(|(id, _)| id.clone()).collect();
+        // These drop counts, and would bring them back at once.
+        let forgets = matches!(operation, "DeleteBucket" | "DeleteBucketMetricsConfiguration");
+        (!filters.is_empty() && !forgets).then(|| CountedRequest {
+            bucket: bucket.to_owned(),
+            filters,
+            operation: operation.to_owned(),
+            body_bytes: length(headers).unwrap_or(0),
+        })
+    }
+
+    /// Counts it. Bytes count only if it succeeded, and as they were announced.
+    pub fn count(&self, metrics: &Metrics, response: &HttpResponse) {
+        let answered = || response.body().size_hint().exact().or(length(response.headers())).unwrap_or(0);
+        let bytes = if response.status().is_success() { (self.body_bytes, answered()) } else { (0, 0) };
+        for filter in &self.filters {
+            metrics.filters.count(&self.bucket, filter, &self.operation, response.status().as_u16(), bytes);
+        }
+    }
+}
+
+fn length(headers: &HeaderMap) -> Option<u64> {
+    headers.get("x-amz-decoded-content-length").or(headers.get("content-length"))?.to_str().ok()?.parse().ok()
+}
+
+pub async fn get(
+    door: &FrontDoor,
+    request: S3Request<dto::GetBucketMetricsConfigurationInput>,
+) -> S3Result<S3Response<dto::GetBucketMetricsConfigurationOutput>> {
+    let input = request.input;
+    let held = named::one(door, &input.bucket, KIND, &input.id).await?;
+    Ok(S3Response::new(dto::GetBucketMetricsConfigurationOutput { metrics_configuration: Some(shown(input.id, held)) }))
+}
+
+pub async fn list(
+    door: &FrontDoor,
+    request: S3Request<dto::ListBucketMetricsConfigurationsInput>,
+) -> S3Result<S3Response<dto::ListBucketMetricsConfigurationsOutput>> {
+    let all = named::all(door, &request.input.bucket, KIND).await?;
+    Ok(S3Response::new(dto::ListBucketMetricsConfigurationsOutput {
+        metrics_configuration_list: Some(all.into_iter().map(|(id, held)| shown(id, held)).collect()),
+        is_truncated: Some(false),
+        ..Default::default()
+    }))
+}
+
+pub async fn set(
+    door: &FrontDoor,
+    request: S3Request<dto::PutBucketMetricsConfigurationInput>,
+) -> S3Result<S3Response<dto::PutBucketMetricsConfigurationOutput>> {
+    let dto::PutBucketMetricsConfigurationInput { bucket, id, metrics_configuration: asked, .. } = request.input;
+    named::check_id(&id, &asked.id)?;
+    let prefix = match asked.filter {
+        None => String::new(),
+        Some(dto::MetricsFilter::Prefix(prefix)) => prefix,
+        Some(_) => return Err(s3_error!(NotImplemented, "Request metrics are filtered by a prefix alone.")),
+    };
+    named::set(door, &bucket, KIND, &id, prefix).await?;
+    Ok(S3Response::new(Default::default()))
+}
+
+pub async fn clear(
+    door: &FrontDoor,
+    request: S3Request<dto::DeleteBucketMetricsConfigurationInput>,
+) -> S3Result<S3Response<dto::DeleteBucketMetricsConfigurationOutput>> {
+    let input = request.input;
+    named::remove(door, &input.bucket, KIND, &input.id).await?;
+    door.metrics.filters.forget(&input.bucket, Some(&input.id));
+    Ok(S3Response::new(Default::default()))
+}
+
+fn shown(id: String, prefix: String) -> dto::MetricsConfiguration {
+    dto::MetricsConfiguration { id, filter: (!prefix.is_empty()).then_some(dto::MetricsFilter::Prefix(prefix)) }
+}

@@ -1,0 +1,55 @@
+//! RestoreObject, and how clients see a restore. An object in a tier can be read without one; with one it is read from the
+//! drives.
+//!
+//! Source: Amazon S3 API Reference, `RestoreObject`; `HeadObject`, `x-amz-restore`.
+use super::door::{FrontDoor, timestamp};
+use super::read::http_date;
+use crate::object::{ColdCopy, Restore};
+use hyper::StatusCode;
+use s3s::dto::{RestoreObjectInput, RestoreObjectOutput, RestoreStatus};
+use s3s::{S3Request, S3Response, S3Result, s3_error};
+
+const DAYS_MAX: u32 = 30_000;
+
+pub async fn begin(
+    door: &FrontDoor,
+    request: S3Request<RestoreObjectInput>,
+) -> S3Result<S3Response<RestoreObjectOutput>> {
+    let RestoreObjectInput { bucket, key, version_id, restore_request, .. } = request.input;
+    let asked = restore_request.unwrap_or_default();
+    if asked.select_parameters.is_some() || asked.output_location.is_some() {
+        return Err(s3_error!(NotImplemented, "A restore cannot select from an object or write elsewhere."));
+    }
+    let days = asked.days.and_then(|days| u32::try_from(days).ok()).filter(|days| (1..=DAYS_MAX).contains(days));
+    let days = days.ok_or_else(|| s3_error!(InvalidArgument, "A restore needs Days, from 1 to {DAYS_MAX}."))?;
+    let Some(cold) = door.open(&bucket, &key, version_id.as_deref()).await?.cold else {
+        return Err(s3_error!(InvalidObjectState, "The object is in no tier, so there is nothing to restore."));
+    };
+    if cold.restore() == Some(Restore::Ongoing) {
+        return Err(s3_error!(RestoreAlreadyInProgress, "Object restore is already in progress."));
+    }
+    door.objects.restore(&cold, days).await.map_err(|e| door.fail(e))?;
+    let mut response = S3Response::new(RestoreObjectOutput::default());
+    if cold.restore().is_none() {
+        // The codec always answers 200; the gate puts this status in its place.
+        response.extensions.insert(StatusCode::ACCEPTED);
+    }
+    Ok(response)
+}
+
+/// `x-amz-restore` of GET and HEAD.
+pub fn header(cold: &ColdCopy) -> Option<String> {
+    Some(match cold.restore()? {
+        Restore::Ongoing => r#"ongoing-request="true""#.to_owned(),
+        Restore::Until(millis) => format!(r#"ongoing-request="false", expiry-date="{}""#, http_date(millis).ok()?),
+    })
+}
+
+/// The same in lists.
+pub fn status(cold: &ColdCopy) -> Option<RestoreStatus> {
+    let restore_expiry_date = match cold.restore()? {
+        Restore::Ongoing => None,
+        Restore::Until(millis) => Some(timestamp(millis)),
+    };
+    Some(RestoreStatus { is_restore_in_progress: Some(restore_expiry_date.is_none()), restore_expiry_date })
+}
