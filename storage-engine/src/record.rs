@@ -6,7 +6,7 @@ mod tests;
 pub use recent::Recent;
 
 use crate::version::{Ballot, Hlc, Version, VersionId};
-use crate::wire::{self, Fields};
+use crate::wire::{self, Borrowed, Fields};
 use bytes::Bytes;
 use std::fmt;
 use std::ops::Deref;
@@ -174,24 +174,20 @@ impl Record {
     /// # Errors
     /// [`wire::Error`] when the bytes are no record.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
-        let mut f = Fields::parse(bytes)?;
+        let mut f = Borrowed::parse(bytes)?;
         Ok(Record {
-            bucket: BucketId(uuid(&mut f, 1)?),
-            version: Version::from_fields(f.take_fields(2)?.ok_or(wire::Error::Missing(2))?)?,
+            bucket: BucketId(Uuid::from_bytes(f.need_id(1)?)),
+            version: Version::from_bytes(f.take_bytes(2)?.ok_or(wire::Error::Missing(2))?)?,
             ballot: Hlc::from_bits(f.need(3)?),
             tested: f.take::<u64>(4)?.map(Hlc::from_bits),
-            blobs: f
-                .need::<Vec<minicbor::bytes::ByteVec>>(5)?
-                .into_iter()
-                .map(|b| Blob::from_fields(Fields::parse(&b)?))
-                .collect::<Result<_, _>>()?,
+            blobs: f.need_list(5, Blob::from_bytes)?,
             acked: f.need(6)?,
             missing: f.need(7)?,
             pending_since: f.need(8)?,
             traceparent: f.take(9)?,
             settled: f.take(10)?.unwrap_or(false),
             is_late: f.take(11)?.unwrap_or(false),
-            unknown: f,
+            unknown: f.rest(),
         })
     }
 }
@@ -282,21 +278,17 @@ impl Blob {
         }
         f
     }
-    fn from_fields(mut f: Fields) -> Result<Self, wire::Error> {
+    fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
+        let mut f = Borrowed::parse(bytes)?;
         Ok(Blob {
-            id: uuid(&mut f, 1)?,
+            id: Uuid::from_bytes(f.need_id(1)?),
             size_bytes: f.need(2)?,
             k: f.need(3)?,
             m: f.need(4)?,
             first: f.need(5)?,
             stripe_bytes: f.need(6)?,
             seal: f.take_fields(7)?.map(Seal::from_fields).transpose()?,
-            unknown: f,
+            unknown: f.rest(),
         })
     }
-}
-
-fn uuid(f: &mut Fields, key: u32) -> Result<Uuid, wire::Error> {
-    let bytes = f.take_bytes(key)?.ok_or(wire::Error::Missing(key))?;
-    Uuid::from_slice(&bytes).map_err(|_| wire::Error::Malformed(format!("field {key} is no uuid")))
 }

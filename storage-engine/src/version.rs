@@ -15,7 +15,7 @@ pub use encryption::{Encryption, EncryptionMethod};
 pub use guard::{Guards, Purges};
 pub use order::{Ballot, Hlc, Order, Origin, Stamp, VersionId};
 
-use crate::wire::{self, Fields};
+use crate::wire::{self, Borrowed, Fields};
 use std::collections::BTreeMap;
 
 /// What kind of version was born.
@@ -291,14 +291,11 @@ impl Version {
     /// # Errors
     /// [`wire::Error`] when the bytes are not a version; nothing of them is used.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
-        Version::from_fields(Fields::parse(bytes)?)
-    }
-
-    pub(crate) fn from_fields(mut f: Fields) -> Result<Self, wire::Error> {
+        let mut f = Borrowed::parse(bytes)?;
         Ok(Version {
             key: f.need(1)?,
-            id: order::version_id(&mut f, 2)?,
-            birth: f.take_fields(3)?.map(Birth::from_fields).transpose()?,
+            id: VersionId::from_bytes(f.need_id(2)?),
+            birth: f.take_bytes(3)?.map(Birth::from_bytes).transpose()?,
             tags: f.take_fields(4)?.map(Tags::from_fields).transpose()?,
             purges: {
                 let plain = f.take_fields(5)?.map(Stamp::from_fields).transpose()?;
@@ -306,7 +303,7 @@ impl Version {
             },
             later_guards: f.take_fields(6)?.map(Guards::from_fields).transpose()?.unwrap_or_default(),
             access: f.take_fields(8)?.map(AccessList::from_fields).transpose()?,
-            unknown: f,
+            unknown: f.rest(),
         })
     }
 }
@@ -340,7 +337,8 @@ impl Birth {
         }
         f
     }
-    fn from_fields(mut f: Fields) -> Result<Self, wire::Error> {
+    fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
+        let mut f = Borrowed::parse(bytes)?;
         Ok(Birth {
             order: f.take_within(1, Order::take)?.ok_or(wire::Error::Missing(1))?,
             base: f.take_within(2, Order::take)?,
@@ -349,17 +347,13 @@ impl Birth {
             etag: f.need(5)?,
             crc64nvme: f.need(6)?,
             checksums: f.need(7)?,
-            parts: f
-                .need::<Vec<minicbor::bytes::ByteVec>>(8)?
-                .into_iter()
-                .map(|b| Part::from_fields(Fields::parse(&b)?))
-                .collect::<Result<_, _>>()?,
+            parts: f.need_list(8, Part::from_bytes)?,
             headers: f.need(9)?,
             metadata: f.need(10)?,
             guards: f.take_fields(11)?.map(Guards::from_fields).transpose()?.unwrap_or_default(),
             encryption: f.take_fields(12)?.map(Encryption::from_fields).transpose()?,
             made_by: MadeBy(f.take(13)?.unwrap_or_default()),
-            unknown: f,
+            unknown: f.rest(),
         })
     }
 }
@@ -410,14 +404,15 @@ impl Part {
         }
         f
     }
-    fn from_fields(mut f: Fields) -> Result<Self, wire::Error> {
+    fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
+        let mut f = Borrowed::parse(bytes)?;
         Ok(Part {
             number: f.need(1)?,
             size_bytes: f.need(2)?,
             etag: f.need(3)?,
             checksums: f.need(4)?,
             seal: f.take_fields(5)?.map(PartSeal::from_fields).transpose()?,
-            unknown: f,
+            unknown: f.rest(),
         })
     }
 }

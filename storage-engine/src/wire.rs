@@ -5,6 +5,10 @@
 //!
 //! Source of the format: RFC 8949 (CBOR), deterministic encoding (section 4.2): keys ascending,
 //! shortest lengths.
+mod borrowed;
+
+pub use borrowed::Borrowed;
+
 use minicbor::data::Type;
 use minicbor::{Decode, Decoder, Encode, Encoder};
 use std::cmp::Ordering;
@@ -17,8 +21,9 @@ use std::ops::Range;
 /// bytes, before anything else could refuse them.
 const FIELDS_MAX: usize = 4096;
 
-/// Room that is made before a value is encoded, so that the buffer does not grow a few bytes at a time.
-const VALUE_BYTES: usize = 64;
+/// Room that a new map gets, so that most never grow.
+const USUAL_FIELDS: usize = 12;
+const USUAL_BYTES: usize = 384;
 
 /// Why bytes are not the expected fields.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -40,9 +45,12 @@ impl From<minicbor::decode::Error> for Error {
 /// A map from field number to its encoded value; known fields are taken out, the rest stays.
 ///
 /// All values are in one buffer: a record has some thirty fields in nested maps and is encoded for every drive that
-/// holds it.
+/// holds it. The buffer is boxed because every part of a record has a map for unknown fields, which is almost always empty.
 #[derive(Clone, Default)]
-pub struct Fields {
+pub struct Fields(Option<Box<Values>>);
+
+#[derive(Clone)]
+struct Values {
     /// Encoded values, one after another; a field that was taken or replaced leaves a gap.
     bytes: Vec<u8>,
     /// Number of each field and the place of its value, numbers ascending. Readers take from the front, writers add
@@ -56,32 +64,19 @@ impl Fields {
     /// # Errors
     /// [`Error::Malformed`] when the bytes are no map with integer keys or have a tail.
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
-        let mut d = Decoder::new(bytes);
-        let count = d.map()?.ok_or_else(|| Error::Malformed("a map of unknown length".into()))?;
-        if count > FIELDS_MAX as u64 {
-            return Err(Error::Malformed(format!("{count} fields in one map")));
-        }
-        let mut places: Vec<(u32, Range<usize>)> = Vec::with_capacity(bytes.len().min(count as usize));
-        for _ in 0..count {
-            let key = d.u32()?;
-            let start = d.position();
-            skip(&mut d)?;
-            places.push((key, start..d.position()));
-        }
-        if d.position() != bytes.len() {
-            return Err(Error::Malformed("bytes after the map".into()));
-        }
+        let mut places: Vec<(u32, Range<usize>)> = Vec::with_capacity(USUAL_FIELDS);
+        visit(bytes, |key, place| places.push((key, place)))?;
         places.sort_by_key(|(key, _)| *key);
         if let Some(twice) = places.windows(2).find(|pair| pair[0].0 == pair[1].0) {
             return Err(Error::Malformed(format!("field {} stands twice", twice[0].0)));
         }
-        Ok(Fields { bytes: if places.is_empty() { Vec::new() } else { bytes.to_vec() }, places: places.into() })
+        Ok(Fields((!places.is_empty()).then(|| Box::new(Values { bytes: bytes.to_vec(), places: places.into() }))))
     }
 
     /// The map as bytes, keys ascending: equal fields give equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut e = Encoder::new(Vec::with_capacity(8 + self.iter().map(|(_, value)| value.len() + 5).sum::<usize>()));
-        e.map(self.places.len() as u64).expect("a Vec takes every byte");
+        e.map(self.0.as_ref().map_or(0, |values| values.places.len() as u64)).expect("a Vec takes every byte");
         for (key, value) in self.iter() {
             e.u32(key).expect("a Vec takes every byte");
             e.writer_mut().extend_from_slice(value);
@@ -91,7 +86,7 @@ impl Fields {
 
     /// Fields in order, each with its encoded value.
     fn iter(&self) -> impl Iterator<Item = (u32, &[u8])> {
-        self.places.iter().map(|(key, place)| (*key, &self.bytes[place.clone()]))
+        self.0.iter().flat_map(|values| values.places.iter().map(|(key, place)| (*key, &values.bytes[place.clone()])))
     }
 
     /// Puts a field in; an existing one is replaced.
@@ -117,33 +112,33 @@ impl Fields {
     }
 
     fn append(&mut self, key: u32, encode: impl FnOnce(&mut Vec<u8>)) {
-        let start = self.bytes.len();
-        self.bytes.reserve(VALUE_BYTES);
-        encode(&mut self.bytes);
-        let place = start..self.bytes.len();
-        // Writers usually put fields in ascending order, so this is the end.
-        match self.places.back() {
-            Some((last, _)) if *last >= key => match self.find(key) {
-                Ok(at) => self.places[at].1 = place,
-                Err(at) => self.places.insert(at, (key, place)),
-            },
-            _ => self.places.push_back((key, place)),
-        }
-    }
+        let values = self.0.get_or_insert_with(|| {
+            Box::new(Values { bytes: Vec::with_capacity(USUAL_BYTES), places: VecDeque::with_capacity(USUAL_FIELDS) })
+        });
+        let start = values.bytes.len();
 
-    fn find(&self, key: u32) -> Result<usize, usize> {
-        self.places.binary_search_by_key(&key, |(known, _)| *known)
+        encode(&mut values.bytes);
+        let place = start..values.bytes.len();
+        // Writers usually put fields in ascending order, so this is the end.
+        match values.places.back() {
+            Some((last, _)) if *last >= key => match values.find(key) {
+                Ok(at) => values.places[at].1 = place,
+                Err(at) => values.places.insert(at, (key, place)),
+            },
+            _ => values.places.push_back((key, place)),
+        }
     }
 
     /// Takes a field out and reads its encoded value.
     fn remove<T>(&mut self, key: u32, read: impl FnOnce(&[u8]) -> Result<T, Error>) -> Result<Option<T>, Error> {
-        let taken = match self.places.front() {
-            Some((first, _)) if *first == key => self.places.pop_front(),
-            _ => self.find(key).ok().and_then(|at| self.places.remove(at)),
+        let Some(values) = &mut self.0 else { return Ok(None) };
+        let taken = match values.places.front() {
+            Some((first, _)) if *first == key => values.places.pop_front(),
+            _ => values.find(key).ok().and_then(|at| values.places.remove(at)),
         };
         let Some((_, place)) = taken else { return Ok(None) };
-        let found = read(&self.bytes[place]);
-        if self.places.is_empty() {
+        let found = read(&values.bytes[place]);
+        if values.places.is_empty() {
             // The unknown fields live as long as their record; do not keep a buffer of gaps for them.
             *self = Fields::default();
         }
@@ -155,7 +150,7 @@ impl Fields {
     /// # Errors
     /// [`Error::Malformed`] when the field is there with another type.
     pub fn take<T: for<'b> Decode<'b, ()>>(&mut self, key: u32) -> Result<Option<T>, Error> {
-        self.remove(key, |raw| minicbor::decode(raw).map_err(|e| Error::Malformed(format!("field {key}: {e}"))))
+        self.remove(key, |raw| decode(key, raw))
     }
 
     /// Takes a field out that must be there.
@@ -182,25 +177,7 @@ impl Fields {
         self.remove(key, |raw| Fields::parse(byte_string(key, raw)?))
     }
 
-    /// Takes the fields that `take` knows out of nested fields. The others stay under `key` for
-    /// [`put_within`](Self::put_within).
-    ///
-    /// # Errors
-    /// [`Error::Malformed`] when the field does not hold fields, and what `take` returns.
-    pub fn take_within<T>(
-        &mut self,
-        key: u32,
-        take: impl FnOnce(&mut Fields) -> Result<T, Error>,
-    ) -> Result<Option<T>, Error> {
-        let Some(mut inner) = self.take_fields(key)? else { return Ok(None) };
-        let taken = take(&mut inner)?;
-        if !inner.is_empty() {
-            self.put_fields(key, &inner);
-        }
-        Ok(Some(taken))
-    }
-
-    /// Puts nested fields in, beside those that [`take_within`](Self::take_within) left there.
+    /// Puts nested fields in, beside those that [`Borrowed::take_within`] left there.
     pub fn put_within(&mut self, key: u32, put: impl FnOnce(&mut Fields)) {
         let left = self.take_fields(key).expect("only nested fields are left under the number of nested fields");
         let mut inner = left.unwrap_or_default();
@@ -211,17 +188,50 @@ impl Fields {
     /// Joins the fields of `other` in: for a field on both sides the greater bytes win.
     pub fn join(&mut self, other: &Fields) {
         for (key, theirs) in other.iter() {
-            match self.find(key) {
-                Ok(at) if self.bytes[self.places[at].1.clone()] >= *theirs => {}
-                _ => self.append(key, |bytes| bytes.extend_from_slice(theirs)),
+            let ours =
+                self.0.as_ref().and_then(|values| Some(&values.bytes[values.places[values.find(key).ok()?].1.clone()]));
+            if ours < Some(theirs) {
+                self.append(key, |bytes| bytes.extend_from_slice(theirs));
             }
         }
     }
 
     /// Whether nothing is left.
     pub fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.0.is_none()
     }
+}
+
+impl Values {
+    fn find(&self, key: u32) -> Result<usize, usize> {
+        self.places.binary_search_by_key(&key, |(known, _)| *known)
+    }
+}
+
+/// Shows each field of the one map that fills `bytes`, with the place of its value.
+fn visit(bytes: &[u8], mut see: impl FnMut(u32, Range<usize>)) -> Result<(), Error> {
+    let mut d = Decoder::new(bytes);
+    let count = d.map()?.ok_or_else(|| Error::Malformed("a map of unknown length".into()))?;
+    if count > FIELDS_MAX as u64 {
+        return Err(Error::Malformed(format!("{count} fields in one map")));
+    }
+    for _ in 0..count {
+        let key = match bytes.get(d.position()) {
+            Some(small @ 0x00..=0x17) => {
+                d.set_position(d.position() + 1);
+                u32::from(*small)
+            }
+            _ => d.u32()?,
+        };
+        let start = d.position();
+        skip(&mut d)?;
+        see(key, start..d.position());
+    }
+    if d.position() == bytes.len() { Ok(()) } else { Err(Error::Malformed("bytes after the map".into())) }
+}
+
+fn decode<'b, T: Decode<'b, ()>>(key: u32, raw: &'b [u8]) -> Result<T, Error> {
+    minicbor::decode(raw).map_err(|e| Error::Malformed(format!("field {key}: {e}")))
 }
 
 /// Passes over one value. Most have a length that their first byte tells (RFC 8949, appendix B), which is much faster
@@ -231,7 +241,9 @@ fn skip(d: &mut Decoder<'_>) -> Result<(), Error> {
         // Small numbers, the empty map, false and true.
         Some(0x00..=0x17 | 0xa0 | 0xf4 | 0xf5) => 1,
         Some(number @ 0x18..=0x1b) => 1 + (1 << (number - 0x18)),
-        Some(0x40..=0x5b) => return Ok(d.bytes().map(drop)?),
+        Some(short @ 0x40..=0x57) => 1 + usize::from(short - 0x40),
+        Some(0x58..=0x5b) => return Ok(d.bytes().map(drop)?),
+        Some(0x60..=0x7b) => return Ok(d.str().map(drop)?),
         _ => return Ok(d.skip()?),
     };
     match d.position() + length {

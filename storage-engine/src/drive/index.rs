@@ -4,6 +4,7 @@
 //! which they are complete is written with them in one batch. The index is never synced: a lost end is replayed.
 //! [`RowTable`] is the ordered map below it: `layers` over fjall for files, `MemoryTable` for tests. Only the
 //! committer writes.
+mod filter;
 pub mod heads;
 pub mod key;
 pub mod layers;
@@ -134,7 +135,7 @@ impl Index {
         let start = rows::prefix_of_keys(bucket, prefix);
         let end = rows::after_prefix(&start);
         let from = after.map_or(Vec::new(), |after| rows::after_prefix(&rows::key_prefix(bucket, after))).max(start);
-        let (mut heads, mut is_whole) = (Heads::default(), true);
+        let (mut heads, mut is_whole) = (Heads::with_room_for(limit), true);
         self.table.visit(&from, &end, limit, &mut |name, value| is_whole &= heads.push(name, value).is_some())?;
         is_whole.then_some(heads).ok_or_else(|| Error::Damaged("the head of a key".into()))
     }

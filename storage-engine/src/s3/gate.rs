@@ -8,7 +8,7 @@ use super::door::KEY_BYTES_MAX;
 use super::failures::{Failures, PENALTY};
 use super::host::Domains;
 use super::html_form::{self, is_form};
-use super::list::VersionRows;
+use super::list::ListRows;
 use super::pace::{PACE_LIMIT, PacedBody, TOO_SLOW};
 use super::tag::TagsInBody;
 use super::text::{self, percent_decode};
@@ -246,8 +246,8 @@ fn dress(operation: &str, region: &str, response: &mut HttpResponse) {
     }
     let id = HeaderValue::try_from(id).expect("hexadecimal digits are a header value");
     response.headers_mut().insert("x-amz-request-id", id);
-    if let Some(rows) = response.extensions_mut().remove::<VersionRows>() {
-        rewrite(response, |document| rows.in_order(document));
+    if let Some(rows) = response.extensions_mut().remove::<ListRows>() {
+        rewrite(response, |document| rows.put_into(document));
     }
     if response.headers().get("content-type").is_some_and(|kind| kind == "application/xml")
         && response.body().bytes().is_some_and(|document| !is_plain(&document))

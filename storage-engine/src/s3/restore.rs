@@ -2,11 +2,11 @@
 //! drives.
 //!
 //! Source: Amazon S3 API Reference, `RestoreObject`; `HeadObject`, `x-amz-restore`.
-use super::door::{FrontDoor, timestamp};
+use super::door::FrontDoor;
 use super::read::http_date;
 use crate::object::{ColdCopy, Restore};
 use hyper::StatusCode;
-use s3s::dto::{RestoreObjectInput, RestoreObjectOutput, RestoreStatus};
+use s3s::dto::{RestoreObjectInput, RestoreObjectOutput};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 const DAYS_MAX: u32 = 30_000;
@@ -43,13 +43,4 @@ pub fn header(cold: &ColdCopy) -> Option<String> {
         Restore::Ongoing => r#"ongoing-request="true""#.to_owned(),
         Restore::Until(millis) => format!(r#"ongoing-request="false", expiry-date="{}""#, http_date(millis).ok()?),
     })
-}
-
-/// The same in lists.
-pub fn status(cold: &ColdCopy) -> Option<RestoreStatus> {
-    let restore_expiry_date = match cold.restore()? {
-        Restore::Ongoing => None,
-        Restore::Until(millis) => Some(timestamp(millis)),
-    };
-    Some(RestoreStatus { is_restore_in_progress: Some(restore_expiry_date.is_none()), restore_expiry_date })
 }

@@ -1,5 +1,5 @@
 //! The order of versions: (HLC, origin, version id). Pure.
-use crate::wire::{self, Fields};
+use crate::wire::{self, Borrowed, Fields};
 use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
@@ -131,7 +131,7 @@ impl FromStr for VersionId {
 }
 
 /// Position of a version among the versions of its key, equal on every site. Orders are compared everywhere, so fields
-/// of a later format are not kept in here but by the owner ([`Fields::take_within`]).
+/// of a later format are not kept in here but by the owner ([`Borrowed::take_within`]).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Order {
     /// When it was born.
@@ -151,21 +151,21 @@ impl Order {
     }
     pub(super) fn put(&self, f: &mut Fields) {
         f.put(1, &self.hlc.bits());
-        f.put(2, &self.origin.as_str().to_string());
+        f.put(2, &self.origin.as_str());
         f.put_bytes(3, self.version_id.as_bytes());
     }
     /// An order from its fields.
     ///
     /// # Errors
     /// [`wire::Error`] when a field is missing or of another type.
-    pub fn from_fields(mut f: Fields) -> Result<Self, wire::Error> {
-        Self::take(&mut f)
+    pub fn from_fields(f: Fields) -> Result<Self, wire::Error> {
+        Self::take(&mut Borrowed::parse(&f.to_bytes())?)
     }
-    pub(super) fn take(f: &mut Fields) -> Result<Self, wire::Error> {
+    pub(super) fn take(f: &mut Borrowed<'_>) -> Result<Self, wire::Error> {
         Ok(Order {
             hlc: Hlc::from_bits(f.need(1)?),
-            origin: Origin::new(&f.need::<String>(2)?),
-            version_id: version_id(f, 3)?,
+            origin: Origin::new(f.need(2)?),
+            version_id: VersionId::from_bytes(f.need_id(3)?),
         })
     }
 }
@@ -208,7 +208,7 @@ impl Stamp {
     pub fn to_fields(&self) -> Fields {
         let mut f = self.unknown.clone();
         f.put(1, &self.hlc.bits());
-        f.put(2, &self.origin.as_str().to_string());
+        f.put(2, &self.origin.as_str());
         f
     }
     /// A stamp from its fields.

@@ -26,6 +26,12 @@ pub struct Head<'a> {
 }
 
 impl Heads {
+    /// An empty page that takes so many usual keys without growing.
+    pub(super) fn with_room_for(keys: usize) -> Heads {
+        let keys = keys.min(1_000);
+        Heads { bytes: Vec::with_capacity(keys * 512), ends: Vec::with_capacity(keys), ..Heads::default() }
+    }
+
     /// Adds the row of the next key; `None`: it is damaged.
     pub(super) fn push(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
         let attempts = key::without_feed(value)?;

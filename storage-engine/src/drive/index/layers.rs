@@ -5,6 +5,7 @@
 //! row that is soon replaced (an ack follows each write) is written once. This file knows nothing of what rows mean.
 //! Only the committer writes.
 use super::Error;
+use super::filter::NameFilter;
 use super::table::{RowChanges, RowTable, SeeRow};
 use fjall::compaction::Leveled;
 use fjall::config::{CompressionPolicy, PartitioningPolicy};
@@ -57,6 +58,7 @@ struct LayersShared {
 #[derive(Default)]
 struct Young {
     rows: Layer,
+    names: NameFilter,
     bytes: usize,
     /// Full and being written.
     frozen: Option<Arc<Layer>>,
@@ -130,6 +132,7 @@ impl Layers {
         }
         let layer = Arc::new(std::mem::take(&mut young.rows));
         young.bytes = 0;
+        young.names = NameFilter::default();
         young.frozen = Some(layer.clone());
         let sent = self.full.as_ref().map(|full| full.send(layer));
         if !matches!(sent, Some(Ok(()))) {
@@ -241,7 +244,8 @@ impl RowTable for Layers {
     fn get(&self, name: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let young = self.shared.young();
         let frozen = young.frozen.as_ref();
-        if let Some(row) = young.rows.get(name).or_else(|| frozen.and_then(|layer| layer.get(name))) {
+        let newest = young.names.may_have(name).then(|| young.rows.get(name)).flatten();
+        if let Some(row) = newest.or_else(|| frozen.and_then(|layer| layer.get(name))) {
             return Ok(row.clone());
         }
         drop(young);
@@ -270,6 +274,7 @@ impl RowTable for Layers {
             let weigh = |value: &Option<Vec<u8>>| value.as_ref().map_or(0, Vec::len);
             young.bytes += name.len() + weigh(&value) + ROW_BYTES;
             let len = name.len();
+            young.names.add(&name);
             if let Some(old) = young.rows.insert(name, value) {
                 young.bytes -= len + weigh(&old) + ROW_BYTES;
             }

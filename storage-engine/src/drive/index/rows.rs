@@ -141,9 +141,9 @@ pub fn prefix_of_keys(bucket: BucketId, prefix: &str) -> Vec<u8> {
     let mut name = Vec::with_capacity(prefix.len() + 48);
     name.push(b'k');
     name.extend_from_slice(bucket.0.as_bytes());
-    for byte in prefix.bytes() {
-        name.push(byte);
-        if byte == 0 {
+    for piece in prefix.split_inclusive('\0') {
+        name.extend_from_slice(piece.as_bytes());
+        if piece.ends_with('\0') {
             name.push(0xff);
         }
     }

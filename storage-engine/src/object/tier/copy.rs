@@ -17,7 +17,8 @@ impl ColdId {
     /// `None`: the version has no bytes.
     pub(crate) fn of(record: &Record) -> Option<ColdId> {
         let blobs = record.blobs.iter().map(|blob| blob.id.as_u128()).reduce(|all, id| all.rotate_left(1) ^ id)?;
-        Some(ColdId(blobs ^ u128::from_be_bytes(*record.id().as_bytes())))
+        // Rotated, because both ids begin with about the same time, which would cancel out.
+        Some(ColdId(blobs ^ u128::from_be_bytes(*record.id().as_bytes()).rotate_left(64)))
     }
 
     fn document_key(self) -> String {
