@@ -241,7 +241,9 @@ impl Healer {
                 Err(RebuildError::Source(err)) => {
                     copy.missing |= slot_bit;
                     target.lacks_shards.fetch_or(matches!(err, Error::Unavailable(_)), Ordering::Relaxed);
-                    tracing::warn!(drive = drive.slot(), key = record.key(), %err, "Shard cannot be rebuilt.");
+                    if !self.is_outdated(record).await {
+                        tracing::warn!(drive = drive.slot(), key = record.key(), %err, "Shard cannot be rebuilt.");
+                    }
                 }
             }
         } else if mine.is_none() && !record.blobs.is_empty() && !planted::has(Planted::ShardsForgotten) {

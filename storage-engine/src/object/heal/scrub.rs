@@ -115,6 +115,15 @@ impl Healer {
         Ok(())
     }
 
+    /// Whether the version was overwritten or deleted after this record was read. Its shards may have been freed since.
+    pub(super) async fn is_outdated(&self, record: &Record) -> bool {
+        let blobs = |record: &Record| record.blobs.iter().map(|blob| blob.id).collect::<Vec<_>>();
+        let differs =
+            |now: &Record| blobs(now) != blobs(record) || (record.version.is_live() && !now.version.is_live());
+        let now = self.inner().read_one(record.bucket, record.key(), record.id()).await;
+        now.is_ok_and(|now| now.is_none_or(|(now, _)| differs(&now)))
+    }
+
     async fn check_shards(&self, drive: &dyn Drive, record: &Record) -> Result<(), Ended> {
         if record.missing & (1 << drive.slot()) != 0 {
             return Ok(());
@@ -136,6 +145,7 @@ impl Healer {
                     self.inner().metrics.mended(pieces);
                 }
                 Err(RebuildError::Target(error)) => return Err(error.into()),
+                Err(RebuildError::Source(_)) if self.is_outdated(record).await => return Ok(()),
                 Err(RebuildError::Source(error)) => {
                     tracing::error!(drive = drive.slot(), key = record.key(), %error, "Damaged shard cannot be mended now.");
                     self.inner().metrics.shard_lost();
@@ -207,6 +217,30 @@ mod tests {
         let head = *slots[0].head().borrow();
         assert!(Healer::new(objects.clone(), slots.clone(), 0).scrub(&slots[0], 0, head).await);
         assert_eq!(objects.metrics().snapshot().shards_lost, 0);
+    }
+
+    #[tokio::test]
+    async fn what_is_freed_while_it_waits_for_its_check_is_no_damage() {
+        let slots: Vec<_> = MemoryBay::start(&MemoryBay::format(4, 2)).into_iter().map(|(_, slot)| slot).collect();
+        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
+        let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("here"));
+        let healer = Healer::new(objects.clone(), slots.clone(), 0);
+        for (bucket, versioning) in [("overwritten", Versioning::Unversioned), ("deleted", Versioning::Enabled)] {
+            objects.create_bucket(bucket, versioning).await.unwrap();
+            let put = async || objects.put(bucket, "k", NewObject::default(), body(vec![7; 100])).await.unwrap();
+            put().await;
+            let record = objects.open(bucket, "k", None).await.unwrap().record;
+            assert!(!healer.is_outdated(&record).await);
+            put().await;
+            if !record.id().is_null() {
+                objects.delete(bucket, "k", Some(record.id()), Default::default(), false).await.unwrap();
+            }
+            objects.settle().await;
+            Collector::with_grace(objects.clone(), Duration::ZERO).collect().await.unwrap();
+            assert!(slots[0].read_shard(record.blobs[0].id, 0..1).await.is_err(), "it was freed");
+            assert!(healer.check_shards(&*slots[0], &record).await.is_ok());
+            assert_eq!(objects.metrics().snapshot().shards_lost, 0, "{bucket}");
+        }
     }
 
     #[tokio::test]
