@@ -7,7 +7,7 @@ use super::{HealingReport, LinkReport, PeerReport, SiteReport};
 use crate::words::utc;
 use std::collections::BTreeSet;
 use storage_engine::clock::SKEW_MAX_MILLIS;
-use storage_engine::drive::SPACE_RESERVE;
+use storage_engine::drive::Space;
 
 /// Largest harmless difference of two sites' clocks, in milliseconds: up to here the one behind follows the other.
 pub const CLOCK_OFF_MAX_MS: i64 = SKEW_MAX_MILLIS.cast_signed();
@@ -82,8 +82,8 @@ impl SiteReport {
         let Some(store) = &self.store else { return };
         let status = "isthmus status";
         let (of, online, needed) = (store.drives.len(), store.online(), store.write_quorum as usize);
-        let is_full = |free_bytes: u64| free_bytes < SPACE_RESERVE;
-        let full = store.drives.iter().filter(|d| d.offline.is_none() && is_full(d.free_bytes)).count();
+        let answering = store.drives.iter().filter(|d| d.offline.is_none());
+        let full = answering.filter(|d| Space::from((d.free_bytes, d.total_bytes)).is_full()).count();
         let writable = online - full;
         let message =
             format!("the store takes no objects: {writable} of {of} drives have room and are online, {needed} must");

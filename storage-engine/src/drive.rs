@@ -24,17 +24,18 @@ pub mod planted;
 pub mod reclaim;
 pub mod shard;
 pub mod slot;
+pub mod space;
 pub mod standing;
 pub mod state;
 pub mod superblock;
 
-pub use commit::SPACE_RESERVE;
 pub use count::Count;
 pub use index::DroppedBlob;
 pub use index::heads::{Head, Heads};
 pub use index::older::OlderVersions;
 pub use open::{OpenError, OpenedStore, open_slots, open_store};
 pub use slot::{DriveSlot, DriveSource, Healing, HealingStage};
+pub use space::Space;
 pub use standing::{FilledLog, LogPlaces, Members, ScrubPlace, Standing};
 
 use crate::metrics::Distribution;

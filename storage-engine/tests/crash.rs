@@ -271,6 +271,50 @@ async fn a_log_that_is_compacted_keeps_everything_whenever_the_power_fails() {
     assert!(forgotten > 0, "no shard was dropped");
 }
 
+/// Writes of null versions that overtake each other: acked, aborted or left open, and some dated before their ballot.
+fn overwrites(seed: &mut u64, millis: std::ops::Range<u64>) -> Vec<(String, DriveOp)> {
+    let mut steps = Vec::new();
+    for n in millis {
+        let (key, ballot) = (dice(seed, 12).to_string(), at(n));
+        let born = if dice(seed, 8) == 0 { at(n - 30) } else { ballot };
+        let record = Record::new(BUCKET, version(&key, 0, born), ballot).into();
+        let when = n + dice(seed, 20);
+        steps.push((when, key.clone(), DriveOp::Insert { record, shards: Vec::new() }));
+        let end = match dice(seed, 8) {
+            0 => continue,
+            1 => DriveOp::Abort { version: VersionId::NULL, ballot },
+            _ => DriveOp::Ack { version: VersionId::NULL, ballot },
+        };
+        steps.push((when + dice(seed, 20), key, end));
+    }
+    steps.sort_by_key(|(when, ..)| *when);
+    steps.into_iter().map(|(_, key, op)| (key, op)).collect()
+}
+
+#[tokio::test]
+async fn a_rebuild_does_not_miss_the_overwritten_entries_that_compaction_dropped() {
+    let shared = || SharedByDrives { segment_bytes: 2 << 10, ..SharedByDrives::default() };
+    for seed in 0..60 {
+        let (disk, mut rolls) = (MemoryDisk::recording(), seed);
+        MemoryDrive::format(&disk, 0);
+        let drive = MemoryDrive::open_with(disk, shared()).unwrap();
+        for round in 1..=8 {
+            for (key, op) in overwrites(&mut rolls, round * 40..round * 40 + 40) {
+                ask(&drive, &key, op).await.unwrap();
+            }
+            // Only some segments, so that older ones stay.
+            assert!(drive.compact(0.01).await.unwrap());
+            for _ in 0..dice(&mut rolls, 6) {
+                drive.compact(0.01).await.unwrap();
+            }
+            let again = MemoryDrive::open_with(drive.disk().power_cut(Loss::All), shared()).unwrap();
+            assert!(all(&again).await == all(&drive).await, "seed {seed} round {round}");
+            let feed = async |drive: &MemoryDrive| lsns(&drive.tail(BUCKET, 0, 1_000).await.unwrap());
+            assert_eq!(feed(&again).await, feed(&drive).await, "seed {seed} round {round}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn index_equals_replay_of_the_log() {
     for seed in 100..140 {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use storage_engine::clock::SystemClock;
+use storage_engine::drive::Drive;
 use storage_engine::drive::memory::MemoryBay;
-use storage_engine::drive::{Drive, SPACE_RESERVE};
 use storage_engine::object::{
     Body, BodyClaims, Collector, Conditions, Error, NewObject, Objects, PartRef, Quota, Versioning,
 };
@@ -79,6 +79,21 @@ async fn what_is_overwritten_or_deleted_is_freed() {
     store.delete("box", "large").await;
     let left = store.collect(LITTLE).await;
     assert!(left <= LITTLE, "{left} bytes are left of an empty bucket");
+}
+
+#[tokio::test]
+async fn many_keys_that_are_overwritten_again_and_again_take_no_more_space() {
+    let store = Store::new();
+    store.objects.create_bucket("box", Versioning::Unversioned).await.unwrap();
+    let mut first = None;
+    for round in 0..16 {
+        for key in 0..600 {
+            store.put("box", &key.to_string(), 100).await;
+        }
+        store.objects.settle().await;
+        let used = store.collect(u64::MAX).await;
+        assert!(used <= 2 * *first.get_or_insert(used), "{used} bytes in round {round}, {first:?} at first");
+    }
 }
 
 #[tokio::test]
@@ -181,7 +196,7 @@ async fn a_full_store_frees_what_is_deleted_between_objects_that_stay() {
     store.objects.settle().await;
     let with_room = store.collect(u64::MAX).await;
     assert!(with_room > 2 * 300 * 10_000, "a third of a segment is not worth a copy while there is room");
-    store.bays.iter().for_each(|bay| bay.disk().set_free(Some(SPACE_RESERVE - 1)));
+    store.bays.iter().for_each(|bay| bay.disk().set_free(Some(60 << 20)));
     let used = store.collect(with_room * 8 / 10).await;
     assert!(used <= with_room * 8 / 10, "{used} of {with_room} bytes");
 }

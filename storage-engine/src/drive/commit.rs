@@ -12,6 +12,7 @@ use super::index::{Index, Staged};
 use super::log::segment::{self, LogEntry, ShardPlaces};
 use super::log::{self, CommitLog};
 use super::reclaim::ReclaimMessage;
+use super::space::Space;
 use super::standing::{Members, Standing};
 use super::state::{CLOSED, DriveState};
 use super::superblock::Superblock;
@@ -38,8 +39,6 @@ const ACK_FLUSH: Duration = Duration::from_millis(100);
 const HEADROOM_MILLIS: u64 = 3_000;
 /// How often the committer looks whether the folder still holds the drive, also while nobody asks anything.
 const FOLDER_CHECK: Duration = Duration::from_secs(2);
-/// Space that objects cannot use, so that deletes, acks and superblocks still fit on a full disk.
-pub const SPACE_RESERVE: u64 = 64 << 20;
 /// Records of hot keys that are kept decoded, per generation of the cache; about 2 KiB each.
 const CACHED_RECORDS: usize = 1_024;
 /// Versions of one key that are kept decoded.
@@ -272,8 +271,8 @@ impl Committer {
     /// Judges the requests one by one; nothing is written yet.
     fn judge(&mut self, jobs: Vec<CommitJob>) -> CommitBatch {
         let mut batch = CommitBatch::with_room_for(&jobs);
-        let full =
-            jobs.iter().any(|job| grows(&job.request)) && self.disk.space().is_ok_and(|(free, _)| free < SPACE_RESERVE);
+        let full = jobs.iter().any(|job| grows(&job.request))
+            && self.disk.space().is_ok_and(|space| Space::from(space).is_full());
         for mut job in jobs {
             if full && grows(&job.request) {
                 answer(job, Err(Error::Full { slot: self.state.slot }));
@@ -402,7 +401,7 @@ impl Committer {
         }
     }
 
-    fn flush(&mut self) {
+    pub(super) fn flush(&mut self) {
         match self.log.sync() {
             Ok(()) => self.announce(),
             Err(e) => _ = self.state.go_offline(&format!("sync the log: {e}")),

@@ -2,7 +2,7 @@
 //!
 //! It starts the drive (replay, orphans, committer thread), queues requests for the committer and does all reads
 //! itself. It decides nothing about records: the committer does, by the rules of `quorum/participant.rs`.
-use super::commit::{CommitJob, CommitMessage, Committer, KeyCache, Promises, SPACE_RESERVE, weight};
+use super::commit::{CommitJob, CommitMessage, Committer, KeyCache, Promises, weight};
 use super::count::{BucketCounts, Count};
 use super::disk::Disk;
 use super::floor::FloorMessage;
@@ -12,6 +12,7 @@ use super::log::recover::{self, recover};
 use super::log::usage::SegmentUsage;
 use super::log::{self, CommitLog, LogLayout, SEGMENT_BYTES};
 use super::shard::{ShardFiles, shard_name};
+use super::space::Space;
 use super::standing::{Members, Standing};
 use super::state::{CLOSED, DriveState};
 use super::superblock::Superblock;
@@ -342,7 +343,7 @@ impl Drive for LocalDrive {
 
     async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardSink>, Error> {
         self.state().check_online()?;
-        if self.space().0 < SPACE_RESERVE {
+        if Space::from(self.space()).is_full() {
             return Err(Error::Full { slot: self.slot() });
         }
         Ok(self.0.files.create(blob))

@@ -2,7 +2,6 @@
 //!
 //! A segment is freed after everything in it that is still held was logged again, one version after another
 //! ([`Effect::Restate`]). The committer does that between its batches, so nobody waits for more than a few of them.
-use super::Error;
 use super::commit::{CommitBatch, CommitMessage, Committer};
 use super::floor::FloorMessage;
 use super::index::{DroppedBlob, Locator, Staged, rows};
@@ -11,9 +10,10 @@ use super::log::recover::{ReplayedRecord, SegmentReader};
 use super::log::segment::LogEntry;
 use super::planted::{self, Planted};
 use super::shard::shard_name;
-use crate::quorum::participant::Effect;
+use super::{Drive, Error, Lsn, Space};
+use crate::quorum::participant::{Effect, VersionState};
 use crate::record::{BucketId, Record};
-use crate::version::VersionId;
+use crate::version::{Ballot, VersionId};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;
@@ -23,14 +23,35 @@ use uuid::Uuid;
 /// Bytes of a segment that are logged again at a time.
 const STEP_BYTES: u64 = 256 << 10;
 
-/// A version that is logged again, with the small shards that stand in the segment to be freed.
+/// A version that has entries in the segment to be freed.
 pub struct RestatedVersion {
     bucket: BucketId,
     key: String,
     id: VersionId,
+    entries: Entries,
+}
+
+/// What those entries hold.
+#[derive(Default)]
+struct Entries {
     shards: Vec<(Uuid, Bytes)>,
-    /// The segment says that the version was forgotten.
+    /// One says that the version was forgotten.
     was_forgotten: bool,
+    /// The highest attempt that they name.
+    highest: Option<Ballot>,
+    last: Lsn,
+}
+
+impl Entries {
+    /// Whether a later write of a null version has replaced all that they say. Its ack then does the same in a rebuild (rule 17).
+    /// Logging them again would keep one entry for every overwrite.
+    fn are_overwritten(&self, state: &VersionState) -> bool {
+        let [(newest, is_flagged)] = &state.records[..] else { return false };
+        // Only a version that is dated by its ballot is newer than all attempts below it.
+        let hides_all = newest.version.birth.as_ref().is_some_and(|birth| birth.order.hlc >= newest.ballot);
+        let is_later = self.highest < Some(newest.ballot) && state.place > Some(self.last);
+        state.id.is_null() && state.aborts.is_empty() && (*is_flagged || newest.acked) && hides_all && is_later
+    }
 }
 
 /// What the committer does for this file.
@@ -94,16 +115,18 @@ impl LocalDrive {
             }
             let mut versions = versions_of(found);
             if planted::has(Planted::ShardsNotMoved) {
-                versions.iter_mut().for_each(|version| version.shards.clear());
+                versions.iter_mut().for_each(|version| version.entries.shards.clear());
             }
             if planted::has(Planted::ForgottenReturns) {
-                versions.iter_mut().for_each(|version| version.was_forgotten = false);
+                versions.iter_mut().for_each(|version| version.entries.was_forgotten = false);
             }
             if !planted::has(Planted::NothingRestated) {
                 self.reclaim(|answer| ReclaimMessage::Restate(segment, versions, answer)).await?;
             }
-            // Others come first: this takes a quarter of the time.
-            sleep(begun.elapsed() * 3).await;
+            // While there is room others come first: this takes a quarter of the time.
+            if !Space::from(self.space()).is_short() {
+                sleep(begun.elapsed() * 3).await;
+            }
         }
         self.reclaim(|answer| ReclaimMessage::Free(segment, answer)).await?;
         Ok(true)
@@ -121,20 +144,23 @@ impl LocalDrive {
 
 /// The versions that these entries are about, each once, with all small shards of the entries.
 fn versions_of(found: Vec<ReplayedRecord>) -> Vec<RestatedVersion> {
-    let mut versions: BTreeMap<(BucketId, String, VersionId), (Vec<(Uuid, Bytes)>, bool)> = BTreeMap::new();
-    for ReplayedRecord { entry: LogEntry { bucket, key, effect }, .. } in found {
-        let id = effect.version();
-        let was_forgotten = matches!(&effect, Effect::Restate { state, .. } if state.is_empty());
-        let shards = match effect {
-            Effect::Put { shards, .. } | Effect::Restate { shards, .. } => shards,
-            Effect::Abort { .. } | Effect::Ack { .. } | Effect::Join { .. } => Vec::new(),
+    let mut versions: BTreeMap<(BucketId, String, VersionId), Entries> = BTreeMap::new();
+    for ReplayedRecord { lsn, entry: LogEntry { bucket, key, effect }, .. } in found {
+        let entries = versions.entry((bucket, key, effect.version())).or_default();
+        let (highest, shards) = match effect {
+            Effect::Put { record, shards } => (Some(record.ballot), shards),
+            Effect::Abort { ballot, .. } | Effect::Ack { ballot, .. } => (Some(ballot), Vec::new()),
+            // It changes every attempt.
+            Effect::Join { .. } => (Some(Ballot::from_bits(u64::MAX)), Vec::new()),
+            Effect::Restate { state, shards } => {
+                entries.was_forgotten |= state.is_empty();
+                (state.records.iter().map(|(record, _)| record.ballot).chain(state.aborts).max(), shards)
+            }
         };
-        let version = versions.entry((bucket, key, id)).or_default();
-        version.0.extend(shards);
-        version.1 |= was_forgotten;
+        entries.shards.extend(shards);
+        (entries.highest, entries.last) = (entries.highest.max(highest), lsn);
     }
-    let of = |((bucket, key, id), (shards, was_forgotten))| RestatedVersion { bucket, key, id, shards, was_forgotten };
-    versions.into_iter().map(of).collect()
+    versions.into_iter().map(|((bucket, key, id), entries)| RestatedVersion { bucket, key, id, entries }).collect()
 }
 
 impl Committer {
@@ -162,6 +188,9 @@ impl Committer {
             if let Some(Locator::Log { segment, len, .. }) = self.index.locate(blob).map_err(|e| self.damaged(&e))? {
                 rows.push((rows::shard(blob), None));
                 self.log.usage().add(segment, len.into());
+                if !self.index.names_file(blob).map_err(|e| self.damaged(&e))? {
+                    continue;
+                }
             }
             rows.push((rows::shard_file(blob), None));
             files.push(shard_name(blob));
@@ -194,17 +223,18 @@ impl Committer {
         batch.needs_sync = true;
         // Earlier segments may still have entries of what was forgotten; a rebuild must not take those for its state.
         let is_oldest = self.log.usage().is_oldest(segment);
-        for RestatedVersion { bucket, key, id, mut shards, was_forgotten } in versions {
+        for RestatedVersion { bucket, key, id, mut entries } in versions {
             let state = self.index.version(bucket, &key, id).map_err(|e| self.damaged(&e))?;
             // The others were moved or freed before.
-            shards.retain(|(blob, _)| {
+            entries.shards.retain(|(blob, _)| {
                 matches!(self.index.locate(*blob), Ok(Some(Locator::Log { segment: at, .. })) if at == segment)
             });
-            if state.is_empty() && shards.is_empty() && (is_oldest || !was_forgotten) {
-                // If this segment does not say that it was forgotten, a later one does.
+            // If this segment does not say that it was forgotten, a later one does.
+            let is_forgotten = state.is_empty() && (is_oldest || !entries.was_forgotten);
+            if entries.shards.is_empty() && (is_forgotten || entries.are_overwritten(&state)) {
                 continue;
             }
-            let entry = LogEntry { bucket, key, effect: Effect::Restate { state, shards } };
+            let entry = LogEntry { bucket, key, effect: Effect::Restate { state, shards: entries.shards } };
             self.encode(&mut batch, entry, Staged::default());
         }
         self.write(&mut batch).map_err(|e| self.failed(e))
@@ -219,6 +249,8 @@ impl Committer {
     }
 
     fn free_segment(&mut self, segment: u64) -> Result<(), Error> {
+        // Entries were dropped because of acks, which may not be durable yet.
+        self.flush();
         self.state.check_online()?;
         self.log.free(segment).map_err(|e| self.state.go_offline(&format!("free a segment of the log: {e}")))?;
         self.apply(vec![(rows::dead_bytes(segment), None)]).map_err(|e| self.failed(e))

@@ -4,8 +4,7 @@
 //! one needs them or somebody reads them, and lets each drive compact its log. It also deletes what uploads and transfers
 //! that have ended leave behind.
 use super::{Bucket, Error, Objects};
-use crate::drive::log::SEGMENT_BYTES;
-use crate::drive::{Drive, DroppedBlob, Lsn};
+use crate::drive::{Drive, DroppedBlob, Lsn, Space};
 use crate::record::BucketId;
 use crate::version::VersionId;
 use futures::future::join_all;
@@ -24,10 +23,10 @@ const CLEAN_EVERY: Duration = Duration::from_secs(60);
 const SEARCH_EVERY: Duration = Duration::from_secs(24 * 3_600);
 /// How long bytes stay after the last version stopped to need them: who found the version before that may still begin to read.
 const GRACE: Duration = Duration::from_secs(60);
+/// The same on a drive that is short of space.
+const SHORT_GRACE: Duration = Duration::from_secs(15);
 /// Blobs that a drive frees at a time.
 const BLOBS_AT_ONCE: usize = 1_000;
-/// A segment of a log is compacted once this part of it is dead: on a drive that is nearly full, and on one with room.
-const DEAD_MIN: (f64, f64) = (0.2, 0.5);
 /// How often blobs that had to stay are looked at again.
 const AGAIN_EVERY: Duration = Duration::from_secs(600);
 
@@ -152,9 +151,19 @@ impl Collector {
     }
 
     async fn collect_from(&self, drive: &Arc<dyn Drive>) -> Result<(), Error> {
-        let unavailable = |err: crate::drive::Error| Error::Unavailable(err.to_string());
+        // In turns: what is freed need not be copied, and under load there is always another segment to compact.
+        loop {
+            self.free_dropped(drive).await?;
+            if !self.compact(drive).await.map_err(unavailable)? {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn free_dropped(&self, drive: &Arc<dyn Drive>) -> Result<(), Error> {
+        let grace = if Space::from(drive.space()).is_short() { self.grace.min(SHORT_GRACE) } else { self.grace };
         let mut locked: Option<BTreeMap<BucketId, Bucket>> = None;
-        let (mut from, through) = self.place(drive).begin(&**drive, self.grace);
+        let (mut from, through) = self.place(drive).begin(&**drive, grace);
         while from <= through {
             let found = drive.dropped_blobs(from, through, BLOBS_AT_ONCE).await.map_err(unavailable)?;
             let (is_last, last) = (found.len() < BLOBS_AT_ONCE, found.last().map_or(through, |dropped| dropped.lsn));
@@ -180,7 +189,6 @@ impl Collector {
             drive.free_blobs(free).await.map_err(unavailable)?;
             self.place(drive).next = from;
         }
-        while self.compact(drive).await.map_err(unavailable)? {}
         Ok(())
     }
 
@@ -206,11 +214,10 @@ impl Collector {
 
     /// Compacts one segment, the more readily the fuller the drive is. `false`: none is worth it.
     async fn compact(&self, drive: &Arc<dyn Drive>) -> Result<bool, crate::drive::Error> {
-        let (free, total) = drive.space();
+        let space = Space::from(drive.space());
         // Compaction copies before it frees. Drives that share a disk could take all its space and none could finish.
-        let is_tight = free < SEGMENT_BYTES * self.places.len() as u64;
-        let _turn = if is_tight { Some(self.last_space.lock().await) } else { None };
-        drive.compact((2.0 * free as f64 / total.max(1) as f64).clamp(DEAD_MIN.0, DEAD_MIN.1)).await
+        let _turn = if space.fits_segments(self.places.len()) { None } else { Some(self.last_space.lock().await) };
+        drive.compact(space.least_dead()).await
     }
 
     /// Frees files that no record names: their writer was cut off, or its write was refused. They are found twice, and
@@ -231,6 +238,10 @@ impl Collector {
     fn place(&self, drive: &Arc<dyn Drive>) -> MutexGuard<'_, DrivePlace> {
         self.places[drive.slot()].lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn unavailable(err: crate::drive::Error) -> Error {
+    Error::Unavailable(err.to_string())
 }
 
 impl DrivePlace {

@@ -14,7 +14,7 @@ pub struct SegmentUsage(Arc<Mutex<Segments>>);
 struct Segments {
     /// By number, the records of each segment; the newest has no end yet.
     records: BTreeMap<u64, Range<Lsn>>,
-    /// The segment that begins with each of these records.
+    /// The segment that has the records from each of these on. For a freed one, where most of them were logged again.
     beginning: BTreeMap<Lsn, u64>,
     dead: BTreeMap<u64, u64>,
     /// Segments whose dead bytes are not in the index yet.
@@ -105,8 +105,9 @@ impl SegmentUsage {
     /// A segment was freed.
     pub fn remove(&self, segment: u64) {
         let mut segments = self.lock();
-        if let Some(records) = segments.records.remove(&segment) {
-            segments.beginning.remove(&records.start);
+        segments.records.remove(&segment);
+        if let Some(newest) = segments.records.keys().next_back().copied() {
+            segments.beginning.values_mut().filter(|has| **has == segment).for_each(|has| *has = newest);
         }
         segments.dead.remove(&segment);
         segments.news.remove(&segment);

@@ -1,0 +1,75 @@
+//! [`Space`]: how full a disk is, and what follows from that for writes and for compaction.
+use super::log::SEGMENT_BYTES;
+
+/// The least and the most space that objects cannot use.
+const RESERVE: (u64, u64) = (64 << 20, 512 << 20);
+
+/// The bytes of the file system that holds a drive.
+#[derive(Clone, Copy, Debug)]
+pub struct Space {
+    free: u64,
+    total: u64,
+}
+
+impl From<(u64, u64)> for Space {
+    fn from((free, total): (u64, u64)) -> Self {
+        Space { free, total }
+    }
+}
+
+impl Space {
+    /// Space that objects cannot use. Deletes need it, and so do log and index, which both copy before they free.
+    fn reserve(self) -> u64 {
+        (self.total / 32).clamp(RESERVE.0, RESERVE.1)
+    }
+
+    /// The part of the disk that objects can still use.
+    fn room(self) -> f64 {
+        self.free.saturating_sub(self.reserve()) as f64 / self.total.max(1) as f64
+    }
+
+    /// Whether objects are refused.
+    pub fn is_full(self) -> bool {
+        self.free < self.reserve()
+    }
+
+    /// Whether freeing space is more urgent than sparing clients.
+    pub fn is_short(self) -> bool {
+        self.room() < 0.15
+    }
+
+    /// Whether so many drives on this disk can each copy a segment at the same time.
+    pub fn fits_segments(self, drives: usize) -> bool {
+        self.free >= self.reserve() / 2 + SEGMENT_BYTES * drives as u64
+    }
+
+    /// The part of a segment that must be dead before it is compacted. It falls as the disk fills: overwrites that are
+    /// spread over all segments would otherwise fill the disk before one segment is worth it.
+    pub fn least_dead(self) -> f64 {
+        (2.0 * self.room()).clamp(0.05, 0.5)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reserve_grows_with_the_disk_up_to_a_limit() {
+        for (total_mib, reserve_mib) in [(500_u64, 64_u64), (8_192, 256), (1 << 24, 512)] {
+            assert!(Space::from(((reserve_mib << 20) - 1, total_mib << 20)).is_full());
+            assert!(!Space::from((reserve_mib << 20, total_mib << 20)).is_full());
+        }
+    }
+
+    #[test]
+    fn overwrites_spread_over_all_segments_start_compaction_before_the_disk_is_full() {
+        let total = 100_u64 << 30;
+        for live in (10..=90).map(|percent| total / 100 * percent) {
+            // Two thirds of the free space are used up, and every segment has its share of what died.
+            let dead = (total - live) * 2 / 3;
+            let space = Space::from((total - live - dead, total));
+            assert!(dead as f64 / live as f64 >= space.least_dead(), "{live} bytes live");
+        }
+    }
+}
