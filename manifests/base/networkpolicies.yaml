@@ -19,7 +19,7 @@ spec:
         - ipBlock: {cidr: 169.254.0.0/16}
       ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
 ---
-# The store dials nobody; receivers of events or of the audit log, and issuers of keys, need a policy of their own. S3 for
+# The store dials nobody; tiers, Vault, receivers of events or of the audit log, and issuers of keys need a policy of their own. S3 for
 # namespaces that carry the label, the private API for the replicator alone.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
