@@ -371,6 +371,26 @@ async fn ceph_is_given_the_id_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn tags_that_an_upload_in_parts_has_lost_are_set_after_it() {
+    let (stand_in, endpoint) = StandIn::start(Kind::Ceph).await;
+    let dir = tempfile::tempdir().expect("make a directory");
+    let mut fra = Site::write(dir.path(), "fra", "{name: orders, versioning: true}");
+    fra.peer("far", &endpoint, "Auto");
+    fra.start().await;
+    let here = fra.s3().client().await;
+    let id = put_parts(&here, "orders", "parts", &[10]).await;
+    tag(&here, "orders", "parts", &id, "before it is sent").await;
+    fra.rule(Rule { name: "to-far", bucket: "orders", peer: "far", target: "archive", more: "" });
+    let is_tagged = || {
+        stand_in
+            .said("parts", Method::PUT)
+            .iter()
+            .any(|put| put.query.contains_key("tagging") && put.query["versionId"] == uuid(&id))
+    };
+    fra.shows("to-far", "the tags", |_| is_tagged()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_target_that_drops_metadata_or_whose_credentials_end_stops_its_own_link_and_says_so() {
     let dir = tempfile::tempdir().expect("make a directory");
     let mut fra = Site::write(dir.path(), "fra", "{name: orders, versioning: true}");

@@ -222,8 +222,10 @@ async fn update(
     let state = state(settings, version);
     let mut outcome = Outcome::AlreadyPresent;
     if row.state != state
-        && part.tags.is_some()
+        && (part.tags.is_some() || version.tags.is_none())
         && let tags = end.target.tags_to_send(version)?
+        // A version without tags may still need the one with its identity.
+        && (part.tags.is_some() || !tags.is_empty())
         && end.target.tags(&version.key, &row.remote_id).await? != tags
     {
         known.allow()?;

@@ -2,7 +2,7 @@
 //! used. An upload is recorded in the journal from beginning to end, so that after an interruption only the missing
 //! parts are sent. Uploads of ours that nobody will finish are aborted; those of others are never touched.
 use super::known::Known;
-use super::{End, Failed, state};
+use super::{End, Failed, state, update};
 use crate::journal::{Mapped, Upload};
 use crate::link::Settings;
 use crate::replicator::send::push::Route;
@@ -48,9 +48,16 @@ pub(crate) async fn version(
         }
     };
     let (key, born) = (version.key.clone(), birth.order.hlc.bits());
-    let row = Mapped { key, version_id: version.id, remote_id, born, state: state(settings, version) };
+    // An upload has the tags and locks of its beginning, which may be long ago, and Ceph's gateway drops even those tags.
+    let may_be_behind = birth.etag.contains('-');
+    let state = if may_be_behind { 0 } else { state(settings, version) };
+    let row = Mapped { key, version_id: version.id, remote_id, born, state };
     known.set(row.clone()).await?;
-    known.sweep(version, &row.remote_id).await
+    known.sweep(version, &row.remote_id).await?;
+    if may_be_behind {
+        update(end, settings, known, version, version).await?;
+    }
+    Ok(())
 }
 
 /// The bytes, charged to the bandwidth limits as they are read; `None` for an empty object.
