@@ -1,15 +1,16 @@
 //! `isthmus store lifecycle`: what the rules of a bucket, or rules that are not set yet, would take until the next midnight;
 //! how far the store is with those that are set, and what waits. Only `--apply` changes something.
+mod rules;
+
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket;
 use crate::exit;
+use rules::read_rules;
 use serde::Serialize;
-use serde_json::Value;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use storage_engine::object::lifecycle::{Forecast, ForecastRow, LifecyclePass};
-use storage_engine::object::{DocumentKind, LifecycleAnswer, LifecycleQuestion};
-use storage_engine::s3::check_document;
+use storage_engine::object::{LifecycleAnswer, LifecycleQuestion};
 
 /// Which bucket.
 #[derive(clap::Args, Debug)]
@@ -84,41 +85,6 @@ pub async fn run(args: &Args) -> u8 {
         eprintln!("isthmus: the rules were not set; add --empty-bucket if every object shall go");
     }
     if needs_a_word { exit::DEGRADED } else { exit::OK }
-}
-
-/// Reads rules from a file and checks them as S3 would.
-fn read_rules(file: &Path) -> Result<String, String> {
-    let text = crate::document::file::read(file)?;
-    let document = match text.trim_start().starts_with('{') {
-        true => {
-            let json: Value = serde_json::from_str(&text).map_err(|e| format!("{}: {e}", file.display()))?;
-            let mut xml = String::new();
-            element("LifecycleConfiguration", &json, &mut xml);
-            xml
-        }
-        false => text,
-    };
-    check_document(DocumentKind::Lifecycle, &document).map_err(|why| format!("{}: {why}", file.display()))?;
-    Ok(document)
-}
-
-/// The XML of a value: the JSON of the AWS tools has the same names, but lists have a plural.
-fn element(name: &str, value: &Value, xml: &mut String) {
-    match value {
-        Value::Array(items) => items.iter().for_each(|item| element(name.strip_suffix('s').unwrap_or(name), item, xml)),
-        Value::Null => {}
-        _ => {
-            xml.push_str(&format!("<{name}>"));
-            match value {
-                Value::Object(fields) => fields.iter().for_each(|(name, value)| element(name, value, xml)),
-                Value::String(text) => {
-                    xml.push_str(&text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"));
-                }
-                other => xml.push_str(&other.to_string()),
-            }
-            xml.push_str(&format!("</{name}>"));
-        }
-    }
 }
 
 /// Adds what the next part found to what is there.
@@ -217,25 +183,6 @@ fn walk(pass: &LifecyclePass) -> String {
 mod tests {
     use super::*;
     use storage_engine::object::lifecycle::LifecycleState;
-
-    #[test]
-    fn rules_are_read_as_the_aws_tools_take_them() {
-        let json = r#"{"Rules": [{"ID": "a<b", "Status": "Enabled", "Expiration": {"Days": 3},
-            "Filter": {"And": {"Prefix": "x/", "Tags": [{"Key": "k", "Value": "1"}, {"Key": "l", "Value": "2"}]}}}]}"#;
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("rules");
-        std::fs::write(&file, json).unwrap();
-        let xml = read_rules(&file).expect("S3 would take it");
-        assert!(xml.contains("<ID>a&lt;b</ID>") && xml.matches("<Tag>").count() == 2, "{xml}");
-        std::fs::write(&file, &xml).unwrap();
-        assert_eq!(read_rules(&file), Ok(xml));
-        for (wrong, why) in
-            [("{", "EOF"), (&json.replace("3", "0"), "positive"), (&json.replace("Days", "Hours"), "XML")]
-        {
-            std::fs::write(&file, wrong).unwrap();
-            assert!(read_rules(&file).is_err_and(|e| e.contains(why)), "{wrong}");
-        }
-    }
 
     #[test]
     fn a_rule_that_empties_the_bucket_comes_first_and_what_waits_is_named() {

@@ -1,0 +1,93 @@
+//! Reads lifecycle rules from a file: the JSON of the AWS tools, or S3's XML.
+use serde_json::{Value, json};
+use std::path::Path;
+use storage_engine::lifecycle::Lifecycle;
+use storage_engine::object::DocumentKind;
+use storage_engine::s3::check_document;
+
+/// Returns the rules as XML, checked as S3 would.
+pub fn read_rules(file: &Path) -> Result<String, String> {
+    let text = crate::document::file::read(file)?;
+    let document = match text.trim_start().chars().next() {
+        Some('{') => from_json(&text),
+        Some('<') => Ok(text),
+        _ => Err(r#"it must begin like {"Rules": [ or <LifecycleConfiguration>"#.to_owned()),
+    };
+    let checked = document.and_then(|xml| check_document(DocumentKind::Lifecycle, &xml).map(|()| xml));
+    checked.map_err(|why| format!("{}: {why}", file.display()))
+}
+
+/// The parser of the XML does not say where it fails, so each field of a rule is tried alone first.
+fn from_json(text: &str) -> Result<String, String> {
+    let all: Value = serde_json::from_str(text).map_err(|e| e.to_string())?;
+    if let Some((name, _)) = all.as_object().into_iter().flatten().find(|(name, _)| *name != "Rules") {
+        return Err(format!("{name:?} is not known; only \"Rules\" stands at the top"));
+    }
+    for (number, rule) in (1..).zip(all["Rules"].as_array().into_iter().flatten()) {
+        if rule["Status"].is_null() {
+            return Err(format!("rule {number} needs \"Status\": \"Enabled\" or \"Disabled\""));
+        }
+        for (name, value) in rule.as_object().into_iter().flatten() {
+            if Lifecycle::parse(&to_xml(&json!({"Rules": [{"Status": "Disabled", name: value}]}))).is_err() {
+                return Err(format!(
+                    "rule {number}: S3 does not know {name:?}: {value}; check its names, numbers and dates"
+                ));
+            }
+        }
+    }
+    Ok(to_xml(&all))
+}
+
+fn to_xml(all: &Value) -> String {
+    let mut xml = String::new();
+    element("LifecycleConfiguration", all, &mut xml);
+    xml
+}
+
+/// The XML of a value: the JSON of the AWS tools has the same names, but lists have a plural.
+fn element(name: &str, value: &Value, xml: &mut String) {
+    match value {
+        Value::Array(items) => items.iter().for_each(|item| element(name.strip_suffix('s').unwrap_or(name), item, xml)),
+        Value::Null => {}
+        _ => {
+            xml.push_str(&format!("<{name}>"));
+            match value {
+                Value::Object(fields) => fields.iter().for_each(|(name, value)| element(name, value, xml)),
+                Value::String(text) => {
+                    xml.push_str(&text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"));
+                }
+                other => xml.push_str(&other.to_string()),
+            }
+            xml.push_str(&format!("</{name}>"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rules_are_read_as_the_aws_tools_take_them() {
+        let json = r#"{"Rules": [{"ID": "a<b", "Status": "Enabled", "Expiration": {"Days": 3},
+            "Filter": {"And": {"Prefix": "x/", "Tags": [{"Key": "k", "Value": "1"}, {"Key": "l", "Value": "2"}]}}}]}"#;
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("rules");
+        std::fs::write(&file, json).unwrap();
+        let xml = read_rules(&file).expect("S3 would take it");
+        assert!(xml.contains("<ID>a&lt;b</ID>") && xml.matches("<Tag>").count() == 2, "{xml}");
+        std::fs::write(&file, &xml).unwrap();
+        assert_eq!(read_rules(&file), Ok(xml));
+        for (wrong, why) in [
+            ("{", "EOF"),
+            (&json.replace("3", "0"), "positive"),
+            (&json.replace("Days", "Hours"), r#"rule 1: S3 does not know "Expiration": {"Hours":3}"#),
+            (&json.replace("Status", "status"), "rule 1 needs"),
+            (&json.replace("Rules", "rules"), "at the top"),
+            ("", "must begin"),
+        ] {
+            std::fs::write(&file, wrong).unwrap();
+            assert!(read_rules(&file).is_err_and(|e| e.contains(why)), "{wrong}");
+        }
+    }
+}
