@@ -286,7 +286,7 @@ async fn one_full_drive_of_four_stops_nobody_and_two_do() {
 async fn a_store_that_fills_up_says_so_and_loses_nothing() {
     let mut set = Set::new(4).await;
     // Space for a few objects more than the reserve for deletes.
-    set.set_free(0..4, Some(72 << 20));
+    set.set_free(0..4, Some(520 << 20));
     let mut refused = None;
     for number in 0..40 {
         let (key, body) = (format!("object/{number}"), bytes(3_000_000, number));

@@ -202,6 +202,18 @@ mod tests {
         names.map(|name| (name.clone(), disk.read_at(&name, 0, usize::MAX).unwrap())).collect()
     }
 
+    /// Collects until no drive has the blob. Drives learn only after the ack that a write counts.
+    async fn free(objects: &Objects, blob: uuid::Uuid) {
+        let (collector, begun) = (Collector::with_grace(objects.clone(), Duration::ZERO), Instant::now());
+        for drive in objects.drives() {
+            while drive.read_shard(blob, 0..1).await.is_ok() {
+                assert!(begun.elapsed() < Duration::from_secs(20), "it is not freed");
+                sleep(Duration::from_millis(10)).await;
+                collector.collect().await.unwrap();
+            }
+        }
+    }
+
     #[tokio::test]
     async fn what_a_locked_bucket_has_freed_is_no_damage() {
         let slots: Vec<_> = MemoryBay::start(&MemoryBay::format(4, 2)).into_iter().map(|(_, slot)| slot).collect();
@@ -211,9 +223,7 @@ mod tests {
         let id = objects.put("vault", "k", NewObject::default(), body(vec![7; 100])).await.unwrap().version.id;
         let blob = objects.open("vault", "k", None).await.unwrap().record.blobs[0].id;
         objects.delete("vault", "k", Some(id), Default::default(), false).await.unwrap();
-        objects.settle().await;
-        Collector::with_grace(objects.clone(), Duration::ZERO).collect().await.unwrap();
-        assert!(slots[0].read_shard(blob, 0..1).await.is_err(), "it was freed");
+        free(&objects, blob).await;
         let head = *slots[0].head().borrow();
         assert!(Healer::new(objects.clone(), slots.clone(), 0).scrub(&slots[0], 0, head).await);
         assert_eq!(objects.metrics().snapshot().shards_lost, 0);
@@ -235,9 +245,7 @@ mod tests {
             if !record.id().is_null() {
                 objects.delete(bucket, "k", Some(record.id()), Default::default(), false).await.unwrap();
             }
-            objects.settle().await;
-            Collector::with_grace(objects.clone(), Duration::ZERO).collect().await.unwrap();
-            assert!(slots[0].read_shard(record.blobs[0].id, 0..1).await.is_err(), "it was freed");
+            free(&objects, record.blobs[0].id).await;
             assert!(healer.check_shards(&*slots[0], &record).await.is_ok());
             assert_eq!(objects.metrics().snapshot().shards_lost, 0, "{bucket}");
         }

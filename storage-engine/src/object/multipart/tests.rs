@@ -100,9 +100,12 @@ async fn an_aborted_upload_makes_nothing_and_takes_nothing() {
 
 #[tokio::test]
 async fn a_crash_at_any_call_of_complete_leaves_one_outcome() {
+    const SWEEPS: usize = 5;
+
     for versioning in [Versioning::Enabled, Versioning::Unversioned] {
         let mut outcomes = std::collections::BTreeSet::new();
-        for calls in 0.. {
+        // How many calls it takes depends on which acks have arrived, so one sweep can jump over an outcome.
+        for calls in (0..SWEEPS).flat_map(|_| 0..300) {
             let (set, objects, _) = store(versioning).await;
             let id = upload(&objects, "k").await;
             let one = part(&objects, "k", &id, 1, b"x").await;
@@ -125,7 +128,7 @@ async fn a_crash_at_any_call_of_complete_leaves_one_outcome() {
             }
             assert_eq!(versions(&after, "bucket").await, seen, "after {calls} calls");
             outcomes.insert((aborted.is_ok(), acked.is_ok()));
-            if acked.is_ok() {
+            if acked.is_ok() && outcomes.len() == 3 {
                 break;
             }
         }
