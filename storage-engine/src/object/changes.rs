@@ -375,6 +375,8 @@ mod tests {
         let objects = set.start();
         objects.create_bucket("bucket", Versioning::Enabled).await.expect("W");
         objects.put("bucket", "k", NewObject::default(), body("bytes")).await.expect("W");
+        // A write counts without its last drive, and the reader below needs it on drive 0.
+        objects.settle().await;
         let head = objects.head("bucket").await.expect("it answers");
         let shown = objects.changes("bucket", None, 10).await.expect("a change");
         assert_eq!(shown.events.len(), 1);
