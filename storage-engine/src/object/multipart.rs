@@ -48,6 +48,8 @@ pub struct Upload {
     pub initiated_millis: u64,
     /// The user who began it, if that was noted.
     pub initiator: Option<String>,
+    /// The access control list that the object will have.
+    pub access: Option<String>,
     /// The checksum of every part besides MD5, and of the object.
     pub checksum: Option<UploadChecksum>,
     /// Of all its parts.
@@ -107,8 +109,8 @@ impl Objects {
         }
         let initiated_millis = self.0.clock.now_millis();
         let id = entropy::id_at(initiated_millis).as_simple().to_string();
-        let (encryption, initiator) = (put.encryption.clone(), put.writer.clone());
-        let upload = Upload { id, key: key.to_owned(), initiated_millis, initiator, checksum, encryption };
+        let (encryption, initiator, access) = (put.encryption.clone(), put.writer.clone(), put.access.clone());
+        let upload = Upload { id, key: key.to_owned(), initiated_millis, initiator, access, checksum, encryption };
         let document = UploadDocument::open(upload, put);
         let key = upload_key(bucket.id, key, &document.upload.id);
         self.0.put_document(&key, &document.to_content()).await?;

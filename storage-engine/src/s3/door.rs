@@ -3,11 +3,11 @@ use super::access::sender;
 use super::auth::RequestLabels;
 use super::rules::{BucketRules, KnownRules};
 use super::{acl, error};
-use crate::access::Ownership;
+use crate::access::{Acl, Ownership};
 use crate::account::Accounts;
 use crate::event::EventBook;
 use crate::metrics::Metrics;
-use crate::object::{DocumentKind, Error, Objects, OpenedVersion};
+use crate::object::{DocumentKind, Error, Objects, OpenedVersion, Upload};
 use crate::trace::TracedRequest;
 use crate::version::{Version, VersionId};
 use hyper::HeaderMap;
@@ -79,6 +79,12 @@ impl FrontDoor {
     pub fn owner_of_version<'a>(&'a self, rules: &'a BucketRules, version: &Version) -> Cow<'a, str> {
         let own = if rules.has_lists() { acl::of_version(version).owner.clone() } else { None };
         own.map_or_else(|| Cow::Borrowed(self.owner_of(rules)), Cow::Owned)
+    }
+
+    /// Who will own the object of an upload.
+    pub fn owner_of_upload(&self, rules: &BucketRules, upload: &Upload) -> String {
+        let own = upload.access.as_deref().filter(|_| rules.has_lists()).and_then(|list| Acl::of_text(list).owner);
+        own.unwrap_or_else(|| self.owner_of(rules).to_owned())
     }
 
     /// Opens the version that the guard looked at before it let a request pass, or the one that is there by now.

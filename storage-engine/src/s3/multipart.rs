@@ -292,7 +292,7 @@ pub async fn parts(door: &FrontDoor, request: S3Request<ListPartsInput>) -> S3Re
         key: Some(input.key),
         max_parts: Some(most),
         next_part_number_marker: shown.last().map(|p| p.number.into()),
-        owner: Some(owner(by)),
+        owner: Some(owner(&door.owner_of_upload(&rules, &upload))),
         part_number_marker: Some(after),
         parts: Some(shown.iter().map(part).collect()),
         upload_id: Some(input.upload_id),
@@ -348,14 +348,13 @@ pub async fn uploads(
     let prefixes: Vec<String> = shown.iter().filter(|(_, u)| u.is_none()).map(|((p, _), _)| p.clone()).collect();
     let rules = door.rules(&input.bucket).await?;
     let by = |u: &crate::object::Upload| u.initiator.clone().unwrap_or_else(|| door.owner_of(&rules).to_owned());
-    let owner_of = |u: &crate::object::Upload| if rules.has_lists() { by(u) } else { door.owner_of(&rules).to_owned() };
     let upload = |u: &crate::object::Upload| MultipartUpload {
         checksum_algorithm: u.checksum.as_ref().map(checksum_algorithm),
         checksum_type: u.checksum.as_ref().map(checksum_type),
         initiated: Some(timestamp(u.initiated_millis)),
         initiator: Some(initiator(&by(u))),
         key: Some(names.write(&u.key)),
-        owner: Some(owner(&owner_of(u))),
+        owner: Some(owner(&door.owner_of_upload(&rules, u))),
         upload_id: Some(u.id.clone()),
         ..Default::default()
     };

@@ -160,3 +160,20 @@ async fn a_list_that_cannot_be_is_refused_by_name() {
     store.call(acl().header("x-amz-grant-read", &format!("id=team, {all}"))).await.expect(200);
     stranger(&store, "GET", "/lists/k").await.expect(200);
 }
+
+#[tokio::test]
+async fn an_open_upload_shows_who_will_own_its_object() {
+    let store = store().await;
+    let make = Call::new("PUT", "/given").header("x-amz-object-ownership", "BucketOwnerPreferred").by("team");
+    store.call(make).await.expect(200);
+    set(&store, "team", "/given", "public-read-write").await.expect(200);
+    for (list, owner) in [("private", "other"), ("bucket-owner-full-control", "team")] {
+        let path = format!("/given/{list}");
+        let begin = Call::new("POST", &path).query("uploads", "").header("x-amz-acl", list).by("other");
+        let id = store.call(begin).await.expect(200).all("UploadId").remove(0);
+        let uploads = Call::new("GET", "/given").query("prefix", list).query("uploads", "");
+        for call in [uploads, Call::new("GET", &path).query("uploadId", &id)] {
+            assert_eq!(store.call(call).await.expect(200).all("ID"), ["other", owner], "initiator and owner");
+        }
+    }
+}

@@ -32,7 +32,6 @@ pub(super) struct UploadDocument {
     pub(super) headers: BTreeMap<String, String>,
     pub(super) metadata: BTreeMap<String, String>,
     pub(super) tags: BTreeMap<String, String>,
-    pub(super) access: Option<String>,
     pub(super) protection: Protection,
     pub(super) traceparent: Option<String>,
     pub(super) state: UploadState,
@@ -63,9 +62,9 @@ const TAG: &str = "tag:";
 
 impl UploadDocument {
     pub(super) fn open(upload: Upload, put: NewObject) -> Self {
-        let NewObject { headers, metadata, tags, access, protection, traceparent, .. } = put;
+        let NewObject { headers, metadata, tags, protection, traceparent, .. } = put;
         let state = UploadState::Open;
-        UploadDocument { upload, headers, metadata, tags, access, protection, traceparent, state }
+        UploadDocument { upload, headers, metadata, tags, protection, traceparent, state }
     }
 
     /// Whether S3 still lists the upload: its object may not exist yet.
@@ -94,7 +93,7 @@ impl UploadDocument {
         });
         let stamp = || Stamp::new(whole.order.hlc, whole.order.origin.clone());
         version.tags = (!self.tags.is_empty()).then(|| Tags::new(stamp(), self.tags.clone()));
-        version.access = self.access.clone().map(|text| AccessList::new(stamp(), text));
+        version.access = self.upload.access.clone().map(|text| AccessList::new(stamp(), text));
         version
     }
 
@@ -123,7 +122,7 @@ impl UploadDocument {
             put(OF_WHOLE, checksum.is_of_whole.then(String::new));
         }
         put(TRACEPARENT, self.traceparent.clone());
-        put(ACCESS, self.access.clone());
+        put(ACCESS, self.upload.access.clone());
         put(INITIATOR, self.upload.initiator.clone());
         put(RETENTION_MODE, self.protection.retention.map(|r| r.mode.name().to_owned()));
         put(RETAIN_UNTIL, self.protection.retention.map(|r| r.until_millis.to_string()));
@@ -189,6 +188,7 @@ impl UploadDocument {
                 key: field(KEY)?.clone(),
                 initiated_millis: field(INITIATED)?.parse().map_err(|_| broken(INITIATED))?,
                 initiator: fields.get(INITIATOR).cloned(),
+                access: fields.get(ACCESS).cloned(),
                 checksum: fields.get(ALGORITHM).map(|algorithm| UploadChecksum {
                     algorithm: algorithm.clone(),
                     is_of_whole: fields.contains_key(OF_WHOLE) || algorithm == "crc64nvme",
@@ -198,7 +198,6 @@ impl UploadDocument {
             headers: under(HEADER),
             metadata: under(METADATA),
             tags: under(TAG),
-            access: fields.get(ACCESS).cloned(),
             protection: Protection {
                 retention: fields.get(RETENTION_MODE).map(|mode| retention(mode)).transpose()?,
                 legal_hold: fields.contains_key(LEGAL_HOLD),
