@@ -124,18 +124,19 @@ impl Healer {
         now.is_ok_and(|now| now.is_none_or(|(now, _)| differs(&now)))
     }
 
+    /// Whether the drives may have freed its shards: it is deleted for good, or a tier has its bytes.
+    async fn may_be_freed(&self, record: &Record) -> Result<bool, Ended> {
+        Ok(record.version.purged().is_some() || self.inner().is_cold(record).await.map_err(|_| Ended::Unreachable)?)
+    }
+
     async fn check_shards(&self, drive: &dyn Drive, record: &Record) -> Result<(), Ended> {
         if record.missing & (1 << drive.slot()) != 0 {
             return Ok(());
         }
         let _pin = self.inner().pins.keep_all(&record.blobs);
-        if self.inner().is_cold(record).await.map_err(|_| Ended::Unreachable)? {
-            return Ok(());
-        }
         for blob in &record.blobs {
-            // The bytes of a purged version may have been freed (`object/collect.rs`).
-            let is_purged = record.version.purged().is_some();
-            if is_purged && matches!(drive.read_shard(blob.id, 0..1).await, Err(drive::Error::NoShard { .. })) {
+            let is_absent = matches!(drive.read_shard(blob.id, 0..1).await, Err(drive::Error::NoShard { .. }));
+            if is_absent && self.may_be_freed(record).await? {
                 continue;
             }
             match self.inner().mend(blob, record.missing, drive).await {
@@ -146,6 +147,7 @@ impl Healer {
                 }
                 Err(RebuildError::Target(error)) => return Err(error.into()),
                 Err(RebuildError::Source(_)) if self.is_outdated(record).await => return Ok(()),
+                Err(RebuildError::Source(_)) if self.inner().is_cold(record).await.unwrap_or(false) => return Ok(()),
                 Err(RebuildError::Source(error)) => {
                     tracing::error!(drive = drive.slot(), key = record.key(), %error, "Damaged shard cannot be mended now.");
                     self.inner().metrics.shard_lost();
@@ -194,6 +196,13 @@ mod tests {
     use crate::version::Origin;
     use std::collections::BTreeMap;
 
+    fn store() -> (Vec<Arc<MemoryBay>>, Vec<Arc<DriveSlot>>, Objects) {
+        let (bays, slots): (Vec<_>, Vec<_>) = MemoryBay::start(&MemoryBay::format(4, 2)).into_iter().unzip();
+        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
+        let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("here"));
+        (bays, slots, objects)
+    }
+
     /// The files of a disk with their bytes.
     fn files(disk: &MemoryDisk) -> BTreeMap<String, Vec<u8>> {
         let below =
@@ -216,9 +225,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_a_locked_bucket_has_freed_is_no_damage() {
-        let slots: Vec<_> = MemoryBay::start(&MemoryBay::format(4, 2)).into_iter().map(|(_, slot)| slot).collect();
-        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
-        let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("here"));
+        let (_, slots, objects) = store();
         objects.create_locked_bucket("vault").await.unwrap();
         let id = objects.put("vault", "k", NewObject::default(), body(vec![7; 100])).await.unwrap().version.id;
         let blob = objects.open("vault", "k", None).await.unwrap().record.blobs[0].id;
@@ -231,9 +238,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_freed_while_it_waits_for_its_check_is_no_damage() {
-        let slots: Vec<_> = MemoryBay::start(&MemoryBay::format(4, 2)).into_iter().map(|(_, slot)| slot).collect();
-        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
-        let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("here"));
+        let (_, slots, objects) = store();
         let healer = Healer::new(objects.clone(), slots.clone(), 0);
         for (bucket, versioning) in [("overwritten", Versioning::Unversioned), ("deleted", Versioning::Enabled)] {
             objects.create_bucket(bucket, versioning).await.unwrap();
@@ -253,9 +258,7 @@ mod tests {
 
     #[tokio::test]
     async fn damaged_and_lost_shards_are_written_again_with_their_first_bytes() {
-        let (bays, slots): (Vec<_>, Vec<_>) = MemoryBay::start(&MemoryBay::format(4, 2)).into_iter().unzip();
-        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
-        let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("here"));
+        let (bays, slots, objects) = store();
         let healer = Healer::new(objects.clone(), slots.clone(), 0);
         objects.create_bucket("bucket", Versioning::Enabled).await.unwrap();
         let small = b"in the log of the drives";
