@@ -28,6 +28,8 @@ pub(crate) async fn version(
         let why = "only its client has the key (SSE-C), and no other store may get it; exclude it from the rule";
         return Err(s3::Error::Refused(why.into()).into());
     }
+    // An ETag that ends in `-N` belongs to an object uploaded in N parts.
+    let is_in_parts = birth.etag.contains('-');
     let remote_id = match birth.kind {
         VersionKind::DeleteMarker => match known.hidden_id(version.id).await? {
             Some(hidden) => hidden,
@@ -40,21 +42,19 @@ pub(crate) async fn version(
                 Err(e) => return Err(e.into()),
             };
             let terms = PutOptions { object_lock: settings.object_lock, now_millis: end.clock.now_millis() };
-            // An ETag that ends in `-N` belongs to an object uploaded in N parts.
             match body {
-                Some(body) if birth.etag.contains('-') => parts(end, known, version, birth, &terms, body).await?,
+                Some(body) if is_in_parts => parts(end, known, version, birth, &terms, body).await?,
                 body => end.target.put(version, birth, &terms, body).await?,
             }
         }
     };
     let (key, born) = (version.key.clone(), birth.order.hlc.bits());
     // An upload has the tags and locks of its beginning, which may be long ago, and Ceph's gateway drops even those tags.
-    let may_be_behind = birth.etag.contains('-');
-    let state = if may_be_behind { 0 } else { state(settings, version) };
+    let state = if is_in_parts { 0 } else { state(settings, version) };
     let row = Mapped { key, version_id: version.id, remote_id, born, state };
     known.set(row.clone()).await?;
     known.sweep(version, &row.remote_id).await?;
-    if may_be_behind {
+    if is_in_parts {
         update(end, settings, known, version, version).await?;
     }
     Ok(())
