@@ -19,6 +19,7 @@ fn main() -> ExitCode {
         e.print().ok();
         std::process::exit(if usage { i32::from(exit::USAGE) } else { 0 })
     });
+    storage_engine::drive::descriptors::raise_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = match runtime {
         Ok(runtime) => runtime,

@@ -10,6 +10,7 @@
 //! drive without files, for tests that cut the power.
 pub mod commit;
 pub mod count;
+pub mod descriptors;
 pub mod disk;
 pub mod floor;
 pub mod folder;

@@ -2,6 +2,7 @@
 //!
 //! Everything a drive must not lose goes through it (superblock, log, shard files), so that the disk in
 //! `memory/disk.rs` can lose, tear and fail exactly there. It knows no format. Only short reads run on async threads.
+use super::descriptors;
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -54,10 +55,6 @@ pub fn space(path: &Path) -> io::Result<(u64, u64)> {
     Ok((stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize))
 }
 
-/// File handles kept open per drive: enough for the log, the superblocks and the shards being written. With 16 drives
-/// this stays well under the usual limit of 1,024 descriptors.
-const OPEN_FILES: usize = 24;
-
 /// Zeros written at once.
 static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
 
@@ -76,13 +73,19 @@ fn write_zeros(file: &File, mut from: u64, to: u64) -> io::Result<()> {
 pub struct Directory {
     root: PathBuf,
     open: Mutex<BTreeMap<String, Arc<File>>>,
+    open_max: usize,
     anchor: Option<(PathBuf, Arc<File>)>,
 }
 
 impl Directory {
     /// The files under `root`.
     pub fn new(root: &Path) -> Self {
-        Directory { root: root.to_path_buf(), open: Mutex::new(BTreeMap::new()), anchor: None }
+        Directory {
+            root: root.to_path_buf(),
+            open: Mutex::new(BTreeMap::new()),
+            open_max: descriptors::of_one_cache(),
+            anchor: None,
+        }
     }
 
     /// The files under `root` while the open file `held` is still there under the name `anchor`. After that no file is
@@ -119,7 +122,7 @@ impl Directory {
         };
         let file = Arc::new(file);
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if open.len() >= OPEN_FILES {
+        if open.len() >= self.open_max {
             open.clear();
         }
         open.insert(name.to_owned(), file.clone());

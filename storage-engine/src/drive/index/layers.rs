@@ -7,6 +7,7 @@
 use super::Error;
 use super::filter::NameFilter;
 use super::table::{RowChanges, RowTable, SeeRow};
+use crate::drive::descriptors;
 use fjall::compaction::Leveled;
 use fjall::config::{CompressionPolicy, PartitioningPolicy};
 use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions};
@@ -18,8 +19,6 @@ use std::thread::JoinHandle;
 
 /// Block cache of one drive's index. Eight drives share a process of 300 MiB.
 const CACHE_BYTES: u64 = 6 << 20;
-/// Table files kept open per drive, within the process's usual 1,024 descriptors.
-const OPEN_FILES: usize = 24;
 /// Bytes of a layer, including names and the overhead of the tree. At most two exist, one taking rows and one being
 /// written, so eight drives have at most 64 MiB of young rows.
 const LAYER_BYTES: usize = 4 << 20;
@@ -160,7 +159,8 @@ fn open_nicely(folder: &Path) -> Result<(Keyspace, Database), Error> {
     let open = || {
         // If this is refused, compactions run with normal priority.
         let _ = rustix::process::nice(NICE);
-        let builder = Database::builder(folder).cache_size(CACHE_BYTES).max_cached_files(Some(OPEN_FILES));
+        let builder =
+            Database::builder(folder).cache_size(CACHE_BYTES).max_cached_files(Some(descriptors::of_one_cache()));
         let db = builder.worker_threads(1).open().map_err(error)?;
         let levels = || Arc::new(Leveled::default().with_table_target_size(FILE_BYTES));
         // Neighbouring rows have most of their bytes in common, so they are compressed from the first file on.

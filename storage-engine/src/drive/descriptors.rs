@@ -1,0 +1,17 @@
+//! How many files the process and each of its drives may keep open.
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// Raises the limit of the process as far as the system allows. Shells and systemd start with 1,024, which a store's
+/// connections alone can use up.
+pub fn raise_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    // If this is refused, the drives fit their share to the old limit.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+}
+
+/// The size of one cache of open files. A drive has two: for its index, and for all else.
+pub(super) fn of_one_cache() -> usize {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    // With 16 drives, half of the limit.
+    (limit / 64).clamp(24, 1_024) as usize
+}
