@@ -15,6 +15,7 @@
 //!   `document` keeps the store's own records; `master_keys` knows which keys may encrypt.
 pub(crate) mod apply;
 pub(crate) mod backlog;
+mod backpressure;
 pub(crate) mod ballot;
 pub(crate) mod blob;
 pub(crate) mod body;

@@ -202,6 +202,21 @@ async fn a_full_store_frees_what_is_deleted_between_objects_that_stay() {
 }
 
 #[tokio::test]
+async fn a_write_waits_for_the_room_that_is_being_made() {
+    let store = Store::new();
+    store.objects.create_bucket("box", Versioning::Unversioned).await.unwrap();
+    for _ in 0..100 {
+        store.put("box", "often", 10_000).await;
+    }
+    store.objects.settle().await;
+    let just_below_the_reserve = (512 << 20) - 100_000;
+    store.bays.iter().for_each(|bay| bay.disk().set_free(Some(just_below_the_reserve)));
+    let write = async |key| store.objects.put("box", key, NewObject::default(), body(10_000)).await;
+    assert!(matches!(write("refused").await, Err(Error::Full)));
+    tokio::try_join!(store.collector.collect(), write("taken")).unwrap();
+}
+
+#[tokio::test]
 async fn a_bucket_has_no_more_than_its_quota_and_what_is_deleted_makes_room() {
     let store = Store::new();
     let objects = &store.objects;

@@ -302,20 +302,12 @@ impl Index {
 
     /// Everything held of one version. Of a spread key only the rows of that version are read.
     pub fn version(&self, bucket: BucketId, key: &str, id: VersionId) -> Result<VersionState, Error> {
-        let damaged = || Error::Damaged(format!("key {key:?}"));
         let prefix = rows::key_prefix(bucket, key);
-        let mut state = VersionState::empty(id);
-        let Some(head) = self.table.get(&prefix)? else { return Ok(state) };
-        let held = key::read_head(&head, &self.recent).ok_or_else(damaged)?;
-        if held.is_spread {
-            return self.spread_version(&prefix, id);
+        match self.table.get(&prefix)? {
+            None => Ok(VersionState::empty(id)),
+            Some(head) if key::is_spread(&head) => self.spread_version(&prefix, id),
+            Some(head) => key::read_version(&head, id).ok_or_else(|| Error::Damaged(format!("key {key:?}"))),
         }
-        let came = |r: &Coded| Some((self.recent.read(&held.encoded(id, r.ballot)?.bytes).ok()?, r.acked));
-        let records = held.view.records.iter().filter(|r| r.id() == id);
-        state.records = records.map(|r| came(r).ok_or_else(damaged)).collect::<Result<_, _>>()?;
-        state.aborts = held.view.aborts.iter().filter(|(v, _)| *v == id).map(|(_, ballot)| *ballot).collect();
-        state.place = held.feed.get(&id).copied();
-        Ok(state)
     }
 
     /// Everything held of one version of a spread key.

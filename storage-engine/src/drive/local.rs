@@ -56,7 +56,9 @@ struct OpenDrive {
     files: ShardFiles,
     index: Index,
     usage: SegmentUsage,
-    segment_bytes: u64,
+    shared: SharedByDrives,
+    /// How many drives its set has.
+    set_size: u8,
     buckets: BucketCounts,
     queue: mpsc::Sender<CommitMessage>,
     room: Arc<Semaphore>,
@@ -69,12 +71,19 @@ pub struct SharedByDrives {
     pub members: Members,
     /// Records decoded lately: all drives hold the same ones.
     pub recent: Recent,
-    /// Bytes of a segment of a log.
+    /// Most bytes of a segment of a log.
     pub segment_bytes: u64,
+    /// Held by a drive that compacts with its last free space.
+    pub last_space: Arc<tokio::sync::Mutex<()>>,
 }
 impl Default for SharedByDrives {
     fn default() -> Self {
-        SharedByDrives { members: Members::default(), recent: Recent::default(), segment_bytes: SEGMENT_BYTES }
+        SharedByDrives {
+            members: Members::default(),
+            recent: Recent::default(),
+            segment_bytes: SEGMENT_BYTES,
+            last_space: Arc::default(),
+        }
     }
 }
 
@@ -102,7 +111,9 @@ impl LocalDrive {
         shared: &SharedByDrives,
         lock: Option<Arc<File>>,
     ) -> Result<Self, DriveStartError> {
-        let Replayed { index, log, buckets } = replay(dir, &disk, &superblock, table, shared)?;
+        let segment_bytes = shared.segment_bytes.min(Space::from(disk.space()?).segment_bytes());
+        let shared = SharedByDrives { segment_bytes, ..shared.clone() };
+        let Replayed { index, log, buckets } = replay(dir, &disk, &superblock, table, &shared)?;
         remove_orphans(&*disk, &index)?;
         let (slot, incarnation) = (usize::from(superblock.slot), superblock.incarnation);
         let members = shared.members.clone();
@@ -116,7 +127,8 @@ impl LocalDrive {
             files: ShardFiles { disk: disk.clone(), state: state.clone() },
             index: index.clone(),
             usage: log.usage().clone(),
-            segment_bytes: shared.segment_bytes,
+            shared,
+            set_size: superblock.drives,
             buckets: buckets.clone(),
             queue,
             room: Arc::new(Semaphore::new(QUEUE_ROOM as usize)),
@@ -172,8 +184,11 @@ impl LocalDrive {
     pub(super) fn usage(&self) -> &SegmentUsage {
         &self.0.usage
     }
-    pub(super) fn segment_bytes(&self) -> u64 {
-        self.0.segment_bytes
+    pub(super) fn shared(&self) -> &SharedByDrives {
+        &self.0.shared
+    }
+    pub(super) fn set_size(&self) -> u8 {
+        self.0.set_size
     }
     pub(super) fn id(&self) -> Uuid {
         self.0.incarnation

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use usage::SegmentUsage;
 use uuid::Uuid;
 
-/// Bytes of a segment: few files on a large drive, and small enough to be copied by a compaction.
+/// Most bytes of a segment: few files on a large drive, and small enough to be copied by a compaction.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 /// What a log needs to know of its drive.
 #[derive(Clone, Copy, Debug)]

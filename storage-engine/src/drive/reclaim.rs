@@ -10,13 +10,13 @@ use super::log::recover::{ReplayedRecord, SegmentReader};
 use super::log::segment::LogEntry;
 use super::planted::{self, Planted};
 use super::shard::shard_name;
-use super::{Drive, Error, Lsn, Space};
+use super::{Drive, Error, Lsn, Space, log};
 use crate::quorum::participant::{Effect, VersionState};
 use crate::record::{BucketId, Record};
 use crate::version::{Ballot, VersionId};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use tokio::sync::oneshot;
+use tokio::sync::{MutexGuard, oneshot};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -94,9 +94,10 @@ impl LocalDrive {
     /// The drive is offline or full, or the segment is damaged; then it stays.
     pub(super) async fn compact_log(&self, least_dead: f64) -> Result<bool, Error> {
         let usage = self.usage();
-        let least = (self.segment_bytes() as f64 * least_dead) as u64;
+        let least = (self.shared().segment_bytes as f64 * least_dead) as u64;
         let Some(segment) = usage.most_dead(least.max(1)) else { return Ok(false) };
         let Some(records) = usage.records(segment) else { return Ok(false) };
+        let _turn = self.turn_to_copy(segment).await;
         let mut reader = SegmentReader::new(segment, records);
         loop {
             let incarnation = self.id();
@@ -130,6 +131,16 @@ impl LocalDrive {
         }
         self.reclaim(|answer| ReclaimMessage::Free(segment, answer)).await?;
         Ok(true)
+    }
+
+    /// Waits until this drive may copy a segment. Drives that share a disk take turns when space is scarce: together they
+    /// could use it all, and none could finish.
+    async fn turn_to_copy(&self, segment: u64) -> Option<MutexGuard<'_, ()>> {
+        let bytes = self.files().disk.len(&log::name(segment)).ok().flatten().unwrap_or(log::SEGMENT_BYTES);
+        match Space::from(self.space()).fits_copies(bytes * u64::from(self.set_size())) {
+            true => None,
+            false => Some(self.shared().last_space.lock().await),
+        }
     }
 
     pub(super) async fn reclaim<T>(

@@ -1,8 +1,9 @@
 //! [`Space`]: how full a disk is, and what follows from that for writes and for compaction.
 use super::log::SEGMENT_BYTES;
 
+const MIB: u64 = 1 << 20;
 /// The least and the most space that objects cannot use.
-const RESERVE: (u64, u64) = (64 << 20, 512 << 20);
+const RESERVE: (u64, u64) = (64 * MIB, 512 * MIB);
 
 /// The bytes of the file system that holds a drive.
 #[derive(Clone, Copy, Debug)]
@@ -33,14 +34,24 @@ impl Space {
         self.free < self.reserve()
     }
 
+    /// Whether a little more would make it full: a copy by compaction, or the writes under way.
+    pub fn is_nearly_full(self) -> bool {
+        self.free < self.reserve() + self.reserve() / 4
+    }
+
+    /// The size of new segments of the log. Compaction copies a segment before it frees it, so a small disk gets small ones.
+    pub fn segment_bytes(self) -> u64 {
+        (self.total / 1_024 / MIB * MIB).clamp(4 * MIB, SEGMENT_BYTES)
+    }
+
     /// Whether freeing space is more urgent than sparing clients.
     pub fn is_short(self) -> bool {
         self.room() < 0.15
     }
 
-    /// Whether so many drives on this disk can each copy a segment at the same time.
-    pub fn fits_segments(self, drives: usize) -> bool {
-        self.free >= self.reserve() / 2 + SEGMENT_BYTES * drives as u64
+    /// Whether compaction can copy so many bytes before it frees any.
+    pub fn fits_copies(self, bytes: u64) -> bool {
+        self.free >= self.reserve() / 2 + bytes
     }
 
     /// The part of a segment that must be dead before it is compacted. It falls as the disk fills: overwrites that are
@@ -60,6 +71,17 @@ mod tests {
             assert!(Space::from(((reserve_mib << 20) - 1, total_mib << 20)).is_full());
             assert!(!Space::from((reserve_mib << 20, total_mib << 20)).is_full());
         }
+    }
+
+    #[test]
+    fn eight_drives_on_one_full_disk_can_each_copy_a_segment() {
+        for (total_mib, segment_mib) in [(500, 4), (10_000, 9), (32_768, 32)] {
+            let reserve = Space::from((0, total_mib * MIB)).reserve();
+            let space = Space::from((reserve, total_mib * MIB));
+            assert_eq!(space.segment_bytes(), segment_mib * MIB);
+            assert!(space.fits_copies(8 * space.segment_bytes()));
+        }
+        assert_eq!(Space::from((0, 1 << 44)).segment_bytes(), SEGMENT_BYTES);
     }
 
     #[test]

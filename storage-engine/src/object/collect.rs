@@ -3,6 +3,7 @@
 //! Every drive notes the blobs that a version stopped to need. [`Collector`] frees them there a while later, unless another
 //! one needs them or somebody reads them, and lets each drive compact its log. It also deletes what uploads and transfers
 //! that have ended leave behind.
+use super::error::unavailable;
 use super::{Bucket, Error, Objects};
 use crate::drive::{Drive, DroppedBlob, Lsn, Space};
 use crate::record::BucketId;
@@ -37,8 +38,6 @@ pub struct Collector {
     places: Vec<Mutex<DrivePlace>>,
     /// When all documents were searched last.
     searched: Mutex<Option<Instant>>,
-    /// Held by a drive that compacts with its last free space.
-    last_space: tokio::sync::Mutex<()>,
 }
 
 /// Documents that nobody needs any more.
@@ -74,7 +73,7 @@ impl Collector {
     /// The same with another time for readers to begin.
     pub fn with_grace(objects: Objects, grace: Duration) -> Self {
         let places = objects.drives().iter().map(|drive| Mutex::new(DrivePlace::new(drive.incarnation()))).collect();
-        Collector { objects, grace, places, searched: Mutex::default(), last_space: Default::default() }
+        Collector { objects, grace, places, searched: Mutex::default() }
     }
 
     /// Collects until `stop` is cancelled. It may be dropped at any time.
@@ -151,10 +150,11 @@ impl Collector {
     }
 
     async fn collect_from(&self, drive: &Arc<dyn Drive>) -> Result<(), Error> {
+        let _freeing = self.objects.0.backpressure.freeing();
         // In turns: what is freed need not be copied, and under load there is always another segment to compact.
         loop {
             self.free_dropped(drive).await?;
-            if !self.compact(drive).await.map_err(unavailable)? {
+            if !drive.compact(Space::from(drive.space()).least_dead()).await.map_err(unavailable)? {
                 return Ok(());
             }
         }
@@ -212,14 +212,6 @@ impl Collector {
         }
     }
 
-    /// Compacts one segment, the more readily the fuller the drive is. `false`: none is worth it.
-    async fn compact(&self, drive: &Arc<dyn Drive>) -> Result<bool, crate::drive::Error> {
-        let space = Space::from(drive.space());
-        // Compaction copies before it frees. Drives that share a disk could take all its space and none could finish.
-        let _turn = if space.fits_segments(self.places.len()) { None } else { Some(self.last_space.lock().await) };
-        drive.compact(space.least_dead()).await
-    }
-
     /// Frees files that no record names: their writer was cut off, or its write was refused. They are found twice, and
     /// all folders are searched in between.
     async fn free_strays(&self, drive: &Arc<dyn Drive>) -> Result<(), crate::drive::Error> {
@@ -238,10 +230,6 @@ impl Collector {
     fn place(&self, drive: &Arc<dyn Drive>) -> MutexGuard<'_, DrivePlace> {
         self.places[drive.slot()].lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn unavailable(err: crate::drive::Error) -> Error {
-    Error::Unavailable(err.to_string())
 }
 
 impl DrivePlace {

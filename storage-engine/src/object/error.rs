@@ -76,3 +76,8 @@ pub enum Error {
     #[error("{0}")]
     Guarded(#[from] guard::GuardRefusal),
 }
+
+/// For work that needs this very drive, and is tried again later.
+pub(super) fn unavailable(error: crate::drive::Error) -> Error {
+    Error::Unavailable(error.to_string())
+}

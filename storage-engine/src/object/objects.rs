@@ -1,4 +1,5 @@
 //! [`Objects`]: the object layer over one set of drives, and the state its operations share.
+use super::backpressure::Backpressure;
 use super::bucket::BucketCache;
 use super::collect::Leftover;
 use super::heal::Misses;
@@ -50,6 +51,8 @@ pub(crate) struct Inner {
     pub(super) misses: Misses,
     /// Blobs that are being read or written.
     pub(super) pins: Pins,
+    /// Holds writes back while the collector makes room for them.
+    pub(super) backpressure: Backpressure,
     /// What uploads and transfers that ended left behind.
     pub(super) leftovers: Mutex<Vec<Leftover>>,
     /// Buckets already read.
@@ -103,6 +106,7 @@ impl Objects {
             requests: AtomicU64::default(),
             misses,
             pins: Pins::default(),
+            backpressure: Backpressure::default(),
             leftovers: Mutex::default(),
             buckets: BucketCache::default(),
             lifecycles: KnownLifecycles::default(),

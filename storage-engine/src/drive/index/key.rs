@@ -307,6 +307,30 @@ pub fn read_head(mut value: &[u8], recent: &Recent) -> Option<IndexedKey> {
     value.is_empty().then_some(held)
 }
 
+/// Whether the records of this head's key have rows of their own.
+pub fn is_spread(head: &[u8]) -> bool {
+    head.first() == Some(&SPREAD)
+}
+
+/// Reads one version from the head of a key that is not spread; `None`: it is damaged.
+pub fn read_version(head: &[u8], id: VersionId) -> Option<VersionState> {
+    let (rest, mut state) = (&mut head.strip_prefix(&[WHOLE])?, VersionState::empty(id));
+    for _ in 0..count(rest)? {
+        let (acked, bytes) = attempt(rest)?;
+        let record = Coded::from_bytes(bytes).ok()?;
+        state.records.extend((record.id() == id).then_some((record, acked)));
+    }
+    for _ in 0..count(rest)? {
+        let (of, ballot) = pair(rest)?;
+        state.aborts.extend((of == id).then_some(Ballot::from_bits(ballot)));
+    }
+    for _ in 0..count(rest)? {
+        let (of, lsn) = pair(rest)?;
+        state.place = state.place.or((of == id).then_some(lsn));
+    }
+    rest.is_empty().then_some(state)
+}
+
 /// A head without the places in the feed, which are others on every drive; `None`: it is damaged.
 pub fn without_feed(value: &[u8]) -> Option<&[u8]> {
     let mut rest = value;

@@ -119,7 +119,8 @@ impl SegmentReader {
     /// # Errors
     /// [`Error::Fault`]: a record is damaged.
     pub fn read(&mut self, disk: &dyn Disk, incarnation: Uuid, bytes: u64) -> Result<Vec<ReplayedRecord>, Error> {
-        let mut window = LogWindow::open(disk, self.segment, incarnation)?;
+        // Little is read beyond this part, since the next one opens a window of its own.
+        let mut window = LogWindow { ahead: bytes as usize / 4, ..LogWindow::open(disk, self.segment, incarnation)? };
         let (mut found, begun) = (Vec::new(), self.offset);
         while self.offset - begun < bytes && !self.records.is_empty() {
             let lsn = self.records.start;
@@ -250,6 +251,8 @@ struct LogWindow<'a> {
     incarnation: Uuid,
     name: String,
     len: u64,
+    /// Least bytes of a read.
+    ahead: usize,
     start: u64,
     bytes: Vec<u8>,
 }
@@ -258,7 +261,7 @@ impl<'a> LogWindow<'a> {
     fn open(disk: &'a dyn Disk, segment: u64, incarnation: Uuid) -> Result<Self, Error> {
         let name = name(segment);
         let len = disk.len(&name)?.unwrap_or(0);
-        Ok(LogWindow { disk, incarnation, name, len, start: 0, bytes: Vec::new() })
+        Ok(LogWindow { disk, incarnation, name, len, ahead: WINDOW, start: 0, bytes: Vec::new() })
     }
 
     /// Up to `len` bytes at `offset`, fewer only at the end.
@@ -266,7 +269,7 @@ impl<'a> LogWindow<'a> {
         let len = len.min(usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX));
         let end = offset + len as u64;
         if offset < self.start || end > self.start + self.bytes.len() as u64 {
-            self.bytes = self.disk.read_at(&self.name, offset, len.max(WINDOW))?;
+            self.bytes = self.disk.read_at(&self.name, offset, len.max(self.ahead))?;
             self.start = offset;
         }
         let from = ((offset - self.start) as usize).min(self.bytes.len());

@@ -72,9 +72,8 @@ impl SegmentUsage {
         if only_flags {
             self.add(segment, bytes);
         }
-        let of = |lsn| self.lock().beginning.range(..=lsn).next_back().map(|(_, segment)| *segment);
-        if let Some(segment) = replaced.and_then(of) {
-            self.add(segment, bytes);
+        if let Some(lsn) = replaced {
+            self.add_at(lsn, bytes);
         }
     }
 
@@ -108,6 +107,9 @@ impl SegmentUsage {
         segments.records.remove(&segment);
         if let Some(newest) = segments.records.keys().next_back().copied() {
             segments.beginning.values_mut().filter(|has| **has == segment).for_each(|has| *has = newest);
+            // Neighbours that lead to the same segment are one range.
+            let mut before = None;
+            segments.beginning.retain(|_, has| before.replace(*has) != Some(*has));
         }
         segments.dead.remove(&segment);
         segments.news.remove(&segment);

@@ -6,7 +6,7 @@
 use super::digest::{self, Checksums};
 use super::sealed::customer_place;
 use super::{BlobSet, INLINE_SHARD_BYTES, INLINE_WORK_BYTES, Sealing, slot, task_error};
-use crate::drive::{self, Drive, ShardSink};
+use crate::drive::{self, Drive, ShardSink, Space};
 use crate::entropy;
 use crate::erasure::code::Code;
 use crate::erasure::{self, STRIPE_BYTES};
@@ -76,6 +76,7 @@ impl Inner {
         let (body, size_bytes) = (body.fuse(), expect.size_bytes);
         let mut reader = StripeReader { body, rest: Bytes::new(), received: 0, size_bytes, stripe_bytes };
         let mut stripe = reader.gather().await?;
+        self.backpressure.admit(|| self.lacks_room()).await;
         let mut writer = BlobWriter::new(self, size_bytes.unwrap_or(stripe.len() as u64), key.clone()).await?;
         let sealed = matches!(sealing, Some(Sealing::ByCustomer(..)));
         let sealed = sealed.then(|| crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme));
@@ -109,6 +110,12 @@ impl Inner {
         }
         let etag = md5.map(|md5| digest::hex(&md5)).unwrap_or_default();
         Ok(StoredBody { data, size_bytes: reader.received, etag, crc64nvme, checksums, seal })
+    }
+
+    /// Whether so many drives are nearly full that a write may miss its quorum.
+    fn lacks_room(&self) -> bool {
+        let mut with_room = self.drives.iter().filter(|drive| !Space::from(drive.space()).is_nearly_full());
+        with_room.nth(self.quorum.write() - 1).is_none()
     }
 }
 

@@ -5,6 +5,7 @@
 use super::Healer;
 use crate::drive::{self, Drive, DriveSlot, Logged, Lsn};
 use crate::object::document::DocumentContent;
+use crate::object::error::unavailable;
 use crate::object::{Bucket, Error, Inner};
 use crate::quorum::forget::{DeletedVersion, is_deleted};
 use crate::quorum::participant::KeyView;
@@ -74,10 +75,6 @@ impl Forgetting {
         let mut state = self.state();
         state.heals.1 = state.heals.1.max(Some(number));
     }
-}
-
-fn unavailable(err: drive::Error) -> Error {
-    Error::Unavailable(err.to_string())
 }
 
 impl Healer {
