@@ -63,6 +63,15 @@ impl Connection {
         self.ask(Method::PUT, "", "versioning=", enabled.into()).await.map(drop)
     }
 
+    /// Lets the bucket tell this webhook of every new object.
+    pub async fn notify(&mut self, webhook: &str) -> anyhow::Result<()> {
+        let rule = format!("<Queue>arn:isthmus:sqs::{webhook}:webhook</Queue><Event>s3:ObjectCreated:*</Event>");
+        let rules = format!(
+            "<NotificationConfiguration><QueueConfiguration>{rule}</QueueConfiguration></NotificationConfiguration>"
+        );
+        self.ask(Method::PUT, "", "notification=", rules.into()).await.map(drop)
+    }
+
     /// Lists a page of the keys after this one, and returns how many it has.
     pub async fn list(&mut self, after: &str) -> anyhow::Result<usize> {
         let query = format!("list-type=2&start-after={}", after.replace('/', "%2F"));

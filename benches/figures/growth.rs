@@ -9,6 +9,7 @@ use crate::store::{self, CONNECTIONS, GET, LIST, Objects, PUT, Workload, fill};
 use crate::table::Row;
 use std::path::Path;
 use std::rc::Rc;
+use storage_engine::drive::disk::space;
 
 const BYTES: usize = 1 << 10;
 const BUCKETS: u64 = 10_000;
@@ -17,6 +18,7 @@ const BUCKETS: u64 = 10_000;
 pub async fn objects(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
     let mut site = sites::start(args, dir, &["solo"]).await?.remove(0);
     let (mut rows, mut objects) = (Vec::new(), Objects::from([(BYTES, 0)]));
+    let room = space(dir)?.0;
     for count in [10_000, 1_000_000].into_iter().filter(|count| *count < args.objects).chain([args.objects]) {
         eprintln!("Writing {count} objects.");
         fill(&site.server, BYTES, objects[&BYTES]..count).await?;
@@ -24,6 +26,8 @@ pub async fn objects(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
         let start;
         (site, start) = after_kill(args, dir, site, (BYTES, count)).await?;
         rows.push(start);
+        let each = room.saturating_sub(space(dir)?.0) / objects[&BYTES];
+        rows.push(Row::new("  disk space of an object", "3 KiB", format!("{each} bytes"), each as f64));
         for (name, workload) in [("  GET 1 KiB", GET), ("  LIST, keys", LIST), ("  PUT 1 KiB", PUT)] {
             let workload = Workload { name, goal: "", bytes: BYTES, ..workload };
             rows.push(store::measure(workload, &site.server, &mut objects, args.span(10)).await?);

@@ -138,7 +138,7 @@ pub async fn open(
                 loop {
                     let number = next.replace(next.get() + 1);
                     let due = started + Duration::from_secs_f64(number as f64 / rate);
-                    if due > started + span {
+                    if due.max(tokio::time::Instant::now()) > started + span {
                         return anyhow::Ok(());
                     }
                     tokio::time::sleep_until(due).await;

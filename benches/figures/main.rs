@@ -5,6 +5,7 @@
 //! asserts only that every byte read is the byte written.
 mod client;
 mod conditions;
+mod events;
 mod foreign;
 mod growth;
 mod load;
@@ -40,6 +41,7 @@ enum Figure {
     Burst,
     Replication,
     Foreign,
+    Events,
     Restart,
     Refill,
     Growth,
@@ -131,6 +133,9 @@ async fn run(args: &Args) -> anyhow::Result<()> {
     }
     if args.wants(Figure::Foreign) {
         rows.extend(foreign::measure(args, &dir.path().join("foreign")).await?);
+    }
+    if args.wants(Figure::Events) {
+        rows.extend(events::measure(args, &dir.path().join("events")).await?);
     }
     if args.wants(Figure::Growth) {
         rows.extend(growth::objects(args, &dir.path().join("grown")).await?);

@@ -82,6 +82,7 @@ pub async fn measure(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
             () = tokio::time::sleep(Duration::from_secs(1)) => most = most.max(used()?),
         }
     });
+    rows.push(write("then as fast as the answers come", "", None, 3 * SHORT).await?);
     let grown = most as f64 / live as f64;
     let name = format!("most space, of the {} MB that {} objects took", live / 1_000_000, writes.objects.get());
     rows.push(Row::new(&name, "≤ 1.3 times", format!("{grown:.2} times"), grown));

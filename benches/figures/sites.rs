@@ -33,6 +33,11 @@ pub struct Site {
 /// # Errors
 /// A process that does not become ready; its log is quoted.
 pub async fn start(args: &Args, dir: &Path, names: &[&str]) -> anyhow::Result<Vec<Site>> {
+    start_with(args, dir, names, "").await
+}
+
+/// The same with one more line in the section `store` of each configuration.
+pub async fn start_with(args: &Args, dir: &Path, names: &[&str], line: &str) -> anyhow::Result<Vec<Site>> {
     let hosts: &[&str] = &["127.0.0.1"];
     let named: Vec<_> = names.iter().map(|name| (*name, hosts)).collect();
     certificate::make(dir, TRUST_DOMAIN, &named).context("make certificates")?;
@@ -53,7 +58,7 @@ pub async fn start(args: &Args, dir: &Path, names: &[&str]) -> anyhow::Result<Ve
         });
     }
     for i in 0..sites.len() {
-        write_files(dir, &sites, i, args.drives)
+        write_files(dir, &sites, i, args.drives, line)
             .with_context(|| format!("write the files of {}", sites[i].server.name))?;
     }
     for site in &mut sites {
@@ -148,7 +153,7 @@ pub fn free_ports(count: usize) -> anyhow::Result<Vec<SocketAddr>> {
 }
 
 /// Writes the files that a person would write: site.yaml, the secrets, and a folder of documents.
-fn write_files(root: &Path, sites: &[Site], i: usize, drives: usize) -> anyhow::Result<()> {
+fn write_files(root: &Path, sites: &[Site], i: usize, drives: usize, line: &str) -> anyhow::Result<()> {
     let Site { server: Server { name, s3, .. }, peer, admin, .. } = &sites[i];
     let dir = root.join(name);
     let (rules, own) = (dir.join("rules"), dir.join("refs/secrets/own-tls"));
@@ -166,7 +171,7 @@ fn write_files(root: &Path, sites: &[Site], i: usize, drives: usize) -> anyhow::
             "store:\n  drives: [{drives}]\n  s3_listen: \"{s3}\"\n  \
              users: [{{access_key: {ACCESS_KEY}, secret_key_file: secret-key}}]\n  \
              limits: {{connections_per_address_max: 1024}}\n  \
-             buckets: [{{name: {BUCKET}, versioning: true}}]\n\
+             buckets: [{{name: {BUCKET}, versioning: true}}]\n  {line}\n\
              rules_dir: rules\nrefs_dir: refs\njournal: journal.sqlite\n\
              peer_listen: \"{peer}\"\nadmin_listen: \"{admin}\"\n"
         ),
