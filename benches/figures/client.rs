@@ -63,6 +63,13 @@ impl Connection {
         self.ask(Method::PUT, "", "versioning=", enabled.into()).await.map(drop)
     }
 
+    /// Lets the bucket encrypt every new object.
+    pub async fn encrypt(&mut self) -> anyhow::Result<()> {
+        let rules = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256\
+            </SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
+        self.ask(Method::PUT, "", "encryption=", rules.into()).await.map(drop)
+    }
+
     /// Lets the bucket tell this webhook of every new object.
     pub async fn notify(&mut self, webhook: &str) -> anyhow::Result<()> {
         let rule = format!("<Queue>arn:isthmus:sqs::{webhook}:webhook</Queue><Event>s3:ObjectCreated:*</Event>");

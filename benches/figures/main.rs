@@ -5,6 +5,7 @@
 //! asserts only that every byte read is the byte written.
 mod client;
 mod conditions;
+mod encryption;
 mod events;
 mod foreign;
 mod growth;
@@ -42,6 +43,7 @@ enum Figure {
     Replication,
     Foreign,
     Events,
+    Encryption,
     Restart,
     Refill,
     Growth,
@@ -136,6 +138,9 @@ async fn run(args: &Args) -> anyhow::Result<()> {
     }
     if args.wants(Figure::Events) {
         rows.extend(events::measure(args, &dir.path().join("events")).await?);
+    }
+    if args.wants(Figure::Encryption) {
+        rows.extend(encryption::measure(args, &dir.path().join("encryption")).await?);
     }
     if args.wants(Figure::Growth) {
         rows.extend(growth::objects(args, &dir.path().join("grown")).await?);
