@@ -135,15 +135,25 @@ impl SegmentReader {
     }
 }
 
+/// Checks of a segment that compaction may disturb before it is left to the next pass.
+const CHECKS_MAX: usize = 8;
+
 /// Checks the segment with record `after + 1`, if it ends at or before record `through`. Returns its last record.
 /// Another thread may append to the log meanwhile, and free segments.
 ///
 /// # Errors
 /// [`Error::Fault`], or the disk's.
 pub fn check(disk: &dyn Disk, incarnation: Uuid, after: Lsn, through: Lsn) -> Result<Option<Lsn>, Error> {
-    let checked = check_one(disk, incarnation, after, through);
-    // Its segment may have been freed meanwhile.
-    if checked.is_err() && Gaps::read(disk, incarnation)?.skip(after + 1) > after + 1 { Ok(None) } else { checked }
+    let look = || check_one(disk, incarnation, after, through);
+    for _ in 0..CHECKS_MAX {
+        let files = disk.list("log")?;
+        // A file that goes during a look seems lost. Damage shows twice, while no file comes or goes.
+        let checked = look().or_else(|_| look());
+        if checked.is_ok() || disk.list("log")? == files {
+            return checked;
+        }
+    }
+    Ok(None)
 }
 
 fn check_one(disk: &dyn Disk, incarnation: Uuid, after: Lsn, through: Lsn) -> Result<Option<Lsn>, Error> {
