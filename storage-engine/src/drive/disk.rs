@@ -125,7 +125,10 @@ impl Directory {
         if open.len() >= self.open_max {
             open.clear();
         }
-        open.insert(name.to_owned(), file.clone());
+        // If it was removed meanwhile, an open handle would keep its space.
+        if file.metadata()?.nlink() > 0 {
+            open.insert(name.to_owned(), file.clone());
+        }
         Ok(file)
     }
 }
@@ -216,15 +219,18 @@ impl Disk for Directory {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
-        match std::fs::remove_file(self.root.join(name)) {
+        let removed = std::fs::remove_file(self.root.join(name));
+        self.forget(name);
+        match removed {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
         }
     }
 
     fn forget(&self, name: &str) {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
+        let file = self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
+        // Closed outside the lock: that frees the blocks of a removed file, which takes time.
+        drop(file);
     }
 
     fn space(&self) -> io::Result<(u64, u64)> {
