@@ -242,6 +242,8 @@ pub fn decide(view: &KeyView, context: &DriveContext, request: &DriveRequest) ->
         DriveOp::Ack { version, ballot } => match view.held(*version, *ballot) {
             Some(held) if !held.acked => Decision::change(Effect::Ack { version: *version, ballot: *ballot }),
             Some(_) => Decision::answer(DriveVerdict::Ok),
+            // A later write was acked first and has replaced it (rule 17), so the drive lacks nothing.
+            None if version.is_null() && view.has_acked_null_above(*ballot) => Decision::answer(DriveVerdict::Ok),
             None => Decision::answer(DriveVerdict::Gone),
         },
         DriveOp::Insert { record, shards } => insert(view, record, shards),
@@ -617,6 +619,10 @@ impl KeyView {
             without_birth.traceparent = dropped.traceparent.clone();
             self.records.push(without_birth.into());
         }
+    }
+
+    fn has_acked_null_above(&self, ballot: Ballot) -> bool {
+        self.records.iter().any(|r| r.id().is_null() && r.acked && r.ballot > ballot)
     }
 
     /// Rule 17: removes null versions below an acked one, and their aborts (the ballot that is held refuses those
