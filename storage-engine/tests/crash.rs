@@ -315,6 +315,70 @@ async fn a_rebuild_does_not_miss_the_overwritten_entries_that_compaction_dropped
     }
 }
 
+fn with_small_segments() -> MemoryDrive {
+    let disk = MemoryDisk::default();
+    MemoryDrive::format(&disk, 0);
+    MemoryDrive::open_with(disk, SharedByDrives { segment_bytes: 2 << 10, ..SharedByDrives::default() }).unwrap()
+}
+
+#[tokio::test]
+async fn compaction_keeps_the_feed_and_syncs_the_acks_that_it_relies_on() {
+    for is_versioned in [true, false] {
+        let (drive, mut compactions) = (with_small_segments(), 0);
+        for n in 1..60 {
+            let (key, number) = if is_versioned { ((n / 3).to_string(), n.into()) } else { ("k".into(), 0) };
+            let record = Coded::from(Record::new(BUCKET, version(&key, number, at(n)), at(n)));
+            let ack = DriveOp::Ack { version: record.id(), ballot: record.ballot };
+            ask(&drive, &key, DriveOp::Accept { record, shards: Vec::new() }).await.unwrap();
+            ask(&drive, &key, ack).await.unwrap();
+            if drive.compact(0.01).await.unwrap() {
+                let again = MemoryDrive::open(drive.disk().power_cut(Loss::All)).unwrap();
+                assert!(all(&again).await == all(&drive).await, "write {n}");
+                let feed = async |drive: &MemoryDrive| lsns(&drive.tail(BUCKET, 0, 100).await.unwrap());
+                assert_eq!(feed(&again).await, feed(&drive).await);
+                compactions += 1;
+            }
+        }
+        assert!(compactions > 3);
+    }
+}
+
+#[tokio::test]
+async fn a_log_that_is_compacted_while_it_is_checked_is_not_damaged() {
+    let (drive, mut rolls) = (with_small_segments(), 1);
+    for (key, op) in overwrites(&mut rolls, 40..3_000) {
+        ask(&drive, &key, op).await.unwrap();
+    }
+    let through = *drive.head().borrow();
+    let check = async {
+        loop {
+            drive.check_log(dice(&mut rolls, through), through).await.unwrap();
+        }
+    };
+    let compact = async {
+        for _ in 0..200 {
+            assert!(drive.compact(0.01).await.unwrap());
+        }
+    };
+    tokio::select! {
+        () = compact => {}
+        () = check => {}
+    }
+}
+
+#[tokio::test]
+async fn an_ack_that_a_later_write_has_overtaken_is_no_miss() {
+    let drive = MemoryDrive::new(0);
+    for ballot in [at(1), at(2)] {
+        let record = Record::new(BUCKET, version("k", 0, ballot), ballot).into();
+        ask(&drive, "k", DriveOp::Accept { record, shards: Vec::new() }).await.unwrap();
+    }
+    for (millis, verdict) in [(2, DriveVerdict::Ok), (1, DriveVerdict::Ok), (3, DriveVerdict::Gone)] {
+        let ack = DriveOp::Ack { version: VersionId::NULL, ballot: at(millis) };
+        assert_eq!(ask(&drive, "k", ack).await.unwrap(), verdict, "{millis}");
+    }
+}
+
 #[tokio::test]
 async fn index_equals_replay_of_the_log() {
     for seed in 100..140 {

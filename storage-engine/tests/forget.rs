@@ -10,10 +10,10 @@ use storage_engine::drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_engine::drive::{Drive, DriveSlot};
 use storage_engine::object::{
     Applied, Body, BodyClaims, Collector, Conditions, DocumentKind, Error, Expirer, Healer, NewObject, Objects,
-    PartRef, Versioning,
+    PartRef, TierKeeper, Versioning,
 };
 use storage_engine::record::BucketId;
-use storage_engine::version::{Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
+use storage_engine::version::{Birth, Guards, Hlc, Order, Origin, Stamp, Version, VersionId, VersionKind};
 use tier::{Later, MOVE_ALL, MemoryTier};
 use tokio::time::timeout;
 
@@ -291,6 +291,16 @@ async fn a_replicated_bucket_with_object_lock_frees_bytes_only_after_the_days_th
         }
         assert_eq!(store.used().await / 1_000_000, megabytes, "after {days:?} days");
     }
+
+    // A legal hold that the delete had not seen arrives too late, so the bytes have to come again.
+    let (objects, id) = (&store.objects, written.version.id);
+    let later_guards = Guards::default().hold(true, &Stamp::new(written.version.max_hlc(), Origin::new("ams")));
+    let held = Version { later_guards, ..written.version };
+    objects.apply("vault", Version { birth: None, ..held.clone() }, None, None).await.unwrap();
+    assert_eq!(objects.stat("vault", "key", id).await.unwrap().unwrap().birth, None);
+    assert_eq!(objects.apply("vault", held.clone(), None, None).await.unwrap(), Applied::NeedsBody);
+    objects.apply("vault", held, Some(body(3_000_000)), None).await.unwrap();
+    assert_eq!(objects.open("vault", "key", None).await.unwrap().version.id, id);
 }
 
 #[tokio::test]
@@ -329,4 +339,11 @@ async fn what_is_in_a_tier_takes_no_space_and_is_missed_neither_by_healing_nor_b
         assert!(store.healer.scrub(slot, 0, head).await);
     }
     assert_eq!(objects.metrics().snapshot().shards_lost, 0);
+
+    store.purge("vault", "key", objects.open("vault", "key", None).await.unwrap().version.id).await;
+    for day in [3, 4] {
+        store.clock.0.store(day, Relaxed);
+        TierKeeper::new(objects.clone()).sweep().await.unwrap();
+    }
+    assert_eq!(tier.count(), 2, "a guard of another site may still make the delete void");
 }

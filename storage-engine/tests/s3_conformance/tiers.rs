@@ -51,6 +51,8 @@ async fn an_object_in_a_tier_is_read_tagged_copied_and_deleted_like_any_other() 
     days.store.put("/box/small", b"overwritten").await;
     assert_eq!(days.store.get("/box").await.all("StorageClass"), ["STANDARD", "COLD", "STANDARD"]);
     next_day(&days).await;
+    TierKeeper::new(days.objects.clone()).sweep().await.unwrap();
+    assert_eq!(tier.count(), 5, "somebody may still read the overwritten one");
     next_day(&days).await;
     assert_eq!(tier.count(), 4, "the overwritten one is gone");
     for (path, bytes) in [("/box/sealed", &large[..]), ("/box/small", b"overwritten"), ("/box/copy", b"small")] {
@@ -103,6 +105,8 @@ async fn nothing_leaves_the_drives_for_a_tier_that_only_says_yes() {
         days.objects.store_health().tier_troubles,
         ["the tier COLD fails: it returns other bytes than it was given"]
     );
+    // A shard that is let go on one day is freed on the next.
+    next_day(&days).await;
     next_day(&days).await;
     assert_eq!(days.store.get("/box/a").await.body, b"bytes");
     tier.lies.store(false, Relaxed);
