@@ -14,9 +14,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 
-/// Default filter. The index (fjall, lsm_tree) logs every compaction at INFO, so only its warnings are shown. The S3
-/// codec (s3s) logs every refused request as an error, and those are counted in a metric instead.
-const QUIET: &str = "info,fjall=warn,lsm_tree=warn,s3s=off";
+/// Default filter. The S3 codec (s3s) logs every refused request as an error, and those are counted in a metric instead.
+const QUIET: &str = "info,s3s=off";
 
 /// Starts logging to standard error: text on a terminal, JSON elsewhere, filtered by `ISTHMUS_LOG`. Also starts the
 /// export of traces if the environment asks for it. Must be called inside the runtime, which sends the traces.

@@ -6,9 +6,11 @@
 //!
 //! `open` checks and opens the directories of a store, `folder` one of them, `mounts` whether its disk is mounted; `local` is the drive in it. A `slot` is the
 //! place of a drive in the set, which may be empty, or get another drive while the store runs; `standing` says whether a
-//! drive votes. The `commit` thread of a drive writes the `log` and the `index` derived from it. `memory` is the same
+//! drive votes. The `commit` thread of a drive takes requests from its `queue` and writes the `log` and the `index` derived from it;
+//! `reclaim` and `compaction` give space back. `memory` is the same
 //! drive without files, for tests that cut the power.
 pub mod commit;
+pub mod compaction;
 pub mod count;
 pub mod descriptors;
 pub mod disk;
@@ -22,6 +24,7 @@ pub mod memory;
 pub mod mounts;
 pub mod open;
 pub mod planted;
+pub mod queue;
 pub mod reclaim;
 pub mod shard;
 pub mod slot;
@@ -75,6 +78,8 @@ pub enum Error {
 pub trait ShardSink: Send {
     /// Appends bytes; the caller frames and checksums them (`erasure/block.rs`).
     async fn write(&mut self, bytes: Bytes) -> Result<(), Error>;
+    /// Nobody is expected to read this shard, so it need not stay in memory.
+    fn skip_cache(&mut self) {}
     /// Ends the shard. It is durable once a record that names its blob is answered `Ok`.
     async fn seal(self: Box<Self>) -> Result<(), Error>;
 }

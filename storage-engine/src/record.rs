@@ -1,5 +1,6 @@
 //! A version as one drive holds it: the state shared by all sites, and what this store adds to it. Pure.
 mod recent;
+mod short;
 #[cfg(test)]
 mod tests;
 
@@ -150,7 +151,7 @@ impl Record {
         self.bucket == BucketId::SYSTEM && [COLD_COPIES, PACKS].iter().any(|kind| self.key().starts_with(kind))
     }
 
-    /// The record as bytes.
+    /// The record as fields, which can say everything.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut f = self.unknown.clone();
         f.put_bytes(1, self.bucket.0.as_bytes());
@@ -169,11 +170,14 @@ impl Record {
         f.put_some(11, &self.is_late.then_some(true));
         f.to_bytes()
     }
-    /// A record from its bytes.
+    /// A record from its fields or from its short form.
     ///
     /// # Errors
     /// [`wire::Error`] when the bytes are no record.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
+        if bytes.first() == Some(&short::TAG) {
+            return short::read(bytes).ok_or_else(|| wire::Error::Malformed("no short form of a record".into()));
+        }
         let mut f = Borrowed::parse(bytes)?;
         Ok(Record {
             bucket: BucketId(Uuid::from_bytes(f.need_id(1)?)),
@@ -214,9 +218,13 @@ impl Coded {
         let bytes = OnceLock::from(Bytes::copy_from_slice(bytes));
         Ok(Coded(Arc::new(CodedRecord { record, bytes, flagged: OnceLock::new() })))
     }
-    /// The record as bytes.
+    /// The record as drives keep it: in its short form, if it has one.
     pub fn bytes(&self) -> &Bytes {
-        self.0.bytes.get_or_init(|| self.0.record.to_bytes().into())
+        self.0.bytes.get_or_init(|| short::write(self).unwrap_or_else(|| self.to_bytes()).into())
+    }
+    /// Whether its bytes are the short form, which earlier programs cannot read.
+    pub fn is_short(&self) -> bool {
+        self.bytes().first() == Some(&short::TAG)
     }
     /// The record flagged acked. It is made once and shared, since every drive that holds the record flags it.
     pub fn flagged(&self) -> Coded {

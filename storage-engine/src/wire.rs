@@ -6,6 +6,7 @@
 //! Source of the format: RFC 8949 (CBOR), deterministic encoding (section 4.2): keys ascending,
 //! shortest lengths.
 mod borrowed;
+pub mod plain;
 
 pub use borrowed::Borrowed;
 

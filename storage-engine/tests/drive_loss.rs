@@ -199,7 +199,7 @@ async fn a_block_bad_on_m_drives_is_read_around_and_on_more_it_is_an_error() {
     set.until_settled().await;
     // Index rows of shards in the log and of shard files: a letter and the blob id.
     let blobs = |d: &MemoryDrive| -> Vec<Uuid> {
-        let rows = d.rows().into_keys().filter(|name| matches!(name.first(), Some(b's' | b'b')));
+        let rows = d.rows().into_keys().filter(|name| name[0] == b's' && name.get(17) != Some(&b'o'));
         rows.map(|name| Uuid::from_slice(&name[1..17]).unwrap()).collect()
     };
     for (count, slot) in [(1, 3), (2, 0)] {

@@ -48,7 +48,7 @@ fn fuzz_records() {
 
 #[test]
 fn fuzz_entries_of_the_log() {
-    let log = &golden("", "log-v1")[0];
+    let log = &golden("", "log-v").concat();
     let payloads: Vec<Vec<u8>> = (0..log.len())
         .filter_map(|at| Some((at, segment::RecordHeader::read(&log[at..])?)))
         .filter_map(|(at, header)| {

@@ -346,6 +346,8 @@ impl World {
             _ => {
                 let disk = self.bays[slot].disk().power_cut(Loss::None);
                 disk.flip("log/00000001.seg", 100 + self.dice.roll(5_000) as u64);
+                // Its index goes too, so that the start reads the damage. Otherwise only the scrubber would, much later.
+                disk.list("index").unwrap().iter().for_each(|file| disk.remove(&format!("index/{file}")).unwrap());
                 disk
             }
         };

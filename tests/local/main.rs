@@ -2,7 +2,7 @@
 //! input. An oracle sees every acknowledgement a client got and judges what the sites hold afterwards.
 //!
 //! What kill -9 cannot show: a missing fsync, for the page cache survives the process. That is the powercut
-//! ring's work (`storage-engine/tests/crash.rs`). Clocks cannot be faked here either; the simulator does.
+//! ring's work (`storage-engine/tests/crash/`). Clocks cannot be faked here either; the simulator does.
 mod bad_input;
 mod behind;
 mod brokers;

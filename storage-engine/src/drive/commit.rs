@@ -11,18 +11,20 @@ use super::index::table::RowChanges;
 use super::index::{Index, Staged};
 use super::log::segment::{self, LogEntry, ShardPlaces};
 use super::log::{self, CommitLog};
+use super::queue::Inbox;
 use super::reclaim::ReclaimMessage;
 use super::space::Space;
 use super::standing::{Members, Standing};
 use super::state::{CLOSED, DriveState};
 use super::superblock::Superblock;
 use crate::quorum::participant::{DriveContext, DriveOp, DriveReply, DriveRequest, DriveVerdict, Effect, decide};
-use crate::record::{BucketId, Record};
+use crate::record::{BucketId, Coded};
 use crate::version::{Ballot, Hlc, VersionId};
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -31,7 +33,11 @@ const BATCH_MAX: usize = 512;
 /// Bytes of inline shards after which a batch is closed.
 const BATCH_BYTES: usize = 4 << 20;
 /// Bytes of a usual entry of the log without its shards, rounded up.
-const ENTRY_BYTES: usize = 640;
+const ENTRY_BYTES: usize = 320;
+/// Rows that a usual entry changes, at most.
+const ENTRY_ROWS: usize = 6;
+/// Bytes of log after which the index is saved, however few rows they made. So a start replays about this much at most.
+const CHECKPOINT_BYTES: usize = 64 << 20;
 /// An ack flag is durable at most this long after it was answered.
 const ACK_FLUSH: Duration = Duration::from_millis(100);
 /// The ceiling is persisted this far above a promise, so that it costs at most one superblock write in this time.
@@ -40,7 +46,7 @@ const HEADROOM_MILLIS: u64 = 3_000;
 /// How often the committer looks whether the folder still holds the drive, also while nobody asks anything.
 const FOLDER_CHECK: Duration = Duration::from_secs(2);
 /// Records of hot keys that are kept decoded, per generation of the cache; about 2 KiB each.
-const CACHED_RECORDS: usize = 1_024;
+const CACHED_RECORDS: usize = 512;
 /// Versions of one key that are kept decoded.
 const CACHED_VERSIONS: usize = 16;
 /// Promises remembered per key. Beyond this number all keys promise the highest ballot, which is always safe.
@@ -96,6 +102,8 @@ pub struct Committer {
     pub checked_at: Instant,
     /// The superblock on the disk lacks something that may be written later.
     pub has_news: bool,
+    /// Bytes that were logged since the last checkpoint.
+    pub unsaved_bytes: usize,
 }
 
 /// One effect of a batch, encoded.
@@ -120,12 +128,13 @@ pub(super) struct CommitBatch {
 }
 
 impl CommitBatch {
-    /// An empty batch that usually takes these requests without growing.
-    fn with_room_for(jobs: &[CommitJob]) -> Self {
+    /// An empty batch that usually takes so many changes with shards of so many bytes without growing.
+    pub(super) fn with_room_for(changes: usize, shard_bytes: usize) -> Self {
         CommitBatch {
-            bytes: Vec::with_capacity(jobs.iter().map(|job| weight(&job.request) + ENTRY_BYTES).sum()),
-            changes: Vec::with_capacity(jobs.len()),
-            answers: Vec::with_capacity(jobs.len()),
+            bytes: Vec::with_capacity(shard_bytes + changes * ENTRY_BYTES),
+            changes: Vec::with_capacity(changes),
+            rows: Vec::with_capacity(changes * ENTRY_ROWS),
+            answers: Vec::with_capacity(changes),
             ..CommitBatch::default()
         }
     }
@@ -137,13 +146,13 @@ impl CommitBatch {
 
 impl Committer {
     /// Works until the drive is closed or no longer used.
-    pub fn run(mut self, queue: &Receiver<CommitMessage>) {
+    pub fn run(mut self, queue: &Inbox) {
         let mut patience = ACK_FLUSH;
         loop {
             let unsynced = self.state.offline().is_none() && self.log.synced() + 1 < self.log.next();
             // Halved with each batch of acks alone, so that a flag never waits longer than [`ACK_FLUSH`] in total.
             patience = if unsynced { patience / 2 } else { ACK_FLUSH };
-            let closing = match queue.recv_timeout(if unsynced { patience } else { FOLDER_CHECK }) {
+            let closing = match queue.wait(if unsynced { patience } else { FOLDER_CHECK }) {
                 Ok(CommitMessage::Call(job)) => self.drain(job, queue),
                 Ok(CommitMessage::Stand(standing, answer)) => {
                     self.stand(*standing, answer);
@@ -172,20 +181,20 @@ impl Committer {
     }
 
     /// Commits `first` and all requests that wait. Returns the message to close, if one was among them.
-    fn drain(&mut self, first: CommitJob, queue: &Receiver<CommitMessage>) -> Option<Option<oneshot::Sender<()>>> {
+    fn drain(&mut self, first: CommitJob, queue: &Inbox) -> Option<Option<oneshot::Sender<()>>> {
         let mut bytes = weight(&first.request);
         let mut jobs = vec![first];
         let mut closing = None;
         let mut other = None;
         while closing.is_none() && other.is_none() && jobs.len() < BATCH_MAX && bytes < BATCH_BYTES {
-            match queue.try_recv() {
-                Ok(CommitMessage::Call(job)) => {
+            match queue.next() {
+                Some(CommitMessage::Call(job)) => {
                     bytes += weight(&job.request);
                     jobs.push(job);
                 }
-                Ok(message @ (CommitMessage::Stand(..) | CommitMessage::Reclaim(_))) => other = Some(message),
-                Ok(CommitMessage::Close(done)) => closing = Some(Some(done)),
-                Err(TryRecvError::Empty | TryRecvError::Disconnected) => break,
+                Some(message @ (CommitMessage::Stand(..) | CommitMessage::Reclaim(_))) => other = Some(message),
+                Some(CommitMessage::Close(done)) => closing = Some(Some(done)),
+                None => break,
             }
         }
         self.commit(jobs);
@@ -270,7 +279,7 @@ impl Committer {
 
     /// Judges the requests one by one; nothing is written yet.
     fn judge(&mut self, jobs: Vec<CommitJob>) -> CommitBatch {
-        let mut batch = CommitBatch::with_room_for(&jobs);
+        let mut batch = CommitBatch::with_room_for(jobs.len(), jobs.iter().map(|job| weight(&job.request)).sum());
         let full = jobs.iter().any(|job| grows(&job.request))
             && self.disk.space().is_ok_and(|space| Space::from(space).is_full());
         for mut job in jobs {
@@ -346,14 +355,7 @@ impl Committer {
         if batch.changes.is_empty() {
             return Ok(());
         }
-        let brings = |is_of_kind| batch.changes.iter().any(|change| change.entry.effect.brings(is_of_kind));
-        let before = (self.superblock.is_encrypted, self.superblock.has_stand_ins);
-        let kinds = (before.0 || brings(Record::is_encrypted), before.1 || brings(Record::is_stand_in));
-        if kinds != before {
-            // Before the first such record: from then on earlier programs refuse the drive.
-            (self.superblock.is_encrypted, self.superblock.has_stand_ins) = kinds;
-            self.store_superblock()?;
-        }
+        self.raise_format(batch)?;
         let at = self.log.append(&batch.bytes, batch.changes.len() as u64).map_err(|e| match e {
             log::Error::Full => Error::Full { slot: self.state.slot },
             log::Error::Io(e) => offline("write the log", &e),
@@ -374,7 +376,29 @@ impl Committer {
         }
         self.apply(rows)?;
         self.announce();
+        self.unsaved_bytes += batch.bytes.len();
+        if self.unsaved_bytes >= CHECKPOINT_BYTES {
+            self.unsaved_bytes = 0;
+            self.index.save_soon();
+        }
         Ok(())
+    }
+
+    /// Before the first record that earlier programs would misread, makes them refuse the drive.
+    fn raise_format(&mut self, batch: &CommitBatch) -> Result<(), Error> {
+        let Superblock { is_encrypted, has_stand_ins, has_short_records, .. } = &mut self.superblock;
+        let kinds: [(&mut bool, fn(&Coded) -> bool); 3] = [
+            (is_encrypted, |record| record.is_encrypted()),
+            (has_stand_ins, |record| record.is_stand_in()),
+            (has_short_records, Coded::is_short),
+        ];
+        let mut is_raised = false;
+        for (has_kind, is_of_kind) in kinds {
+            if !*has_kind && batch.changes.iter().any(|change| change.entry.effect.brings(is_of_kind)) {
+                (*has_kind, is_raised) = (true, true);
+            }
+        }
+        if is_raised { self.store_superblock() } else { Ok(()) }
     }
 
     /// Applies rows to the index, which then holds everything that is logged.
@@ -418,7 +442,10 @@ impl Committer {
                 // If this fails, the old ceiling stays, which is above every promise.
                 drop(self.store_superblock());
             }
+            // If this fails, the next start replays more.
+            drop(self.index.save_through(self.log.synced()));
         }
+        self.index.close();
         self.state.set_ceiling(exact.min(self.state.ceiling()));
         self.state.go_offline(CLOSED);
     }
@@ -509,15 +536,14 @@ impl KeyCache {
         key: &KeyName,
         version: VersionId,
     ) -> Result<&mut IndexedKey, crate::drive::index::Error> {
-        if !self.young.contains_key(key) {
-            let held = match self.old.remove(key) {
-                Some(held) => held,
-                None => index.load_version(key.0, &key.1, version)?,
-            };
-            self.records += 1 + held.view.records.len();
-            self.young.insert(key.clone(), held);
-        }
-        let held = self.young.get_mut(key).expect("put there above");
+        let held = match self.young.entry(key.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => {
+                let held = self.old.remove(key).map_or_else(|| index.load_version(key.0, &key.1, version), Ok)?;
+                self.records += 1 + held.view.records.len();
+                place.insert(held)
+            }
+        };
         if held.is_spread {
             self.spread.push(key.clone());
             index.add_version(key.0, &key.1, version, held)?;

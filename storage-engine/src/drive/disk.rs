@@ -5,7 +5,7 @@
 use super::descriptors;
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::ops::Range;
@@ -21,6 +21,12 @@ pub trait Disk: Send + Sync + 'static {
     fn len(&self, name: &str) -> io::Result<Option<u64>>;
     /// At most `len` bytes from `offset`, fewer only at the end of the file.
     fn read_at(&self, name: &str, offset: u64, len: usize) -> io::Result<Vec<u8>>;
+    /// Exactly `len` bytes from `offset`, if that needs no waiting for the disk. After `None` [`read_at`](Disk::read_at) knows more.
+    fn read_cached(&self, name: &str, offset: u64, len: usize) -> Option<Vec<u8>> {
+        self.read_at(name, offset, len).ok().filter(|bytes| bytes.len() == len)
+    }
+    /// What is synced of this file need not stay in memory.
+    fn uncache(&self, _name: &str) {}
     /// Writes all bytes at `offset`, making the file.
     fn write_at(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()>;
     /// Makes the file reach at least to the end of `spare` and allocates its space; what is added reads as zeros. The
@@ -51,9 +57,16 @@ pub trait Disk: Send + Sync + 'static {
 /// # Errors
 /// `path` does not exist or cannot be examined.
 pub fn space(path: &Path) -> io::Result<(u64, u64)> {
-    let stat = rustix::fs::statvfs(path)?;
-    Ok((stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize))
+    Ok(free_and_total(&rustix::fs::statvfs(path)?))
 }
+
+fn free_and_total(stat: &rustix::fs::StatVfs) -> (u64, u64) {
+    (stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize)
+}
+
+/// The longest read for which the kernel is asked whether it has every byte in memory.
+#[cfg(target_os = "linux")]
+const ASKED_WHOLE: usize = 8 << 10;
 
 /// Zeros written at once.
 static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
@@ -69,10 +82,20 @@ fn write_zeros(file: &File, mut from: u64, to: u64) -> io::Result<()> {
     Ok(())
 }
 
+/// How many names a file has. Asks for nothing else: once somebody has seen the time of a file, Linux 6.13 and later write its
+/// inode with the next sync, which costs as much as the sync itself.
+fn links(file: &File) -> io::Result<u64> {
+    #[cfg(target_os = "linux")]
+    if let Ok(found) = rustix::fs::statx(file, "", rustix::fs::AtFlags::EMPTY_PATH, rustix::fs::StatxFlags::NLINK) {
+        return Ok(found.stx_nlink.into());
+    }
+    Ok(file.metadata()?.nlink())
+}
+
 /// A real directory.
 pub struct Directory {
     root: PathBuf,
-    open: Mutex<BTreeMap<String, Arc<File>>>,
+    open: Mutex<HashMap<String, Arc<File>>>,
     open_max: usize,
     anchor: Option<(PathBuf, Arc<File>)>,
 }
@@ -82,7 +105,7 @@ impl Directory {
     pub fn new(root: &Path) -> Self {
         Directory {
             root: root.to_path_buf(),
-            open: Mutex::new(BTreeMap::new()),
+            open: Mutex::default(),
             open_max: descriptors::of_one_cache(),
             anchor: None,
         }
@@ -121,12 +144,16 @@ impl Directory {
             other => other?,
         };
         let file = Arc::new(file);
+        // Declared before the lock, so that it is closed after the lock is free again.
+        let _evicted;
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         if open.len() >= self.open_max {
-            open.clear();
+            // Any will do, as long as it is not always the same.
+            let victim = open.keys().nth(crc_fast::crc32_iscsi(name.as_bytes()) as usize % open.len()).cloned();
+            _evicted = victim.and_then(|victim| open.remove(&victim));
         }
         // If it was removed meanwhile, an open handle would keep its space.
-        if file.metadata()?.nlink() > 0 {
+        if links(&file)? > 0 {
             open.insert(name.to_owned(), file.clone());
         }
         Ok(file)
@@ -172,6 +199,30 @@ impl Disk for Directory {
         Ok(bytes)
     }
 
+    #[cfg(target_os = "linux")]
+    fn read_cached(&self, name: &str, offset: u64, len: usize) -> Option<Vec<u8>> {
+        use rustix::io::{ReadWriteFlags, preadv2};
+        // This call needs zeroed memory, which is dear for long reads. Their last byte stands for all, as files are read ahead.
+        let asked = if len <= ASKED_WHOLE { len } else { 1 };
+        let (file, mut bytes, at) = (self.handle(name, false).ok()?, vec![0; asked], offset + (len - asked) as u64);
+        match preadv2(&*file, &mut [io::IoSliceMut::new(&mut bytes)], at, ReadWriteFlags::NOWAIT) {
+            Ok(read) if read == len => return Some(bytes),
+            Ok(read) if read == asked => {}
+            // This file system cannot tell. A hop to another thread for every short read costs more than an occasional wait.
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) if asked == len => {}
+            _ => return None,
+        }
+        self.read_at(name, offset, len).ok().filter(|bytes| bytes.len() == len)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn uncache(&self, name: &str) {
+        if let Ok(file) = self.handle(name, false) {
+            // It is only advice.
+            let _ = rustix::fs::fadvise(&*file, 0, None, rustix::fs::Advice::DontNeed);
+        }
+    }
+
     fn write_at(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.handle(name, true)?.write_all_at(bytes, offset)
     }
@@ -203,7 +254,7 @@ impl Disk for Directory {
     fn sync(&self, name: &str) -> io::Result<()> {
         let file = self.handle(name, false)?;
         file.sync_data()?;
-        match file.metadata()?.nlink() {
+        match links(&file)? {
             0 => Err(io::Error::new(io::ErrorKind::NotFound, format!("{name} was deleted while it was written"))),
             _ => Ok(()),
         }
@@ -234,6 +285,10 @@ impl Disk for Directory {
     }
 
     fn space(&self) -> io::Result<(u64, u64)> {
-        space(&self.root)
+        match &self.anchor {
+            // Every batch asks, and an open file saves the walk along its path.
+            Some((_, held)) => Ok(free_and_total(&rustix::fs::fstatvfs(&**held)?)),
+            None => space(&self.root),
+        }
     }
 }

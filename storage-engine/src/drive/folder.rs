@@ -1,7 +1,7 @@
 //! [`DriveFolder`]: the directory of one slot. It finds, opens and makes the drive in it, and leaves alone what is not
 //! ours.
 use super::disk::{Directory, Disk};
-use super::index::layers::Layers;
+use super::index::layers::{self, Layers};
 use super::index::table::RowTable;
 use super::local::{LocalDrive, SharedByDrives};
 use super::planted::{self, Planted};
@@ -73,14 +73,15 @@ impl DriveFolder {
     fn run(&self, block: Superblock, lock: Arc<File>) -> Result<LocalDrive, OpenError> {
         let (dir, slot) = (self.dir(), self.slot);
         let disk = Arc::new(Directory::anchored(dir, LOCK, lock.clone()));
-        let folder = dir.join("index");
+        let folder = dir.join(layers::FOLDER);
         let table = |fresh: bool| -> Result<Arc<dyn RowTable>, index::Error> {
             if fresh && folder.exists() {
-                fs::remove_dir_all(&folder).map_err(|e| index::Error::Table(e.to_string()))?;
+                fs::remove_dir_all(&folder)?;
             }
-            Ok(Arc::new(Layers::open(&folder, slot)?))
+            // With open files of its own, so that those of shards do not push them out.
+            Ok(Arc::new(Layers::open(Arc::new(Directory::anchored(dir, LOCK, lock.clone())), slot)?))
         };
-        let started = LocalDrive::start(dir, disk, block, &table, &self.shared, Some(lock));
+        let started = LocalDrive::start(dir, disk, block, &table, &self.shared, Some(lock.clone()));
         started.map_err(|error| OpenError::at(dir, error))
     }
 

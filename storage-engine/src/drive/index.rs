@@ -1,10 +1,9 @@
 //! The index of one drive. It is derived from the log: it can be deleted and is rebuilt at open.
 //!
 //! Its rows are a function of the log ([`Index::stage`] runs for new changes and during replay), and the lsn up to
-//! which they are complete is written with them in one batch. The index is never synced: a lost end is replayed.
-//! [`RowTable`] is the ordered map below it: `layers` over fjall for files, `MemoryTable` for tests. Only the
+//! which they are complete is written with them in one batch. A checkpoint saves them; what came after it is replayed.
+//! [`RowTable`] is the ordered map below it: `layers` for files, `MemoryTable` for tests. Only the
 //! committer writes.
-mod filter;
 pub mod heads;
 pub mod key;
 pub mod layers;
@@ -12,7 +11,7 @@ pub mod older;
 pub mod rows;
 pub mod table;
 
-pub use rows::{DroppedBlob, Locator};
+pub use rows::{BlobRow, DroppedBlob, Locator};
 pub use table::Error;
 
 use super::count::{BucketCounts, Count};
@@ -49,8 +48,27 @@ impl Index {
 
     /// The last lsn that is applied to the rows; 0 for an empty index.
     pub fn applied(&self) -> Result<Lsn, Error> {
-        let row = self.table.get(rows::APPLIED)?;
-        row.map_or(Ok(0), |v| rows::read_applied(&v).ok_or_else(|| Error::Damaged("the applied lsn".into())))
+        read_applied(self.table.get(rows::APPLIED)?)
+    }
+
+    /// The same of the last checkpoint.
+    pub fn saved(&self) -> Result<Lsn, Error> {
+        read_applied(self.table.get_saved(rows::APPLIED)?)
+    }
+
+    /// Makes sure that no start has to replay a record up to this one, which is applied. May block.
+    pub fn save_through(&self, lsn: Lsn) -> Result<(), Error> {
+        if self.saved()? < lsn { self.table.save() } else { Ok(()) }
+    }
+
+    /// Begins a checkpoint.
+    pub fn save_soon(&self) {
+        self.table.save_soon();
+    }
+
+    /// On return its files stay as they are.
+    pub fn close(&self) {
+        self.table.close();
     }
 
     /// Everything held of a key.
@@ -286,6 +304,14 @@ impl Index {
         Ok(!self.table.range(&owners, &rows::after_prefix(&owners), 1)?.is_empty())
     }
 
+    /// The first rows of a blob: where its shard is and, if it is needed, at least one that says so.
+    pub fn blob_rows(&self, blob: Uuid) -> Result<Vec<BlobRow>, Error> {
+        let (first, mut found) = (rows::shard(blob), Vec::new());
+        let mut see = |name: &[u8], value: &[u8]| found.push(BlobRow::read(name, value));
+        self.table.visit(&first, &rows::after_prefix(&first), 3, &mut see)?;
+        found.into_iter().collect::<Option<_>>().ok_or_else(|| Error::Damaged(format!("shard {blob}")))
+    }
+
     /// Blobs that a version stopped to need up to `through`, the oldest first, at most `limit`, from `from` on.
     pub fn dropped(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {
         let found = self.table.range(&rows::dropped_from(from), &rows::dropped_from(through + 1), limit)?;
@@ -333,6 +359,10 @@ impl Index {
     pub fn dump(&self) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Error> {
         Ok(self.table.range(&[], &[0xff], usize::MAX)?.into_iter().collect())
     }
+}
+
+fn read_applied(row: Option<Vec<u8>>) -> Result<Lsn, Error> {
+    row.map_or(Ok(0), |v| rows::read_applied(&v).ok_or_else(|| Error::Damaged("the applied lsn".into())))
 }
 
 /// What follows from an entry besides rows.

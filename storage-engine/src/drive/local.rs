@@ -11,6 +11,7 @@ use super::index::{self, Index, Locator};
 use super::log::recover::{self, recover};
 use super::log::usage::SegmentUsage;
 use super::log::{self, CommitLog, LogLayout, SEGMENT_BYTES};
+use super::queue::{Ended, Queue, queue};
 use super::shard::{ShardFiles, shard_name};
 use super::space::Space;
 use super::standing::{Members, Standing};
@@ -28,16 +29,16 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{Semaphore, oneshot, watch};
 use uuid::Uuid;
 
 /// Room in the queue to the committer, in units of 4 KiB and one per request: at most 4 MiB of shards wait per drive.
 const QUEUE_ROOM: u32 = 1_024;
 const ROOM_BYTES: usize = 4 << 10;
-/// Reads up to this size run on the async thread: they come from the page cache or cost one seek. Longer ones would
-/// hold the thread up.
-const READ_INLINE: u64 = 64 << 10;
+/// Reads up to this size run on the async thread if the kernel has the bytes in memory: a piece of a stripe over four data
+/// drives is copied in less time than a hop to another thread takes. Longer ones would hold the thread up.
+const READ_INLINE: u64 = 260 << 10;
 /// A reader of the feed that is at most this many log records behind reads on the async thread: such recent changes
 /// are usually in memory, and a hop to another thread for each drive would cost more.
 const TAIL_INLINE: Lsn = 32;
@@ -58,9 +59,9 @@ struct OpenDrive {
     usage: SegmentUsage,
     shared: SharedByDrives,
     /// How many drives its set has.
-    set_size: u8,
+    drives_in_set: u8,
     buckets: BucketCounts,
-    queue: mpsc::Sender<CommitMessage>,
+    queue: Queue,
     room: Arc<Semaphore>,
     lock: Option<Arc<File>>,
 }
@@ -119,7 +120,7 @@ impl LocalDrive {
         let members = shared.members.clone();
         members.set(slot, incarnation, log.synced());
         let state = Arc::new(DriveState::new(slot, log.synced(), superblock.ceiling, superblock.gc_floor));
-        let (queue, waiting) = mpsc::channel();
+        let (queue, waiting) = queue();
         let drive = OpenDrive {
             incarnation,
             epoch: superblock.epoch,
@@ -128,7 +129,7 @@ impl LocalDrive {
             index: index.clone(),
             usage: log.usage().clone(),
             shared,
-            set_size: superblock.drives,
+            drives_in_set: superblock.drives,
             buckets: buckets.clone(),
             queue,
             room: Arc::new(Semaphore::new(QUEUE_ROOM as usize)),
@@ -151,6 +152,7 @@ impl LocalDrive {
             unannounced,
             checked_at,
             has_news: false,
+            unsaved_bytes: 0,
         };
         // A thread of its own: it blocks in fdatasync most of the time, for as long as the drive lives.
         #[allow(clippy::disallowed_methods)]
@@ -187,8 +189,8 @@ impl LocalDrive {
     pub(super) fn shared(&self) -> &SharedByDrives {
         &self.0.shared
     }
-    pub(super) fn set_size(&self) -> u8 {
-        self.0.set_size
+    pub(super) fn drives_in_set(&self) -> u8 {
+        self.0.drives_in_set
     }
     pub(super) fn id(&self) -> Uuid {
         self.0.incarnation
@@ -197,7 +199,7 @@ impl LocalDrive {
         Error::Offline { slot: self.state().slot, why: CLOSED.into() }
     }
     pub(super) fn send(&self, message: CommitMessage) -> Result<(), Error> {
-        self.0.queue.send(message).map_err(|_| self.closed())
+        self.0.queue.send(message).map_err(|Ended| self.closed())
     }
 
     /// The file that holds part of a shard, and where in the file.
@@ -280,6 +282,8 @@ fn catch_up(
     if last > applied {
         Index::stage_counts(&usage, &buckets, &mut rows);
         index.commit(rows, last)?;
+        // So that a process which is killed again does not replay the same.
+        index.save_soon();
     }
     Ok(Some(Replayed { index, log, buckets }))
 }
@@ -314,10 +318,13 @@ impl LocalDrive {
         KeyView { gc_floor: self.state().gc_floor(), ..view }
     }
 
-    async fn read_at(&self, blob: Uuid, (name, range): (String, Range<u64>)) -> Result<Bytes, Error> {
-        if range.end - range.start <= READ_INLINE {
-            return self.0.files.read(blob, &name, range);
+    async fn read_at(&self, blob: Uuid, (name, range): &(String, Range<u64>)) -> Result<Bytes, Error> {
+        if range.end - range.start <= READ_INLINE
+            && let Some(bytes) = self.0.files.disk.read_cached(name, range.start, (range.end - range.start) as usize)
+        {
+            return Ok(bytes.into());
         }
+        let (name, range) = (name.clone(), range.clone());
         self.0.files.blocking(move |files| files.read(blob, &name, range)).await
     }
 }
@@ -366,10 +373,10 @@ impl Drive for LocalDrive {
 
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error> {
         let place = self.locate(blob, range.clone())?;
-        match self.read_at(blob, place.clone()).await {
+        match self.read_at(blob, &place).await {
             // Its segment was freed a moment ago, so it is somewhere else.
             Err(Error::NoShard { .. }) if self.locate(blob, range.clone())? != place => {
-                self.read_at(blob, self.locate(blob, range)?).await
+                self.read_at(blob, &self.locate(blob, range)?).await
             }
             read => read,
         }

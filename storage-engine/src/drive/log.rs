@@ -32,6 +32,8 @@ const RESERVE_STEP: u64 = 1 << 20;
 
 /// A batch of this size allocates just the space that it needs.
 const LARGE_BATCH_BYTES: u64 = RESERVE_STEP / 4;
+/// The first step after a large batch. The next large one may come soon, and all its bytes would be written twice.
+const FIRST_STEP: u64 = RESERVE_STEP / 16;
 
 /// Why an append did nothing, or the log ended.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +55,8 @@ pub struct CommitLog {
     segment: u64,
     offset: u64,
     reserved: u64,
+    /// The next step of allocation.
+    step: u64,
     next: Lsn,
     synced: Lsn,
 }
@@ -90,7 +94,11 @@ impl CommitLog {
         let end = self.offset + len;
         if end > self.reserved {
             // Zeros only pay for the many small batches that follow; a large one would overwrite them at once.
-            let upto = if len >= LARGE_BATCH_BYTES { end } else { end.next_multiple_of(RESERVE_STEP) };
+            let upto;
+            (upto, self.step) = match len >= LARGE_BATCH_BYTES {
+                true => (end, FIRST_STEP),
+                false => (end.next_multiple_of(self.step), RESERVE_STEP.min(2 * self.step)),
+            };
             self.disk.reserve(&name(self.segment), end..upto).map_err(full)?;
             self.reserved = upto;
         }
@@ -124,7 +132,7 @@ impl CommitLog {
         Ok(())
     }
 
-    /// Frees a segment that nothing needs any more.
+    /// Takes out a segment that nothing needs any more. Afterwards its file may be removed.
     pub fn free(&mut self, segment: u64) -> Result<(), Error> {
         let Some(records) = self.usage.records(segment).filter(|_| segment != self.segment) else { return Ok(()) };
         self.gaps.free(&*self.disk, self.layout.incarnation, segment, records)?;

@@ -3,13 +3,15 @@
 //! [`MemoryDisk`] replaces only the files, so that [`MemoryDrive`] runs the code of a real drive.
 mod bay;
 mod disk;
+mod table;
 
 pub use bay::MemoryBay;
 pub use disk::{DiskStep, Loss, MemoryDisk};
+pub use table::SimulatedTable;
 
+use super::compaction::Compaction;
 use super::disk::Disk;
 use super::index::Locator;
-use super::index::table::{MemoryTable, RowTable};
 use super::local::{LocalDrive, SharedByDrives};
 use super::shard::shard_name;
 use super::standing::Standing;
@@ -67,15 +69,20 @@ impl MemoryDrive {
     /// # Errors
     /// As for a real drive.
     pub fn open_with(disk: MemoryDisk, shared: SharedByDrives) -> Result<Self, OpenError> {
+        MemoryDrive::open_on(disk, shared, SimulatedTable::InMemory)
+    }
+    /// The same with its index in this place.
+    ///
+    /// # Errors
+    /// As for a real drive.
+    pub fn open_on(disk: MemoryDisk, shared: SharedByDrives, table: SimulatedTable) -> Result<Self, OpenError> {
         let dir = Path::new("memory");
         let damaged = |why: String| OpenError::Damaged { dir: dir.into(), why };
         let disk = Arc::new(disk);
         let block = Superblock::load(&*disk)
             .map_err(|e| damaged(e.to_string()))?
             .ok_or_else(|| damaged("there is none".into()))?;
-        let table =
-            |_fresh: bool| -> Result<Arc<dyn RowTable>, super::index::Error> { Ok(Arc::new(MemoryTable::default())) };
-        let drive = LocalDrive::start(dir, disk.clone(), block, &table, &shared, None);
+        let drive = LocalDrive::start(dir, disk.clone(), block, &|fresh| table.open(&disk, fresh), &shared, None);
         let drive = drive.map_err(|error| OpenError::at(dir, error))?;
         Ok(MemoryDrive {
             drive,
@@ -122,6 +129,18 @@ impl MemoryDrive {
     /// The files of the drive, to cause faults.
     pub fn disk(&self) -> &MemoryDisk {
         &self.disk
+    }
+    /// The compaction of this segment, to be taken step by step; `None`: there is no such segment, or it is the newest.
+    pub fn compaction(&self, segment: u64) -> Option<Compaction> {
+        Compaction::of(&self.drive, segment)
+    }
+    /// Saves the index as it is.
+    pub fn checkpoint(&self) {
+        self.drive.index().save_through(Lsn::MAX).expect("files in memory take rows");
+    }
+    /// The last record that its checkpoint has.
+    pub fn saved(&self) -> Lsn {
+        self.drive.index().saved().expect("rows in memory read")
     }
     /// Every row of the index.
     pub fn rows(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {

@@ -4,15 +4,16 @@
 //! fills it. Empty directories become a new store only if all of them are empty.
 use super::disk::{Directory, Disk};
 use super::folder::{DriveFolder, FoundDrive, SetLayout, find, inspect, lock};
-use super::local::{DriveStartError, SharedByDrives};
+use super::local::{DriveStartError, LocalDrive, SharedByDrives};
 use super::log::recover;
 use super::slot::DriveSlot;
 use super::standing::{LogPlaces, Members};
 use super::superblock::{NEWEST_VERSION, Superblock};
-use super::{Drive, index, mounts};
+use super::{Drive, index, mounts, planted};
 use crate::entropy;
 use std::error::Error;
 use std::io;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -166,7 +167,7 @@ pub fn open_slots(dirs: &[PathBuf], asked: Option<u8>, had_store: bool) -> Resul
     if mismatches >= found.iter().filter(|f| f.is_ok()).count() {
         return Err(most_telling(found));
     }
-    let opened: Vec<_> = found.into_iter().zip(&folders).map(|(found, folder)| folder.start(found?)).collect();
+    let opened = start_all(found, &folders);
     if opened.iter().all(Result::is_err) {
         return Err(most_telling(opened));
     }
@@ -174,6 +175,22 @@ pub fn open_slots(dirs: &[PathBuf], asked: Option<u8>, had_store: bool) -> Resul
     let slots = folders.into_iter().zip(opened).enumerate();
     let slots = slots.map(|(slot, (folder, opened))| Arc::new(DriveSlot::new(slot, folder, opened))).collect();
     Ok(OpenedStore { slots, parity: layout.parity.into() })
+}
+
+/// Starts the drives that were found, side by side: each reads its own disk.
+fn start_all(
+    found: Vec<Result<FoundDrive, OpenError>>,
+    folders: &[Arc<DriveFolder>],
+) -> Vec<Result<LocalDrive, OpenError>> {
+    // The threads end before this returns.
+    #[allow(clippy::disallowed_methods)]
+    std::thread::scope(|scope| {
+        let start = |(found, folder): (Result<_, _>, _)| {
+            scope.spawn(planted::carry(move || DriveFolder::start(folder, found?)))
+        };
+        let starting: Vec<_> = found.into_iter().zip(folders.iter().map(Arc::as_ref)).map(start).collect();
+        starting.into_iter().map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic))).collect()
+    })
 }
 
 fn folders(dirs: &[PathBuf], layout: SetLayout, shared: &SharedByDrives) -> Vec<Arc<DriveFolder>> {

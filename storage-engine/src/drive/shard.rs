@@ -84,11 +84,21 @@ pub(super) struct ShardWriter {
     asked: u64,
     syncing: Option<JoinHandle<io::Result<()>>>,
     sealed: bool,
+    skips_cache: bool,
 }
 
 impl ShardWriter {
     pub(super) fn new(files: ShardFiles, name: String) -> ShardWriter {
-        ShardWriter { files, name, waiting: BytesMut::new(), written: 0, asked: 0, syncing: None, sealed: false }
+        ShardWriter {
+            files,
+            name,
+            waiting: BytesMut::new(),
+            written: 0,
+            asked: 0,
+            syncing: None,
+            sealed: false,
+            skips_cache: false,
+        }
     }
 
     async fn flush(&mut self, bytes: Bytes) -> Result<(), Error> {
@@ -105,10 +115,21 @@ impl ShardWriter {
             return Ok(());
         }
         self.synced().await?;
-        let (files, name) = (self.files.clone(), self.name.clone());
         self.asked = self.written;
-        self.syncing = Some(tokio::task::spawn_blocking(move || files.disk.sync(&name)));
+        self.syncing = Some(tokio::task::spawn_blocking(self.sync()));
         Ok(())
+    }
+
+    /// The work of syncing the file, for a thread that may block.
+    fn sync(&self) -> impl FnOnce() -> io::Result<()> + use<> {
+        let (disk, name, skips_cache) = (self.files.disk.clone(), self.name.clone(), self.skips_cache);
+        move || {
+            disk.sync(&name)?;
+            if skips_cache {
+                disk.uncache(&name);
+            }
+            Ok(())
+        }
     }
 
     /// Waits for the sync that was started.
@@ -137,16 +158,19 @@ impl ShardSink for ShardWriter {
         self.sync_behind().await
     }
 
+    fn skip_cache(&mut self) {
+        self.skips_cache = true;
+    }
+
     /// The shard is durable on return, so that the commit of one record does not wait for the shards of others.
     async fn seal(mut self: Box<Self>) -> Result<(), Error> {
         let bytes = self.waiting.split().freeze();
         self.flush(bytes).await?;
         self.synced().await?;
-        let name = self.name.clone();
+        let (name, sync) = (self.name.clone(), self.sync());
         let done = self.files.blocking(move |files| {
-            let disk = &files.disk;
-            disk.sync(&name)?;
-            disk.sync_folder(name.rsplit_once('/').map_or("", |(folder, _)| folder))
+            sync()?;
+            files.disk.sync_folder(name.rsplit_once('/').map_or("", |(folder, _)| folder))
         });
         done.await.map_err(|e| self.files.write_failed(&e))?;
         self.sealed = true;

@@ -49,6 +49,16 @@ impl Space {
         self.room() < 0.15
     }
 
+    /// How many times as long as it has worked compaction pauses, in a segment of which this part is dead.
+    ///
+    /// The pause shrinks with the room, so under steady overwrites compaction settles at the pace that they need, without
+    /// bursts. It does so with little room left: the less of the disk is free, the more of each segment is dead, and the
+    /// fewer live bytes are copied for one that is freed.
+    pub fn pause_factor(self, dead: f64) -> f64 {
+        let most = if dead >= 0.5 { 3.0 } else { 15.0 };
+        (400.0 * (self.room() - 0.01)).clamp(0.0, most)
+    }
+
     /// Whether compaction can copy so many bytes before it frees any.
     pub fn fits_copies(self, bytes: u64) -> bool {
         self.free >= self.reserve() / 2 + bytes
@@ -71,6 +81,14 @@ mod tests {
             assert!(Space::from(((reserve_mib << 20) - 1, total_mib << 20)).is_full());
             assert!(!Space::from((reserve_mib << 20, total_mib << 20)).is_full());
         }
+    }
+
+    #[test]
+    fn compaction_hurries_as_room_runs_out() {
+        let pause =
+            |room_mib: u64, dead| Space::from(((512 + room_mib) * MIB, 100_000 * MIB)).pause_factor(dead).round();
+        assert_eq!([50_000, 3_000, 2_000, 1_000, 0].map(|room| pause(room, 0.2)), [15.0, 8.0, 4.0, 0.0, 0.0]);
+        assert_eq!([50_000, 1_000].map(|room| pause(room, 0.9)), [3.0, 0.0]);
     }
 
     #[test]

@@ -22,8 +22,10 @@ const COMPACTED_VERSION: u32 = 3;
 const ENCRYPTED_VERSION: u32 = 4;
 /// The format of a drive whose store uses tiers or packs tombstones: earlier programs would miss bytes and deletes.
 const STAND_IN_VERSION: u32 = 5;
+/// The format of a drive with records in their short form, which earlier programs cannot read.
+const SHORT_VERSION: u32 = 6;
 /// The latest format that this program reads.
-pub const NEWEST_VERSION: u32 = STAND_IN_VERSION;
+pub const NEWEST_VERSION: u32 = SHORT_VERSION;
 const MAGIC: [u8; 8] = *b"ISTHMSUP";
 /// Bytes of a superblock: one page, so that it is torn at few places.
 const BLOCK: usize = 4096;
@@ -60,6 +62,8 @@ pub struct Superblock {
     pub is_encrypted: bool,
     /// The same for a document that stands in for shards or tombstones.
     pub has_stand_ins: bool,
+    /// The same for a record in its short form.
+    pub has_short_records: bool,
     /// It may have forgotten deleted versions whose attempts are at or below this ballot.
     pub gc_floor: Hlc,
     /// The drives of the set as known when the block was written; empty: from a version that did not write them.
@@ -87,6 +91,7 @@ impl Superblock {
             is_compacted: false,
             is_encrypted: false,
             has_stand_ins: false,
+            has_short_records: false,
             gc_floor: Hlc::ZERO,
             members: LogPlaces::new(),
             unknown: Fields::default(),
@@ -106,6 +111,7 @@ impl Superblock {
         f.put(
             7,
             &match joins_above {
+                _ if self.has_short_records => SHORT_VERSION,
                 _ if self.has_stand_ins => STAND_IN_VERSION,
                 _ if self.is_encrypted => ENCRYPTED_VERSION,
                 _ if self.is_compacted => COMPACTED_VERSION,
@@ -188,6 +194,7 @@ impl Superblock {
             is_compacted: version >= COMPACTED_VERSION,
             is_encrypted: version >= ENCRYPTED_VERSION,
             has_stand_ins: version >= STAND_IN_VERSION,
+            has_short_records: version >= SHORT_VERSION,
             gc_floor: Hlc::from_bits(f.take(21)?.unwrap_or(0)),
             members: take_places(&mut f, 15)?.unwrap_or_default(),
             unknown: f,

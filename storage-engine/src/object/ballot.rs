@@ -7,6 +7,7 @@
 //! are no dates: then the date is the present time, and the write first asks a read quorum for the newest version of its
 //! key, so that it still sorts above that one.
 use super::blob::BlobSet;
+use super::error::unavailable;
 use super::heal::WriteWatch;
 use super::resolve::{cover, newest};
 use super::{Error, Inner};
@@ -272,7 +273,7 @@ impl Inner {
         let reads = views
             .iter()
             .map(async |(slot, _)| Ok((*slot, self.drives[*slot].read_key(draft.bucket, draft.key).await?)));
-        let views = try_join_all(reads).await.map_err(|err: drive::Error| Error::Unavailable(err.to_string()))?;
+        let views = try_join_all(reads).await.map_err(unavailable)?;
         self.decide_views_for(ReadScope::All, draft.bucket, draft.key, views).await
     }
 

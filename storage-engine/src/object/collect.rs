@@ -26,8 +26,8 @@ const SEARCH_EVERY: Duration = Duration::from_secs(24 * 3_600);
 const GRACE: Duration = Duration::from_secs(60);
 /// The same on a drive that is short of space.
 const SHORT_GRACE: Duration = Duration::from_secs(15);
-/// Blobs that a drive frees at a time.
-const BLOBS_AT_ONCE: usize = 1_000;
+/// Blobs that a drive frees at a time; its writes wait meanwhile.
+const BLOBS_AT_ONCE: usize = 250;
 /// How often blobs that had to stay are looked at again.
 const AGAIN_EVERY: Duration = Duration::from_secs(600);
 

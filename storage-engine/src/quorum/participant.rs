@@ -178,7 +178,7 @@ impl Effect {
         }
     }
     /// Whether it brings a record of this kind.
-    pub fn brings(&self, is_of_kind: fn(&Record) -> bool) -> bool {
+    pub fn brings(&self, is_of_kind: fn(&Coded) -> bool) -> bool {
         match self {
             Effect::Put { record, .. } | Effect::Join { record } => is_of_kind(record),
             Effect::Restate { state, .. } => state.records.iter().any(|(record, _)| is_of_kind(record)),

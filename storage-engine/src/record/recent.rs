@@ -5,7 +5,6 @@
 //! state that a drive does not hold.
 use super::Coded;
 use crate::wire;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Records remembered: a few pages of the feed with 256 changes each. A usual record takes some 4 KiB here, with its
@@ -38,9 +37,7 @@ impl Recent {
         if bytes.len() > BYTES_MAX {
             return Coded::from_bytes(bytes);
         }
-        let mut hasher = DefaultHasher::new();
-        bytes.hash(&mut hasher);
-        let place = hasher.finish() as usize % self.0.len();
+        let place = crc_fast::crc32_iscsi(bytes) as usize % self.0.len();
         // The lock is held while decoding: drives read the same pages side by side, and the second one should wait for
         // the first.
         let mut place = self.0[place].lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,7 +1,7 @@
 //! Bytes of records that every later version of the program must be able to read.
 use super::*;
 use crate::version::tests::{pieces, unknowns};
-use crate::version::{Part, PartSeal, merge};
+use crate::version::{Birth, MadeBy, Order, Origin, Part, PartSeal, Stamp, Tags, VersionKind, merge};
 use minicbor::bytes::ByteVec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -101,6 +101,95 @@ proptest! {
         merge::join(&mut alone, &read.version);
         prop_assert_eq!(alone, read.version);
     }
+}
+
+/// An object as a PUT makes it.
+fn usual() -> Record {
+    let id = VersionId::from_bytes([7; 16]);
+    let order = Order { hlc: Hlc::from_millis(1_800_000_000_000), origin: Origin::new("fra"), version_id: id };
+    let (etag, unknown) = ("0cc175b9c0f1b6a831c399e269772661".to_owned(), Fields::default());
+    let part = Part { number: 1, size_bytes: 7, etag: etag.clone(), checksums: BTreeMap::new(), seal: None, unknown };
+    let birth = Birth {
+        size_bytes: 7,
+        etag,
+        crc64nvme: 3,
+        parts: vec![part],
+        ..Birth::blank(order.clone(), VersionKind::Object)
+    };
+    let version = Version { birth: Some(birth), ..Version::blank("photos/cat.jpg", id) };
+    let blobs = vec![Blob { stripe_bytes: crate::erasure::STRIPE_BYTES, ..blob(5) }];
+    Record { blobs, ..Record::new(BucketId(Uuid::from_u128(5)), version, order.hlc) }
+}
+
+fn birth(record: &mut Record) -> &mut Birth {
+    record.version.birth.as_mut().unwrap()
+}
+
+fn pair() -> BTreeMap<String, String> {
+    [("näme".into(), "value".into())].into()
+}
+
+fn later() -> Fields {
+    Fields::parse(&[0xa1, 23, 1]).unwrap()
+}
+
+/// Changes that the short form can say.
+const SAID: [fn(&mut Record); 12] = [
+    |r| r.acked = true,
+    |r| r.missing = 0x8001,
+    |r| r.tested = Some(Hlc::ZERO),
+    |r| r.ballot = r.ballot.next(),
+    |r| r.pending_since = 3,
+    |r| r.traceparent = Some(String::new()),
+    |r| (r.version.id, birth(r).order.version_id) = (VersionId::NULL, VersionId::NULL),
+    |r| birth(r).base = Some(birth(r).order.clone()),
+    |r| birth(r).headers = pair(),
+    |r| birth(r).metadata = pair(),
+    |r| (birth(r).checksums, birth(r).parts[0].checksums) = (pair(), pair()),
+    |r| (r.blobs[0].k, r.blobs[0].first) = (200, 131),
+];
+
+/// Changes that it cannot say.
+const UNSAID: [fn(&mut Record); 21] = [
+    |r| r.settled = true,
+    |r| r.is_late = true,
+    |r| r.unknown = later(),
+    |r| r.blobs.push(blob(7)),
+    |r| r.blobs[0].size_bytes += 1,
+    |r| r.blobs[0].stripe_bytes += 1,
+    |r| r.blobs[0].seal = blob(6).seal,
+    |r| r.blobs[0].unknown = later(),
+    |r| r.version.unknown = later(),
+    |r| r.version.tags = Some(Tags::new(Stamp::new(r.ballot, Origin::new("a")), pair())),
+    |r| r.version.purges = Stamp::new(r.ballot, Origin::new("a")).into(),
+    |r| birth(r).order.version_id = VersionId::from_bytes([8; 16]),
+    |r| birth(r).kind = VersionKind::DeleteMarker,
+    |r| birth(r).made_by = MadeBy::COPY,
+    |r| birth(r).unknown = later(),
+    |r| (birth(r).etag, birth(r).parts[0].etag) = ("A".repeat(32), "A".repeat(32)),
+    |r| birth(r).parts[0].etag = "a".repeat(32),
+    |r| birth(r).parts[0].number = 2,
+    |r| birth(r).parts[0].size_bytes += 1,
+    |r| birth(r).parts[0].checksums.extend([("crc32".into(), "AAAAAA==".into())]),
+    |r| birth(r).parts[0].unknown = later(),
+];
+
+#[test]
+fn a_record_is_short_exactly_if_nothing_of_it_is_lost() {
+    assert!(Coded::from(usual()).bytes().len() <= 112, "{} as fields", usual().to_bytes().len());
+    for chosen in 0..1 << SAID.len() {
+        let mut record = usual();
+        SAID.iter().enumerate().filter(|(n, _)| chosen >> n & 1 == 1).for_each(|(_, change)| change(&mut record));
+        let mut other = record.clone();
+        UNSAID[chosen % UNSAID.len()](&mut other);
+        for (record, is_short) in [(record, true), (other, false)] {
+            let coded = Coded::from(record.clone());
+            assert_eq!((coded.is_short(), Record::from_bytes(coded.bytes())), (is_short, Ok(record)));
+        }
+    }
+    let bytes = Coded::from(usual()).bytes().clone();
+    assert!((0..bytes.len()).all(|cut| Record::from_bytes(&bytes[..cut]).is_err()));
+    assert!(Record::from_bytes(&[&bytes[..], &[0]].concat()).is_err());
 }
 
 /// Files of the first format, and the same with fields of a later format at the top (`-newer`) and at every level

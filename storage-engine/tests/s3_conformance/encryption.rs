@@ -133,7 +133,8 @@ fn format_version(drive: &Path) -> u32 {
 async fn earlier_programs_refuse_the_drives_once_something_is_encrypted() {
     let store = store().await;
     let drive = store.dir.path().join("drive0");
-    store.put("/box/plain", b"x").await;
+    // Without bytes, so that its record has no short form, which raises the format further.
+    store.put("/box/plain", b"").await;
     assert_eq!(format_version(&drive), 1, "as the first programs know it");
     store.call(Call::new("PUT", "/box/k").header(HEADER, "AES256").body(b"x")).await.expect(200);
     let dir = store.stop().await;

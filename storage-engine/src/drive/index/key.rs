@@ -90,7 +90,7 @@ impl IndexedKey {
         for record in &view.records {
             let (id, ballot) = (record.id(), record.ballot);
             if self.encoded.iter().all(|k| k.ballot != ballot || k.id != id) {
-                self.encoded.push(RecordBytes { id, ballot, bytes: record.to_bytes().into() });
+                self.encoded.push(RecordBytes { id, ballot, bytes: record.bytes().clone() });
             }
         }
     }
@@ -215,8 +215,8 @@ impl AttemptsBefore {
             let came = as_they_came(effect).into_iter().find(|came| came.ballot == record.ballot);
             let bytes = match effect {
                 _ if came.is_some() => came.map(|came| came.bytes().to_vec()),
-                Effect::Join { .. } => Some(record.to_bytes()),
-                _ if was.is_none() => Some(record.to_bytes()),
+                Effect::Join { .. } => Some(record.bytes().to_vec()),
+                _ if was.is_none() => Some(record.bytes().to_vec()),
                 _ => None,
             };
             out.extend(bytes.map(|bytes| (rows::name(prefix, IndexRow::Record(id, record.ballot)), Some(bytes))));

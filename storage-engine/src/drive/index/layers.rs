@@ -1,323 +1,264 @@
-//! [`Layers`]: the rows of an index, the young ones in memory, the others in fjall tables on disk.
+//! [`Layers`]: the rows of an index, the young ones in memory, the others in sorted files (a log-structured merge tree).
 //!
-//! The index is derived, so young rows need no journal: if the process dies they are replayed from the log. A full
-//! layer is written as one sorted table by a thread of its own, together with the applied lsn, all or nothing. So a
-//! row that is soon replaced (an ack follows each write) is written once. This file knows nothing of what rows mean.
-//! Only the committer writes.
-use super::Error;
-use super::filter::NameFilter;
-use super::table::{RowChanges, RowTable, SeeRow};
-use crate::drive::descriptors;
-use fjall::compaction::Leveled;
-use fjall::config::{CompressionPolicy, PartitioningPolicy};
-use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions};
-use std::collections::BTreeMap;
-use std::ops::{Bound, Range};
-use std::path::Path;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
-use std::thread::JoinHandle;
+//! The index is derived, so young rows need no journal: if the process dies they are replayed from the log. A full layer
+//! (`young`) is written as one `file` of `block`s by a thread of its own (`writer`), together with the applied lsn, all or
+//! nothing. So a row that is soon replaced (an ack follows each write) is written once. The same thread `merge`s the `run`s
+//! that these files make, and the `manifest` lists them. Of what rows mean this folder knows only their stems.
+mod block;
+mod cache;
+mod contents;
+mod file;
+mod filter;
+mod manifest;
+mod merge;
+mod run;
+#[cfg(test)]
+mod tests;
+mod writer;
+mod young;
 
-/// Block cache of one drive's index. Eight drives share a process of 300 MiB.
-const CACHE_BYTES: u64 = 6 << 20;
-/// Bytes of a layer, including names and the overhead of the tree. At most two exist, one taking rows and one being
-/// written, so eight drives have at most 64 MiB of young rows.
-const LAYER_BYTES: usize = 4 << 20;
-/// Size of a table file. The names of new rows rise with time, so a compaction leaves most files of this size alone.
-/// The first level, which is rewritten with every fourth layer, stays at four of them.
-const FILE_BYTES: u64 = 8 << 20;
+pub use file::FOLDER;
+
+use super::table::{RowChanges, RowTable, SeeRow};
+use super::{Error, rows};
+use crate::drive::disk::Disk;
+use file::RowFiles;
+use filter::StemHash;
+use run::{Merged, Run};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+use writer::IndexWriter;
+use young::{Layer, YoungPage};
+
+/// How large the parts of an index become.
+#[derive(Clone, Copy)]
+pub struct Sizes {
+    pub layer_bytes: usize,
+    pub file_bytes: usize,
+}
+
+/// At most two layers exist, one taking rows and one being written, so eight drives have at most 64 MiB of young rows. A merge
+/// needs free space for about one file of each of its runs.
+const SIZES: Sizes = Sizes { layer_bytes: 4 << 20, file_bytes: 8 << 20 };
 /// Drives that take turns in writing their layers instead of all writing at the same moment.
 const STAGGERED: usize = 8;
-/// Priority that compactions give up: a burst of them on few cores would otherwise be felt as a pause.
-const NICE: i32 = 5;
-/// Overhead of a row in the tree, roughly.
-const ROW_BYTES: usize = 96;
-
-/// Rows by name; `None`: removed.
-type Layer = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+/// How soon the writer looks again whether the last reader of a replaced file is done.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Rows in memory over rows in files.
 pub struct Layers {
-    shared: Arc<LayersShared>,
-    /// Dropping it ends the writer.
-    full: Option<mpsc::Sender<Arc<Layer>>>,
-    writer: Option<JoinHandle<()>>,
+    shared: Arc<SharedRows>,
+    writer: Mutex<Option<JoinHandle<()>>>,
 }
 
-struct LayersShared {
-    /// Bytes at which a layer is full.
-    layer_bytes: usize,
-    young: Mutex<Young>,
-    written: Condvar,
-    /// The files. They are written as whole tables, never through the journal of fjall.
-    files: Keyspace,
-    /// Keeps the workers of the keyspace alive.
-    _db: Database,
+/// What readers, the committer and the writer share.
+struct SharedRows {
+    sizes: Sizes,
+    files: RowFiles,
+    state: Mutex<RowState>,
+    /// A layer was frozen or written, or the index has ended.
+    changed: Condvar,
 }
 
-#[derive(Default)]
-struct Young {
-    rows: Layer,
-    names: NameFilter,
-    bytes: usize,
+struct RowState {
+    young: Layer,
     /// Full and being written.
     frozen: Option<Arc<Layer>>,
-    /// Why a layer could not be written; then no more are accepted.
-    failed: Option<String>,
-}
-
-/// Young rows in order, copied into one buffer so that the lock is soon free again.
-#[derive(Default)]
-struct YoungPage {
-    bytes: Vec<u8>,
-    /// Where the name and the value of each row are; without a value it was removed.
-    rows: Vec<(Range<usize>, Option<Range<usize>>)>,
-    /// The first young row that is not in the page.
-    next: Option<Vec<u8>>,
-}
-
-impl Young {
-    /// The first `most` rows in `from..to` of both layers.
-    fn copy(&self, from: &[u8], to: &[u8], most: usize) -> YoungPage {
-        let bounds = (Bound::Included(from), Bound::Excluded(to));
-        let mut newer = self.rows.range::<[u8], _>(bounds).peekable();
-        let mut older = self.frozen.iter().flat_map(|layer| layer.range::<[u8], _>(bounds)).peekable();
-        let mut page = YoungPage::default();
-        loop {
-            let row = older.next_if(|(old, _)| newer.peek().is_none_or(|(new, _)| old < new)).or_else(|| newer.next());
-            let Some((name, value)) = row else { return page };
-            older.next_if(|(hidden, _)| *hidden == name);
-            if page.rows.len() == most {
-                return YoungPage { next: Some(name.clone()), ..page };
-            }
-            let mut add = |bytes: &Vec<u8>| {
-                page.bytes.extend_from_slice(bytes);
-                page.bytes.len() - bytes.len()..page.bytes.len()
-            };
-            page.rows.push((add(name), value.as_ref().map(add)));
-        }
-    }
+    /// The newest first.
+    runs: Arc<[Run]>,
+    layers_written: u64,
+    /// Why no more rows are accepted.
+    failed: Option<Error>,
+    is_closed: bool,
 }
 
 impl Layers {
-    /// Opens or creates the table in a folder. All drives of a set take rows at the same rate; `slot` shifts the time
-    /// at which each writes its layers, so that they do not all write and compact together.
+    /// Opens or creates the index of a drive. All drives of a set take rows at the same rate; `slot` shifts the time at which
+    /// each writes its layers, so that they do not all write and merge together.
     ///
     /// # Errors
-    /// [`Error::Table`]: the files are not an index; delete the folder, and the index is rebuilt from the log.
-    pub fn open(folder: &Path, slot: usize) -> Result<Self, Error> {
-        Layers::with_layers_of(folder, LAYER_BYTES, slot)
+    /// The files are not an index; delete [`FOLDER`], and the index is rebuilt from the log.
+    pub fn open(disk: Arc<dyn Disk>, slot: usize) -> Result<Self, Error> {
+        Layers::with_sizes(disk, SIZES, slot)
     }
 
-    fn with_layers_of(folder: &Path, layer_bytes: usize, slot: usize) -> Result<Self, Error> {
-        let (files, db) = open_nicely(folder)?;
-        let head_start = layer_bytes / STAGGERED * (STAGGERED - 1 - slot % STAGGERED);
-        let young = Mutex::new(Young { bytes: head_start, ..Young::default() });
-        let shared = Arc::new(LayersShared { layer_bytes, young, written: Condvar::new(), files, _db: db });
-        let (full, waiting) = mpsc::channel();
-        let writer = shared.clone();
-        // A thread of its own: it blocks while it writes whole tables, and the committer goes on.
+    /// The same with other sizes, for simulations.
+    pub fn with_sizes(disk: Arc<dyn Disk>, sizes: Sizes, slot: usize) -> Result<Self, Error> {
+        let files = RowFiles::new(disk);
+        let (manifest, runs) = manifest::load(&files)?;
+        let mut young = Layer::for_bytes(sizes.layer_bytes);
+        young.bytes = sizes.layer_bytes / STAGGERED * (STAGGERED - 1 - slot % STAGGERED);
+        let shown = runs.iter().rev().cloned().collect();
+        let state = RowState { young, frozen: None, runs: shown, layers_written: 0, failed: None, is_closed: false };
+        let shared = Arc::new(SharedRows { sizes, files, state: Mutex::new(state), changed: Condvar::new() });
+        let writer = IndexWriter::new(shared.clone(), manifest, runs);
+        // A thread of its own: it blocks while it writes whole files, and the committer goes on.
         #[allow(clippy::disallowed_methods)]
-        let writer = std::thread::Builder::new()
-            .name("index".into())
-            .spawn(move || waiting.into_iter().for_each(|layer: Arc<Layer>| writer.write(&layer)))
-            .map_err(|e| Error::Table(e.to_string()))?;
-        Ok(Layers { shared, full: Some(full), writer: Some(writer) })
+        let writer = std::thread::Builder::new().name("index".into()).spawn(move || writer.run())?;
+        Ok(Layers { shared, writer: Mutex::new(Some(writer)) })
     }
 
-    /// Hands a full layer to the writer; waits while the one before is still being written.
-    fn freeze<'a>(&self, mut young: MutexGuard<'a, Young>) -> MutexGuard<'a, Young> {
-        while young.frozen.is_some() && young.failed.is_none() {
-            young = self.shared.written.wait(young).unwrap_or_else(PoisonError::into_inner);
+    /// Hands the young layer to the writer; waits while the one before is still being written.
+    fn freeze<'a>(&self, mut state: MutexGuard<'a, RowState>) -> Result<MutexGuard<'a, RowState>, Error> {
+        while state.frozen.is_some() && state.failed.is_none() {
+            state = self.shared.wait(state, false);
         }
-        let layer = Arc::new(std::mem::take(&mut young.rows));
-        young.bytes = 0;
-        young.names = NameFilter::default();
-        young.frozen = Some(layer.clone());
-        let sent = self.full.as_ref().map(|full| full.send(layer));
-        if !matches!(sent, Some(Ok(()))) {
-            young.failed = Some("its writer has ended".into());
-        }
-        young
-    }
-}
-
-impl Drop for Layers {
-    /// Finishes the layer that is being written; the other rows are replayed from the log.
-    fn drop(&mut self) {
-        self.full = None;
-        // The writer only fails by a panic, which has been reported.
-        drop(self.writer.take().map(JoinHandle::join));
-    }
-}
-
-fn error(e: fjall::Error) -> Error {
-    Error::Table(e.to_string())
-}
-
-/// Opens the files on a thread with low priority, which the compaction threads inherit.
-fn open_nicely(folder: &Path) -> Result<(Keyspace, Database), Error> {
-    let open = || {
-        // If this is refused, compactions run with normal priority.
-        let _ = rustix::process::nice(NICE);
-        let builder =
-            Database::builder(folder).cache_size(CACHE_BYTES).max_cached_files(Some(descriptors::of_one_cache()));
-        let db = builder.worker_threads(1).open().map_err(error)?;
-        let levels = || Arc::new(Leveled::default().with_table_target_size(FILE_BYTES));
-        // Neighbouring rows have most of their bytes in common, so they are compressed from the first file on.
-        let compression = || CompressionPolicy::all(CompressionType::Lz4);
-        let options = || {
-            KeyspaceCreateOptions::default()
-                .compaction_strategy(levels())
-                .data_block_compression_policy(compression())
-                // In pieces, so that a read that misses the cache loads 4 KiB of a file's filter and index, not all.
-                .filter_block_partitioning_policy(PartitioningPolicy::all(true))
-                .index_block_partitioning_policy(PartitioningPolicy::all(true))
-        };
-        Ok((db.keyspace("rows", options).map_err(error)?, db))
-    };
-    // The thread ends before this returns.
-    #[allow(clippy::disallowed_methods)]
-    std::thread::scope(|scope| scope.spawn(open).join()).expect("opening an index does not panic")
-}
-
-impl LayersShared {
-    fn young(&self) -> MutexGuard<'_, Young> {
-        self.young.lock().unwrap_or_else(PoisonError::into_inner)
+        state.check_open()?;
+        let layer = std::mem::replace(&mut state.young, Layer::for_bytes(self.shared.sizes.layer_bytes));
+        state.frozen = Some(Arc::new(layer));
+        self.shared.changed.notify_all();
+        Ok(state)
     }
 
-    /// Writes a layer to the files and takes it out of memory.
-    fn write(&self, layer: &Layer) {
-        let written = self.ingest(layer);
-        let mut young = self.young();
-        match written {
-            Ok(()) => young.frozen = None,
-            Err(e) => young.failed = Some(e.to_string()),
-        }
-        self.written.notify_all();
-    }
-
-    fn ingest(&self, layer: &Layer) -> Result<(), fjall::Error> {
-        let mut table = self.files.start_ingestion()?;
-        for (name, value) in layer {
-            match value {
-                Some(value) => table.write(&name[..], &value[..])?,
-                None => table.write_tombstone(&name[..])?,
-            }
-        }
-        table.finish()
+    /// The newest row with this name in these runs.
+    fn in_files(&self, runs: &[Run], name: &[u8], stem: Option<StemHash>) -> Result<Option<Vec<u8>>, Error> {
+        let found = runs.iter().find_map(|run| run.get(&self.shared.files, name, stem).transpose());
+        self.noting_damage(found.unwrap_or(Ok(None)))
     }
 
     /// Shows at most `most` rows from one snapshot. Returns how many, and where to go on if there may be more.
     fn page(&self, from: &[u8], to: &[u8], most: usize, see: SeeRow<'_>) -> Result<(usize, Option<Vec<u8>>), Error> {
-        let (young, files) = {
-            let young = self.young();
-            // The snapshot is taken under the lock, so that a layer is either in memory or in the snapshot.
-            (young.copy(from, to, most), self.files.range(from..to))
+        // Only those layers and runs are read that may have the stem, if all the names have the same.
+        let stem = rows::stem_of_range(from, to).map(|stem| (stem, StemHash::of(stem)));
+        let (young, runs) = {
+            let state = self.shared.state();
+            let [newer, older] = state.layers(stem.map(|(_, hash)| hash));
+            (YoungPage::copy(newer, older, from, to, most), state.runs.clone())
         };
-        let YoungPage { bytes, rows, next } = young;
-        let end = next.as_deref().unwrap_or(to);
-        let mut young = rows.into_iter().map(|(name, value)| (&bytes[name], value.map(|at| &bytes[at]))).peekable();
-        let mut files = files.map(fjall::Guard::into_inner);
-        let mut next_old = || Ok(files.next().transpose().map_err(error)?.filter(|(name, _)| name[..] < *end));
-        let (mut old, mut shown) = (next_old()?, 0);
+        let files = &self.shared.files;
+        // A run whose filter cannot be read is asked, which tells the error.
+        let may_have = |run: &&Run| stem.is_none_or(|(stem, hash)| run.may_have(files, stem, hash).unwrap_or(true));
+        let mut old = Merged::seek(files, runs.iter().filter(may_have), from)?;
+        let (end, mut shown) = (young.next.as_deref().unwrap_or(to), 0);
+        let mut new = young.rows().peekable();
         while shown < most {
-            let comes_first = |name: &[u8]| old.as_ref().is_none_or(|(old, _)| *name <= old[..]);
-            let (name, value) = match (young.next_if(|(name, _)| comes_first(name)), &old) {
-                (Some(row), _) => row,
-                (None, Some((name, value))) => (&name[..], Some(&value[..])),
-                (None, None) => break,
-            };
+            let in_files = old.row().filter(|(name, _)| *name < end);
+            let in_memory = new.next_if(|(name, _)| in_files.is_none_or(|(old, _)| *name <= old));
+            let Some((name, value)) = in_memory.or(in_files) else { break };
             if let Some(value) = value {
                 see(name, value);
                 shown += 1;
             }
             // The row of the files was shown, or a young one hides it.
-            if shown < most && old.as_ref().is_some_and(|(old, _)| old[..] == *name) {
-                old = next_old()?;
+            if shown < most && (in_memory.is_none() || in_files.is_some_and(|(old, _)| old == name)) {
+                old.advance()?;
             }
         }
-        Ok((shown, next))
+        drop(new);
+        Ok((shown, young.next))
+    }
+
+    /// Damage ends the index, so that the drive goes offline and makes it anew when it is opened again.
+    fn noting_damage<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
+        if let Err(damaged @ Error::Damaged(_)) = &read {
+            self.shared.fail(damaged.clone());
+        }
+        read
+    }
+}
+
+impl SharedRows {
+    fn state(&self) -> MutexGuard<'_, RowState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for a change, or for a moment only.
+    fn wait<'a>(&self, state: MutexGuard<'a, RowState>, for_a_moment: bool) -> MutexGuard<'a, RowState> {
+        match for_a_moment {
+            true => self.changed.wait_timeout(state, LOOK_AGAIN).unwrap_or_else(PoisonError::into_inner).0,
+            false => self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
+        }
+    }
+
+    fn fail(&self, error: Error) {
+        self.state().failed.get_or_insert(error);
+        self.changed.notify_all();
+    }
+}
+
+impl RowState {
+    /// The young layer and the frozen one, each if it may have this stem.
+    fn layers(&self, stem: Option<StemHash>) -> [Option<&Layer>; 2] {
+        [Some(&self.young), self.frozen.as_deref()].map(|layer| layer.filter(|layer| layer.may_have(stem)))
+    }
+
+    fn check_open(&self) -> Result<(), Error> {
+        match &self.failed {
+            Some(error) => Err(error.clone()),
+            None if self.is_closed => Err(Error::Table("it is closed".into())),
+            None => Ok(()),
+        }
     }
 }
 
 impl RowTable for Layers {
     fn get(&self, name: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        let young = self.shared.young();
-        let frozen = young.frozen.as_ref();
-        let newest = young.names.may_have(name).then(|| young.rows.get(name)).flatten();
-        if let Some(row) = newest.or_else(|| frozen.and_then(|layer| layer.get(name))) {
+        let stem = rows::stem(name).map(StemHash::of);
+        let state = self.shared.state();
+        if let Some(row) = state.layers(stem).into_iter().flatten().find_map(|layer| layer.get(name)) {
             return Ok(row.clone());
         }
-        drop(young);
-        Ok(self.shared.files.get(name).map_err(error)?.map(|v| v.to_vec()))
+        let runs = state.runs.clone();
+        drop(state);
+        self.in_files(&runs, name, stem)
     }
 
     fn visit(&self, from: &[u8], to: &[u8], most: usize, see: SeeRow<'_>) -> Result<(), Error> {
-        let (mut left, mut from) = (most, from.to_vec());
-        while *from < *to && left > 0 {
-            let (shown, next) = self.shared.page(&from, to, left, see)?;
-            let Some(next) = next else { break };
-            (left, from) = (left - shown, next);
+        let (mut left, mut next) = (most, None::<Vec<u8>>);
+        while left > 0 && next.as_deref().unwrap_or(from) < to {
+            let (shown, after) = self.noting_damage(self.page(next.as_deref().unwrap_or(from), to, left, see))?;
+            let Some(after) = after else { break };
+            (left, next) = (left - shown, Some(after));
         }
         Ok(())
     }
 
     fn commit(&self, rows: RowChanges) -> Result<(), Error> {
-        let mut young = self.shared.young();
-        if young.bytes >= self.shared.layer_bytes {
-            young = self.freeze(young);
+        let mut state = self.shared.state();
+        state.check_open()?;
+        if state.young.bytes >= self.shared.sizes.layer_bytes {
+            state = self.freeze(state)?;
         }
-        if let Some(why) = &young.failed {
-            return Err(Error::Table(why.clone()));
+        rows.into_iter().for_each(|(name, value)| state.young.insert(name, value));
+        Ok(())
+    }
+
+    fn get_saved(&self, name: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        let runs = self.shared.state().runs.clone();
+        self.in_files(&runs, name, rows::stem(name).map(StemHash::of))
+    }
+
+    fn save_soon(&self) {
+        let state = self.shared.state();
+        if state.frozen.is_none() {
+            // The next commit tells an error.
+            drop(self.freeze(state));
         }
-        for (name, value) in rows {
-            let weigh = |value: &Option<Vec<u8>>| value.as_ref().map_or(0, Vec::len);
-            young.bytes += name.len() + weigh(&value) + ROW_BYTES;
-            let len = name.len();
-            young.names.add(&name);
-            if let Some(old) = young.rows.insert(name, value) {
-                young.bytes -= len + weigh(&old) + ROW_BYTES;
-            }
+    }
+
+    fn save(&self) -> Result<(), Error> {
+        let mut state = self.freeze(self.shared.state())?;
+        let before = state.layers_written;
+        while state.layers_written == before {
+            state.failed.clone().map_or(Ok(()), Err)?;
+            state = self.shared.wait(state, false);
         }
         Ok(())
     }
+
+    /// Finishes the layer that is being written; the other rows are replayed from the log.
+    fn close(&self) {
+        self.shared.state().is_closed = true;
+        self.shared.changed.notify_all();
+        let writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take();
+        // The writer only fails by a panic, which has been reported.
+        drop(writer.map(JoinHandle::join));
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::drive::index::table::MemoryTable;
-    use proptest::prelude::*;
-
-    fn name(n: u8) -> Vec<u8> {
-        vec![b'k', n / 16, n % 16]
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
-        /// Rows in memory, in frozen layers and in files read as one ordered map, whatever the size of the pages. The
-        /// layers are small, so several are written.
-        #[test]
-        fn layers_read_like_one_map(
-            batches in prop::collection::vec(prop::collection::vec((any::<u8>(), prop::option::of(0usize..40)), 1..12), 1..40),
-            reads in prop::collection::vec((any::<u8>(), any::<u8>(), 1usize..9), 1..12),
-        ) {
-            let folder = tempfile::tempdir().unwrap();
-            let (layers, tree) = (Layers::with_layers_of(folder.path(), 1_500, 3).unwrap(), MemoryTable::default());
-            for (at, batch) in batches.into_iter().enumerate() {
-                let rows: RowChanges = batch.iter().map(|(n, len)| (name(*n), len.map(|len| vec![at as u8; len]))).collect();
-                layers.commit(rows.clone()).unwrap();
-                tree.commit(rows).unwrap();
-                let (from, to, most) = reads[at % reads.len()];
-                let (from, to) = (name(from), name(to));
-                prop_assert_eq!(layers.range(&from, &to, most).unwrap(), tree.range(&from, &to, most).unwrap());
-                prop_assert_eq!(layers.get(&from).unwrap(), tree.get(&from).unwrap());
-            }
-            prop_assert_eq!(layers.range(&[], &[0xff], usize::MAX).unwrap(), tree.range(&[], &[0xff], usize::MAX).unwrap());
-            drop(layers);
-            // Only whole layers are written to files, never a part of a batch. This test shows only that they open
-            // again.
-            Layers::open(folder.path(), 0).unwrap();
-        }
+impl Drop for Layers {
+    fn drop(&mut self) {
+        self.close();
     }
 }

@@ -1,7 +1,7 @@
 //! Names and values of index rows. Pure.
 //!
 //! `k bucket key 00 01` is the head of a key, `v bucket key 00 01 …` what the head has no room for, `f bucket
-//! lsn` the feed, `s blob` the location of a shard in the log, `b blob` a blob that a record names as a file, `o blob
+//! lsn` the feed, `s blob` the location of a shard in the log, `s blob b` a blob that a record names as a file, `s blob o
 //! hash` a version that needs the blob, `d lsn blob` a blob that some version no longer needs, `g segment` how much of a
 //! segment is dead, `u bucket` how much a bucket has, `a` the applied lsn. Numbers are big-endian, so that rows sort by
 //! number; a zero byte in a key is written 00 FF.
@@ -9,6 +9,7 @@ use crate::drive::Lsn;
 use crate::drive::count::Count;
 use crate::record::BucketId;
 use crate::version::{Ballot, Hlc, VersionId};
+use crate::wire::plain::{Plain, put_number};
 use crc_fast::CrcAlgorithm::Crc64Nvme;
 use uuid::Uuid;
 
@@ -24,7 +25,7 @@ pub enum Locator {
 /// The row of the applied lsn.
 pub const APPLIED: &[u8] = b"a";
 /// First byte of the applied row. An index with another layout is deleted and rebuilt.
-const LAYOUT: u8 = 3;
+const LAYOUT: u8 = 4;
 
 /// The value of the applied row.
 pub fn write_applied(lsn: Lsn) -> Vec<u8> {
@@ -159,9 +160,38 @@ pub fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     end
 }
 
+/// The beginning of a name by which filters know its row. `None`: such rows are only read in order, or seldom.
+pub fn stem(name: &[u8]) -> Option<&[u8]> {
+    match name.first()? {
+        b'f' | b'd' => None,
+        b's' | b'v' => shared_stem(name),
+        _ => Some(name),
+    }
+}
+
+/// The stem of all rows in `from..to`, if they have the same.
+pub fn stem_of_range<'a>(from: &'a [u8], to: &[u8]) -> Option<&'a [u8]> {
+    shared_stem(from).filter(|stem| to.starts_with(stem) || to == after_prefix(stem))
+}
+
+/// The rows of one blob share a stem, and so do those of one version of a spread key.
+fn shared_stem(name: &[u8]) -> Option<&[u8]> {
+    match name.first()? {
+        b's' => name.get(..17),
+        b'v' => {
+            let rest = 19 + name.get(17..)?.windows(2).position(|pair| pair == [0, 1])?;
+            version_of(&name[rest..]).map(|_| &name[..rest + 17])
+        }
+        _ => None,
+    }
+}
+
 /// The key of a head, from its name.
 pub fn key_of(name: &[u8]) -> Option<String> {
     let body = name.get(17..)?.strip_suffix(&[0, 1])?;
+    if !body.contains(&0) {
+        return str::from_utf8(body).ok().map(str::to_owned);
+    }
     let (mut key, mut rest) = (Vec::with_capacity(body.len()), body);
     while let Some((byte, after)) = rest.split_first() {
         // A zero byte is written 00 FF.
@@ -193,24 +223,38 @@ pub fn feed_entry(name: &[u8], value: &[u8]) -> Option<(Lsn, String, VersionId)>
     Some((number(name.get(17..)?)?, String::from_utf8(key.to_vec()).ok()?, version))
 }
 
-/// The row with the location of a shard in the log.
+/// What one row says of a blob.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BlobRow {
+    Shard(Locator),
+    /// A version needs it.
+    Owner,
+}
+
+impl BlobRow {
+    pub fn read(name: &[u8], value: &[u8]) -> Option<BlobRow> {
+        if name.get(17) == Some(&b'o') { Some(BlobRow::Owner) } else { read_locator(value).map(BlobRow::Shard) }
+    }
+}
+
+/// The row with the location of a shard in the log. The other rows of the blob begin with its name.
 pub fn shard(blob: Uuid) -> Vec<u8> {
     [&b"s"[..], blob.as_bytes()].concat()
 }
 
 /// The row that marks a blob as a file named by a record.
 pub fn shard_file(blob: Uuid) -> Vec<u8> {
-    [&b"b"[..], blob.as_bytes()].concat()
+    [&b"s"[..], blob.as_bytes(), b"b"].concat()
 }
 
 /// The row that says that a version needs the blob. `prefix`: its key's, see [`key_prefix`].
 pub fn owner(blob: Uuid, prefix: &[u8], version: VersionId) -> Vec<u8> {
     let owner = crc_fast::checksum(Crc64Nvme, &[prefix, version.as_bytes()].concat());
-    [&owners(blob)[..], &owner.to_be_bytes()].concat()
+    [&b"s"[..], blob.as_bytes(), b"o", &owner.to_be_bytes()].concat()
 }
 /// The common prefix of the rows of all versions that need the blob.
 pub fn owners(blob: Uuid) -> Vec<u8> {
-    [&b"o"[..], blob.as_bytes()].concat()
+    [&b"s"[..], blob.as_bytes(), b"o"].concat()
 }
 /// The row of a blob that a version stopped to need at this lsn; its value is the bucket.
 pub fn dropped(lsn: Lsn, blob: Uuid) -> Vec<u8> {
@@ -262,22 +306,22 @@ pub fn write_locator(locator: &Locator) -> Vec<u8> {
     match locator {
         Locator::File => vec![0],
         Locator::Log { segment, offset, len } => {
-            [&[1][..], &segment.to_be_bytes(), &offset.to_be_bytes(), &len.to_be_bytes()].concat()
+            let mut value = Vec::with_capacity(16);
+            [1, u64::from(*len), *segment, *offset].into_iter().for_each(|number| put_number(&mut value, number));
+            value
         }
     }
 }
 
 /// A shard's row read back.
 pub fn read_locator(value: &[u8]) -> Option<Locator> {
-    match value.split_first()? {
-        (0, []) => Some(Locator::File),
-        (1, rest) if rest.len() == 20 => Some(Locator::Log {
-            segment: number(&rest[..8])?,
-            offset: number(&rest[8..16])?,
-            len: u32::from_be_bytes(rest[16..].try_into().ok()?),
-        }),
-        _ => None,
-    }
+    let mut rest = Plain(value);
+    let locator = match rest.number()? {
+        0 => Locator::File,
+        1 => Locator::Log { len: rest.narrow()?, segment: rest.number()?, offset: rest.number()? },
+        _ => return None,
+    };
+    rest.0.is_empty().then_some(locator)
 }
 
 /// A number as rows hold it.
@@ -294,5 +338,21 @@ mod tests {
         assert_eq!(read_applied(&write_applied(7)), Some(7));
         assert_eq!(read_applied(&7u64.to_be_bytes()), None, "the first layout");
         assert_eq!(read_applied(&[&[2][..], &7u64.to_be_bytes()].concat()), None, "before blobs had owners");
+    }
+
+    #[test]
+    fn a_range_has_a_stem_only_if_all_its_rows_have_it() {
+        let (prefix, id, blob) =
+            (key_prefix(BucketId::SYSTEM, "a\0\u{1}v"), VersionId::from_bytes([0xff; 16]), Uuid::max());
+        let of_range = |from: Vec<u8>| stem_of_range(&from, &after_prefix(&from)).map(<[u8]>::to_vec);
+        assert_eq!(of_range(version(&prefix, id)).as_deref(), stem(&name(&prefix, IndexRow::Feed(id))));
+        assert_eq!(of_range(records_of(&prefix, id)), Some(version(&prefix, id)));
+        assert_eq!(of_range(owners(blob)).as_deref(), stem(&owner(blob, &prefix, id)));
+        for wider in
+            [below(&prefix), births_from(&prefix, Hlc::ZERO), prefix_of_keys(BucketId::SYSTEM, "a"), b"s".into()]
+        {
+            assert_eq!(of_range(wider), None);
+        }
+        assert_eq!(stem_of_range(&shard(Uuid::nil()), &shard(blob)), None);
     }
 }

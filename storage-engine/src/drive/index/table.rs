@@ -5,14 +5,20 @@ use std::ops::Bound;
 use std::sync::{PoisonError, RwLock};
 
 /// Why the index gave no answer.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// The table failed.
     #[error("index: {0}")]
     Table(String),
     /// A row is damaged; delete the folder, and the index is rebuilt from the log.
-    #[error("index row of {0} is damaged")]
+    #[error("the index is damaged at {0}")]
     Damaged(String),
+}
+
+impl From<std::io::Error> for Error {
+    fn from(error: std::io::Error) -> Self {
+        Error::Table(error.to_string())
+    }
 }
 
 /// The row changes of one batch: name, and value or `None` to delete. The last change of a name counts.
@@ -24,7 +30,7 @@ pub type RowValue = (Vec<u8>, Vec<u8>);
 /// Looks at the name and the value of a row.
 pub type SeeRow<'a> = &'a mut dyn FnMut(&[u8], &[u8]);
 
-/// An ordered map of bytes. Nothing in it needs to be durable; its owner can rebuild it.
+/// An ordered map of bytes. What was not saved may be lost; its owner can rebuild it.
 pub trait RowTable: Send + Sync + 'static {
     /// One value.
     fn get(&self, name: &[u8]) -> Result<Option<Vec<u8>>, Error>;
@@ -38,6 +44,18 @@ pub trait RowTable: Send + Sync + 'static {
     }
     /// All of the rows or none.
     fn commit(&self, rows: RowChanges) -> Result<(), Error>;
+    /// One value as the next open would find it.
+    fn get_saved(&self, name: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        self.get(name)
+    }
+    /// On return the next open finds all that was committed. A table that always opens empty has nothing to do.
+    fn save(&self) -> Result<(), Error> {
+        Ok(())
+    }
+    /// The same without waiting, unless it is saving already.
+    fn save_soon(&self) {}
+    /// On return it changes no file any more, so that another table may open them.
+    fn close(&self) {}
 }
 
 /// Rows in memory.

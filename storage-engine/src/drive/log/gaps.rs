@@ -2,7 +2,7 @@
 //!
 //! Each is a small file beside the segments. It is durable before they are removed, so that a segment that is missing
 //! without one is a fault.
-use super::{Error, Lsn, name};
+use super::{Error, Lsn};
 use crate::drive::disk::Disk;
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
 use std::ops::Range;
@@ -73,10 +73,10 @@ impl Gaps {
         self.0.iter().map(|gap| gap.records.start).filter(|start| *start >= first).fold(end, Lsn::min)
     }
 
-    /// Frees a segment with these records.
+    /// Notes durably that a segment with these records is free. Its file is left to the caller, or to the next open.
     ///
     /// # Errors
-    /// The disk's; the segment may be there still.
+    /// The disk's; the segment may count still.
     pub fn free(&mut self, disk: &dyn Disk, incarnation: Uuid, segment: u64, records: Range<Lsn>) -> Result<(), Error> {
         let mut gap = Gap { records, segments: segment..segment + 1 };
         let (neighbours, others) = self.0.drain(..).partition(|other| gap.touches(other));
@@ -89,7 +89,6 @@ impl Gaps {
         disk.write_at(&gap.name(), 0, &gap.to_bytes(incarnation))?;
         disk.sync(&gap.name())?;
         disk.sync_folder("log")?;
-        disk.remove(&name(segment))?;
         neighbours.iter().try_for_each(|other: &Gap| disk.remove(&other.name()))?;
         Ok(())
     }
@@ -137,6 +136,7 @@ impl Gap {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::drive::log::name;
     use crate::drive::memory::MemoryDisk;
 
     #[test]
@@ -150,6 +150,7 @@ mod tests {
         let mut gaps = Gaps::default();
         for (segment, records) in [(1, 1..5), (3, 9..20), (2, 5..9)] {
             gaps.free(&disk, incarnation, segment, records).unwrap();
+            disk.remove(&name(segment)).unwrap();
         }
         assert_eq!(gaps, Gaps(vec![Gap { records: 1..20, segments: 1..4 }]));
         assert_eq!((gaps.skip(1), gaps.skip(19), gaps.skip(20), gaps.cut(20, 30)), (20, 20, 20, 30));

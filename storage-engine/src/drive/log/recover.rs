@@ -6,7 +6,7 @@
 use super::gaps::Gaps;
 use super::segment::{self, HEADER, LogEntry, MAGIC, RecordHeader, SEGMENT_HEADER, ShardPlaces};
 use super::usage::SegmentUsage;
-use super::{CommitLog, LogLayout, create, name};
+use super::{CommitLog, LogLayout, RESERVE_STEP, create, name};
 use crate::drive::Lsn;
 use crate::drive::disk::Disk;
 use std::io;
@@ -97,7 +97,7 @@ pub fn recover<E: From<Error>>(
         usage.set(segment, next..Lsn::MAX);
     }
     let (disk, synced) = (disk.clone(), next - 1);
-    Ok(CommitLog { disk, layout, gaps, usage, segment, offset, reserved: offset, next, synced })
+    Ok(CommitLog { disk, layout, gaps, usage, segment, offset, reserved: offset, step: RESERVE_STEP, next, synced })
 }
 
 /// A segment that is read part by part.
@@ -112,6 +112,11 @@ impl SegmentReader {
     /// `records`: those of the segment.
     pub fn new(segment: u64, records: Range<Lsn>) -> Self {
         SegmentReader { segment, offset: SEGMENT_HEADER, records }
+    }
+
+    /// Whether all its records were read.
+    pub fn is_at_end(&self) -> bool {
+        self.records.is_empty()
     }
 
     /// The next records, of about `bytes` together; none: the end is reached.

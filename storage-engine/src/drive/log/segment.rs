@@ -4,6 +4,7 @@ use crate::drive::Lsn;
 use crate::quorum::participant::{Effect, VersionState};
 use crate::record::{BucketId, Coded};
 use crate::version::{Hlc, VersionId};
+use crate::wire::plain::{Plain, put_number, put_sized};
 use crate::wire::{self, Fields};
 use bytes::Bytes;
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
@@ -44,6 +45,8 @@ const ABORT: u8 = 2;
 const ACK: u8 = 3;
 const JOIN: u8 = 4;
 const RESTATE: u8 = 5;
+const SHORT_PUT: u8 = 6;
+const SHORT_RESTATE: u8 = 7;
 
 /// A checked record header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +123,19 @@ pub fn encode(out: &mut Vec<u8>, incarnation: Uuid, lsn: Lsn, unsynced: u32, ent
     out.extend_from_slice(&[0; HEADER]);
     let mut placed = ShardPlaces::default();
     let kind = match &entry.effect {
+        Effect::Put { record, shards } if has_short_kind(record, shards) => {
+            placed = put_short(out, record, shards);
+            SHORT_PUT
+        }
+        Effect::Restate { state: VersionState { records, aborts, place: Some(place), .. }, shards }
+            if let ([(record, acked)], []) = (&records[..], &aborts[..])
+                && has_short_kind(record, shards) =>
+        {
+            put_number(out, *place);
+            put_number(out, (*acked).into());
+            placed = put_short(out, record, shards);
+            SHORT_RESTATE
+        }
         Effect::Put { record, shards } => {
             block(out, record.bytes());
             placed = put_shards(out, shards);
@@ -135,11 +151,11 @@ pub fn encode(out: &mut Vec<u8>, incarnation: Uuid, lsn: Lsn, unsynced: u32, ent
             JOIN
         }
         Effect::Abort { version, ballot } => {
-            block(out, &attempt(entry, *version, *ballot));
+            put_attempt(out, entry, *version, *ballot);
             ABORT
         }
         Effect::Ack { version, ballot } => {
-            block(out, &attempt(entry, *version, *ballot));
+            put_attempt(out, entry, *version, *ballot);
             ACK
         }
     };
@@ -161,6 +177,9 @@ pub fn encode(out: &mut Vec<u8>, incarnation: Uuid, lsn: Lsn, unsynced: u32, ent
 /// [`wire::Error`] when it is not an entry, or one of a later format.
 pub fn decode(kind: u8, payload: &[u8]) -> Result<(LogEntry, ShardPlaces), wire::Error> {
     let short = || wire::Error::Malformed("the entry ends early".into());
+    if kind == SHORT_PUT || kind == SHORT_RESTATE {
+        return take_short(kind, payload).ok_or_else(|| wire::Error::Malformed("no short entry".into()));
+    }
     let (first, len) = next_block(payload, 0).ok_or_else(short)?;
     let head = &payload[first..first + len];
     let mut placed = ShardPlaces::default();
@@ -189,13 +208,49 @@ pub fn decode(kind: u8, payload: &[u8]) -> Result<(LogEntry, ShardPlaces), wire:
     Ok((LogEntry { bucket, key, effect }, placed))
 }
 
+/// Whether the record has its short form, and at most the shard of its one blob comes with it.
+fn has_short_kind(record: &Coded, shards: &[(Uuid, Bytes)]) -> bool {
+    record.is_short()
+        && shards.len() <= 1
+        && shards.iter().all(|(id, shard)| *id == record.blobs[0].id && !shard.is_empty())
+}
+
+fn put_short(out: &mut Vec<u8>, record: &Coded, shards: &[(Uuid, Bytes)]) -> ShardPlaces {
+    put_sized(out, record.bytes());
+    put_bytes_of(out, shards)
+}
+
+fn take_short(kind: u8, payload: &[u8]) -> Option<(LogEntry, ShardPlaces)> {
+    let mut rest = Plain(payload);
+    let restated = if kind == SHORT_RESTATE { Some((rest.number()?, rest.number()? != 0)) } else { None };
+    let record = Coded::from_bytes(rest.sized()?).ok()?;
+    let blob = Some(record.blobs.first()?.id).filter(|_| !rest.0.is_empty());
+    let placed =
+        ShardPlaces { shards: Vec::from_iter(blob.map(|id| (id, payload.len() - rest.0.len(), rest.0.len()))) };
+    let shards = Vec::from_iter(blob.map(|id| (id, Bytes::copy_from_slice(rest.0))));
+    let (bucket, key, id) = (record.bucket, record.key().to_owned(), record.id());
+    let effect = match restated {
+        None => Effect::Put { record, shards },
+        Some((place, acked)) => {
+            let state = VersionState { id, records: vec![(record, acked)], aborts: Vec::new(), place: Some(place) };
+            Effect::Restate { state, shards }
+        }
+    };
+    Some((LogEntry { bucket, key, effect }, placed))
+}
+
 /// Appends a list of small shards, then their bytes.
 fn put_shards(out: &mut Vec<u8>, shards: &[(Uuid, Bytes)]) -> ShardPlaces {
-    let (mut list, mut placed) = (Fields::default(), ShardPlaces::default());
+    let mut list = Fields::default();
     for (i, (blob, bytes)) in (0u32..).zip(shards) {
         list.put_fields(i, &shard_fields(*blob, bytes.len()));
     }
     block(out, &list.to_bytes());
+    put_bytes_of(out, shards)
+}
+
+fn put_bytes_of(out: &mut Vec<u8>, shards: &[(Uuid, Bytes)]) -> ShardPlaces {
+    let mut placed = ShardPlaces::default();
     for (blob, bytes) in shards {
         placed.shards.push((*blob, out.len(), bytes.len()));
         out.extend_from_slice(bytes);
@@ -254,13 +309,18 @@ fn shard_fields(blob: Uuid, len: usize) -> Fields {
     f
 }
 
-fn attempt(entry: &LogEntry, version: VersionId, ballot: Hlc) -> Vec<u8> {
-    let mut f = Fields::default();
-    f.put_bytes(1, entry.bucket.0.as_bytes());
-    f.put(2, &entry.key);
-    f.put_bytes(3, version.as_bytes());
-    f.put(4, &ballot.bits());
-    f.to_bytes()
+/// Appends the block of an ack or abort. Every write has an ack on every drive, so its fields go straight to `out`.
+fn put_attempt(out: &mut Vec<u8>, entry: &LogEntry, version: VersionId, ballot: Hlc) {
+    let start = out.len();
+    block(out, &[]);
+    let mut fields = minicbor::Encoder::new(&mut *out);
+    let mut put = || {
+        fields.map(4)?.u32(1)?.bytes(entry.bucket.0.as_bytes())?.u32(2)?.str(&entry.key)?;
+        fields.u32(3)?.bytes(version.as_bytes())?.u32(4)?.u64(ballot.bits()).map(drop)
+    };
+    put().expect("a Vec takes every byte");
+    let len = u32::try_from(out.len() - start - 4).expect("keys are far below 4 GiB");
+    out[start..start + 4].copy_from_slice(&len.to_le_bytes());
 }
 
 /// Appends a length and the bytes.

@@ -84,15 +84,17 @@ impl SegmentUsage {
         news.into_iter().filter_map(|segment| Some((segment, *segments.dead.get(&segment)?))).collect()
     }
 
-    /// The segment with the most dead bytes, if these are at least `least`. The newest is still being written.
-    pub fn most_dead(&self, least: u64) -> Option<u64> {
+    /// The segment with the most dead bytes, and these, if they are at least `least`. The newest is still being written.
+    pub fn most_dead(&self, least: u64) -> Option<(u64, u64)> {
         let segments = self.lock();
         let newest = segments.records.keys().next_back().copied();
         let dead = segments
             .dead
             .iter()
             .filter(|(segment, _)| Some(**segment) != newest && segments.records.contains_key(segment));
-        dead.max_by_key(|(_, bytes)| **bytes).filter(|(_, bytes)| **bytes >= least).map(|(segment, _)| *segment)
+        dead.map(|(segment, bytes)| (*segment, *bytes))
+            .max_by_key(|(_, bytes)| *bytes)
+            .filter(|(_, bytes)| *bytes >= least)
     }
 
     /// The dead bytes of all segments.

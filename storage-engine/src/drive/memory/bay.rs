@@ -1,12 +1,11 @@
 //! [`MemoryBay`]: where the disk of one slot is plugged in. It can be pulled, replaced and put back.
-use super::MemoryDisk;
+use super::{MemoryDisk, SimulatedTable};
 use crate::drive::folder::SetLayout;
-use crate::drive::index::table::{MemoryTable, RowTable};
 use crate::drive::local::{LocalDrive, SharedByDrives};
 use crate::drive::open::members;
 use crate::drive::slot::{DriveSlot, DriveSource, JoinPlan};
 use crate::drive::superblock::{Superblock, Unreadable};
-use crate::drive::{Drive, Members, OpenError, index};
+use crate::drive::{Drive, Members, OpenError};
 use crate::entropy;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -94,7 +93,8 @@ impl MemoryBay {
 
     fn run(&self, plugged: &mut Plugged, block: Superblock) -> Result<Arc<dyn Drive>, OpenError> {
         let dir = self.dir();
-        let table = |_fresh: bool| -> Result<Arc<dyn RowTable>, index::Error> { Ok(Arc::new(MemoryTable::default())) };
+        let place = if self.slot.is_multiple_of(2) { SimulatedTable::OnDisk } else { SimulatedTable::InMemory };
+        let table = |fresh| place.open(&plugged.disk, fresh);
         let started = LocalDrive::start(&dir, plugged.disk.clone(), block, &table, &self.shared, None);
         let drive = started.map_err(|error| OpenError::at(&dir, error))?;
         plugged.running = Some(drive.clone());

@@ -138,6 +138,9 @@ impl StripeReader {
         let mut stripe = BytesMut::new();
         loop {
             let take = self.rest.len().min(want - stripe.len());
+            if stripe.is_empty() && take == want {
+                return Ok(self.rest.split_to(want));
+            }
             if stripe.is_empty() && take > 0 {
                 stripe.reserve(self.expected(want));
             }
@@ -286,7 +289,9 @@ impl<'a> BlobWriter<'a> {
             with_time_limit(drive.slot(), drive.create_shard(self.blob.id))
         });
         let opened = join_all(opening).await;
-        let sinks = opened.into_iter().map(|sink| self.working(sink)).collect();
+        let mut sinks: Vec<_> = opened.into_iter().map(|sink| self.working(sink)).collect();
+        // Parity is read only when a data shard is lost. It would push as many useful bytes out of memory.
+        sinks[self.blob.k.into()..].iter_mut().flatten().for_each(|parity| parity.skip_cache());
         match std::mem::replace(&mut self.output, ShardOutput::Files(sinks)) {
             ShardOutput::Inline(kept) if self.stripes > 0 => self.write_files(kept).await,
             _ => self.check_files(),

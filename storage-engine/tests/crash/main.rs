@@ -1,19 +1,26 @@
 //! The content of a drive after power cuts, torn writes, full disks and a lost index.
 //!
 //! Every test runs the code of a real drive. Only its files may be simulated (`drive/memory/disk.rs`).
+mod compaction;
+mod folders;
+mod format;
+mod worlds;
+
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use storage_engine::drive::disk::Directory;
+use storage_engine::drive::disk::{Directory, Disk};
 use storage_engine::drive::local::SharedByDrives;
 use storage_engine::drive::log::segment::{self, LogEntry};
-use storage_engine::drive::memory::{DiskStep, Loss, MemoryDisk, MemoryDrive};
+use storage_engine::drive::memory::{DiskStep, Loss, MemoryDisk, MemoryDrive, SimulatedTable};
+use storage_engine::drive::planted::{Planted, plant};
 use storage_engine::drive::superblock::Superblock;
-use storage_engine::drive::{Drive, Error, Heads, Logged, OpenError, open_store};
-use storage_engine::quorum::participant::{DriveOp, DriveRequest, DriveVerdict, Effect, KeyView};
+use storage_engine::drive::{Drive, DroppedBlob, Error, Heads, Logged, OpenError, open_store};
+use storage_engine::quorum::forget::DeletedVersion;
+use storage_engine::quorum::participant::{DriveOp, DriveRequest, DriveVerdict, Effect, KeyView, VersionState};
 use storage_engine::record::{Blob, BucketId, Coded, Record};
-use storage_engine::version::{Ballot, Birth, Hlc, Order, Origin, Stamp, Tags, Version, VersionId, VersionKind};
+use storage_engine::version::{Ballot, Birth, Hlc, Order, Origin, Part, Stamp, Tags, Version, VersionId, VersionKind};
 use storage_engine::wire::Fields;
 use uuid::Uuid;
 
@@ -61,6 +68,12 @@ fn put(key: &str, n: u64, bytes: usize) -> DriveOp {
     if bytes > 0 {
         record.blobs.push(blob(n.into()));
         shards.push((Uuid::from_u128(n.into()), Bytes::from(vec![n as u8; bytes])));
+    }
+    // With these sizes it is an object as a PUT makes it, so workloads mix both forms of records.
+    if let (10 | 3_000, Some(birth)) = (bytes, &mut record.version.birth) {
+        birth.etag = format!("{n:032x}");
+        let (etag, checksums, unknown) = (birth.etag.clone(), BTreeMap::new(), Fields::default());
+        birth.parts = vec![Part { number: 1, size_bytes: 3, etag, checksums, seal: None, unknown }];
     }
     DriveOp::Accept { record: record.into(), shards }
 }
@@ -221,152 +234,6 @@ async fn acks_on_their_way_lose_only_the_flag() {
 }
 
 #[tokio::test]
-async fn a_log_that_is_compacted_keeps_everything_whenever_the_power_fails() {
-    let shared = || SharedByDrives { segment_bytes: 4 << 10, ..SharedByDrives::default() };
-    let mut forgotten = 0;
-    for seed in 0..6 {
-        let disk = MemoryDisk::recording();
-        MemoryDrive::format(&disk, 0);
-        let drive = MemoryDrive::open_with(disk, shared()).unwrap();
-        let mut blobs = Vec::new();
-        // The last one syncs the flags before it.
-        let steps = workload(seed, 60).into_iter().chain([("b".to_owned(), put("b", 1_000, 10))]);
-        for (key, op) in steps {
-            if let DriveOp::Accept { shards, .. } = &op {
-                blobs.extend(shards.clone());
-            }
-            ask(&drive, &key, op).await.unwrap();
-        }
-        let feed = lsns(&drive.tail(BUCKET, 0, 1_000).await.unwrap());
-        let state = all(&drive).await;
-        // Forgets the shards of versions that are gone, and keeps those of the others.
-        let dropped = drive.dropped_blobs(0, u64::MAX - 1, 1_000).await.unwrap();
-        forgotten += dropped.len();
-        let is_dropped = |blob: &Uuid| dropped.iter().any(|dropped| dropped.blob == *blob);
-        drive.free_blobs(dropped.clone()).await.unwrap();
-        assert!(drive.dropped_blobs(0, u64::MAX - 1, 1_000).await.unwrap().is_empty());
-        let begun = drive.disk().steps().len();
-        let mut freed = 0;
-        while drive.compact(0.01).await.unwrap() {
-            freed += 1;
-            assert!(freed < 100, "it never ends");
-        }
-        assert!(freed > 1, "{freed} segments");
-
-        let steps = drive.disk().steps();
-        for cut in (begun..=steps.len()).step_by(if seed == 0 { 1 } else { 7 }) {
-            for loss in [Loss::All, Loss::None, Loss::Torn { sector_bytes: 512, seed }] {
-                let when = format!("seed {seed} cut {cut} of {} {loss:?}", steps.len());
-                let again = MemoryDrive::open_with(MemoryDisk::after(&steps[..cut], loss), shared());
-                let again = again.unwrap_or_else(|e| panic!("{when}: {e:?}"));
-                assert!(all(&again).await == state, "{when}");
-                assert_eq!(lsns(&again.tail(BUCKET, 0, 1_000).await.unwrap()), feed, "{when}");
-                for (blob, bytes) in blobs.iter().filter(|(blob, _)| !is_dropped(blob)) {
-                    let read = again.read_shard(*blob, 0..bytes.len() as u64).await;
-                    assert!(read.as_ref().is_ok_and(|read| read == bytes), "{when} {blob}: {read:?}");
-                }
-            }
-        }
-    }
-    assert!(forgotten > 0, "no shard was dropped");
-}
-
-/// Writes of null versions that overtake each other: acked, aborted or left open, and some dated before their ballot.
-fn overwrites(seed: &mut u64, millis: std::ops::Range<u64>) -> Vec<(String, DriveOp)> {
-    let mut steps = Vec::new();
-    for n in millis {
-        let (key, ballot) = (dice(seed, 12).to_string(), at(n));
-        let born = if dice(seed, 8) == 0 { at(n - 30) } else { ballot };
-        let record = Record::new(BUCKET, version(&key, 0, born), ballot).into();
-        let when = n + dice(seed, 20);
-        steps.push((when, key.clone(), DriveOp::Insert { record, shards: Vec::new() }));
-        let end = match dice(seed, 8) {
-            0 => continue,
-            1 => DriveOp::Abort { version: VersionId::NULL, ballot },
-            _ => DriveOp::Ack { version: VersionId::NULL, ballot },
-        };
-        steps.push((when + dice(seed, 20), key, end));
-    }
-    steps.sort_by_key(|(when, ..)| *when);
-    steps.into_iter().map(|(_, key, op)| (key, op)).collect()
-}
-
-#[tokio::test]
-async fn a_rebuild_does_not_miss_the_overwritten_entries_that_compaction_dropped() {
-    let shared = || SharedByDrives { segment_bytes: 2 << 10, ..SharedByDrives::default() };
-    for seed in 0..60 {
-        let (disk, mut rolls) = (MemoryDisk::recording(), seed);
-        MemoryDrive::format(&disk, 0);
-        let drive = MemoryDrive::open_with(disk, shared()).unwrap();
-        for round in 1..=8 {
-            for (key, op) in overwrites(&mut rolls, round * 40..round * 40 + 40) {
-                ask(&drive, &key, op).await.unwrap();
-            }
-            // Only some segments, so that older ones stay.
-            assert!(drive.compact(0.01).await.unwrap());
-            for _ in 0..dice(&mut rolls, 6) {
-                drive.compact(0.01).await.unwrap();
-            }
-            let again = MemoryDrive::open_with(drive.disk().power_cut(Loss::All), shared()).unwrap();
-            assert!(all(&again).await == all(&drive).await, "seed {seed} round {round}");
-            let feed = async |drive: &MemoryDrive| lsns(&drive.tail(BUCKET, 0, 1_000).await.unwrap());
-            assert_eq!(feed(&again).await, feed(&drive).await, "seed {seed} round {round}");
-        }
-    }
-}
-
-fn with_small_segments() -> MemoryDrive {
-    let disk = MemoryDisk::default();
-    MemoryDrive::format(&disk, 0);
-    MemoryDrive::open_with(disk, SharedByDrives { segment_bytes: 2 << 10, ..SharedByDrives::default() }).unwrap()
-}
-
-#[tokio::test]
-async fn compaction_keeps_the_feed_and_syncs_the_acks_that_it_relies_on() {
-    for is_versioned in [true, false] {
-        let (drive, mut compactions) = (with_small_segments(), 0);
-        for n in 1..60 {
-            let (key, number) = if is_versioned { ((n / 3).to_string(), n.into()) } else { ("k".into(), 0) };
-            let record = Coded::from(Record::new(BUCKET, version(&key, number, at(n)), at(n)));
-            let ack = DriveOp::Ack { version: record.id(), ballot: record.ballot };
-            ask(&drive, &key, DriveOp::Accept { record, shards: Vec::new() }).await.unwrap();
-            ask(&drive, &key, ack).await.unwrap();
-            if drive.compact(0.01).await.unwrap() {
-                let again = MemoryDrive::open(drive.disk().power_cut(Loss::All)).unwrap();
-                assert!(all(&again).await == all(&drive).await, "write {n}");
-                let feed = async |drive: &MemoryDrive| lsns(&drive.tail(BUCKET, 0, 100).await.unwrap());
-                assert_eq!(feed(&again).await, feed(&drive).await);
-                compactions += 1;
-            }
-        }
-        assert!(compactions > 3);
-    }
-}
-
-#[tokio::test]
-async fn a_log_that_is_compacted_while_it_is_checked_is_not_damaged() {
-    let (drive, mut rolls) = (with_small_segments(), 1);
-    for (key, op) in overwrites(&mut rolls, 40..3_000) {
-        ask(&drive, &key, op).await.unwrap();
-    }
-    let through = *drive.head().borrow();
-    let check = async {
-        loop {
-            drive.check_log(dice(&mut rolls, through), through).await.unwrap();
-        }
-    };
-    let compact = async {
-        for _ in 0..200 {
-            assert!(drive.compact(0.01).await.unwrap());
-        }
-    };
-    tokio::select! {
-        () = compact => {}
-        () = check => {}
-    }
-}
-
-#[tokio::test]
 async fn an_ack_that_a_later_write_has_overtaken_is_no_miss() {
     let drive = MemoryDrive::new(0);
     for ballot in [at(1), at(2)] {
@@ -516,185 +383,6 @@ async fn a_failed_sync_ends_the_drive_and_a_full_disk_does_not() {
     drive.disk().set_fault(None);
     assert!(matches!(ask(&drive, "k", put("k", 6, 100)).await, Err(Error::Offline { .. })), "it is never tried again");
     assert!(matches!(drive.read_key(BUCKET, "k").await, Err(Error::Offline { .. })));
-}
-
-#[tokio::test]
-async fn large_shards_survive_when_named_and_vanish_when_not() {
-    let root = tempfile::tempdir().unwrap();
-    let dirs = [root.path().join("d1")];
-    let (drives, parity) = open_store(&dirs, None).unwrap();
-    assert_eq!(parity, 0);
-    let bytes = Bytes::from((0..600_000u32).map(|i| i as u8).collect::<Vec<_>>());
-    for n in [1, 2] {
-        let mut sink = drives[0].create_shard(Uuid::from_u128(n)).await.unwrap();
-        sink.write(bytes.clone()).await.unwrap();
-        sink.seal().await.unwrap();
-    }
-    let mut dropped = drives[0].create_shard(Uuid::from_u128(3)).await.unwrap();
-    dropped.write(bytes.clone()).await.unwrap();
-    drop(dropped);
-    assert_eq!(count_files(&dirs[0].join("data")), 2);
-    let mut record = Record::new(BUCKET, version("k", 1, at(1)), at(1));
-    record.blobs.push(blob(1));
-    ask(&*drives[0], "k", DriveOp::Accept { record: record.into(), shards: Vec::new() }).await.unwrap();
-    drives[0].close().await;
-    drop(drives);
-    let (drives, _) = open_store(&dirs, None).unwrap();
-    assert_eq!(drives[0].read_shard(Uuid::from_u128(1), 0..600_000).await.unwrap(), bytes);
-    assert_eq!(drives[0].read_shard(Uuid::from_u128(1), 5..9).await.unwrap(), bytes.slice(5..9));
-    assert!(matches!(drives[0].read_shard(Uuid::from_u128(2), 0..1).await, Err(Error::NoShard { .. })));
-    assert_eq!(count_files(&dirs[0].join("data")), 1, "orphans are deleted at open");
-}
-
-fn count_files(dir: &Path) -> usize {
-    let entries = std::fs::read_dir(dir).unwrap().map(|e| e.unwrap().path());
-    entries.map(|p| if p.is_dir() { count_files(&p) } else { 1 }).sum()
-}
-
-#[tokio::test]
-async fn a_deleted_index_is_rebuilt_from_the_log() {
-    let root = tempfile::tempdir().unwrap();
-    let dirs = [root.path().join("d1"), root.path().join("d2")];
-    let (drives, parity) = open_store(&dirs, None).unwrap();
-    assert_eq!(parity, 1);
-    for (key, op) in workload(5, 80) {
-        ask(&*drives[1], &key, op).await.unwrap();
-    }
-    let before = shown(&drives[1]).await;
-    close(drives).await;
-    for _ in 0..2 {
-        let (drives, _) = open_store(&dirs, Some(1)).unwrap();
-        assert_eq!(shown(&drives[1]).await, before);
-        close(drives).await;
-        std::fs::remove_dir_all(dirs[1].join("index")).unwrap();
-    }
-    std::fs::create_dir(dirs[1].join("index")).unwrap();
-    std::fs::write(dirs[1].join("index/version"), b"nonsense").unwrap();
-    let (drives, _) = open_store(&dirs, None).unwrap();
-    assert_eq!(shown(&drives[1]).await, before, "one that does not open is made again");
-}
-
-#[tokio::test]
-async fn layers_in_files_and_rows_replayed_make_the_index_of_the_whole_log() {
-    let root = tempfile::tempdir().unwrap();
-    let dirs = [root.path().join("d1")];
-    let (drives, _) = open_store(&dirs, None).unwrap();
-    // Long keys, so that few changes fill several layers. One key grows all the time. Others are tagged or flagged
-    // acked one round later, when their rows may be in files already.
-    let key = |n: u64| format!("{n:05}{}", "k".repeat(900));
-    for round in 0..8 {
-        let asked = (1..=500).map(|i| {
-            let n = round * 500 + i;
-            let (key, op) = match i % 5 {
-                // These may arrive in any order; inserts allow this.
-                0 => (key(7), insert(&key(7), n)),
-                1 if round > 0 => (key(n - 498), tags(&key(n - 498), n - 498, n, "v")),
-                2 if round > 0 => (key(n - 498), DriveOp::Ack { version: id((n - 498).into()), ballot: at(n - 498) }),
-                _ => (key(n), put(&key(n), n, 20)),
-            };
-            let drive = &drives[0];
-            async move { ask(&**drive, &key, op).await.unwrap() }
-        });
-        futures::future::join_all(asked).await;
-    }
-    let before = shown(&drives[0]).await;
-    assert!(before.0.len() > 1_500 && before.0.iter().any(|(_, view)| view.records.len() > 700));
-    for (_, record) in &before.1 {
-        let (_, view) = before.0.iter().find(|(key, _)| key == record.key()).unwrap();
-        assert_eq!(view.held(record.id(), record.ballot), Some(&**record), "the feed shows what the key holds");
-    }
-    close(drives).await;
-    assert!(bytes_in(&dirs[0].join("index")) > 4 << 20, "layers were written");
-    for _ in 0..2 {
-        let (drives, _) = open_store(&dirs, None).unwrap();
-        assert!(shown(&drives[0]).await == before);
-        assert_eq!(drives[0].read_shard(Uuid::from_u128(3), 0..20).await.unwrap(), vec![3; 20]);
-        close(drives).await;
-        std::fs::remove_dir_all(dirs[0].join("index")).unwrap();
-    }
-}
-
-fn bytes_in(dir: &Path) -> u64 {
-    let entries = std::fs::read_dir(dir).unwrap().map(|e| e.unwrap());
-    entries.map(|e| if e.path().is_dir() { bytes_in(&e.path()) } else { e.metadata().unwrap().len() }).sum()
-}
-
-type Shown = (Vec<(String, KeyView)>, Vec<(u64, Coded)>);
-
-async fn shown(drive: &Arc<dyn Drive>) -> Shown {
-    let feed = drive.tail(BUCKET, 0, 1_000).await.unwrap();
-    (all(&**drive).await, feed.into_iter().map(|l| (l.lsn, l.record)).collect())
-}
-
-async fn close(drives: Vec<Arc<dyn Drive>>) {
-    for drive in drives {
-        drive.close().await;
-    }
-}
-
-#[tokio::test]
-async fn wrong_directories_are_refused_with_a_reason() {
-    let root = tempfile::tempdir().unwrap();
-    let dir = |name: &str| root.path().join(name);
-    let (one, two) = ([dir("a1"), dir("a2")], [dir("b1"), dir("b2")]);
-    let (open, _) = open_store(&one, None).unwrap();
-    assert!(matches!(open_store(&one, None).map(drop), Err(OpenError::Busy { .. })));
-    close(open).await;
-    close(open_store(&two, None).unwrap().0).await;
-    let refused = |dirs: &[PathBuf], parity| open_store(dirs, parity).map(drop).unwrap_err();
-    assert!(matches!(refused(&[dir("a2"), dir("a1")], None), OpenError::WrongSlot { found: 1, given: 0, .. }));
-    assert!(matches!(refused(&[dir("a1"), dir("b2")], None), OpenError::OtherStore { .. }));
-    assert!(matches!(refused(&[dir("a1")], None), OpenError::OtherLayout { .. }));
-    assert!(matches!(refused(&one, Some(0)), OpenError::OtherLayout { .. }));
-    assert!(matches!(refused(&one, Some(2)), OpenError::Layout(_)));
-    assert!(matches!(refused(&[], None), OpenError::Layout(_)));
-    std::fs::create_dir(dir("c")).unwrap();
-    std::fs::write(dir("c").join("photo.jpg"), b"mine").unwrap();
-    assert!(matches!(refused(&[dir("c")], None), OpenError::NotEmpty { .. }));
-    assert_eq!(open_store(&one, None).unwrap().1, 1, "a refusal leaves nothing behind");
-}
-
-#[tokio::test]
-async fn a_store_whose_making_was_cut_off_is_made_again() {
-    let root = tempfile::tempdir().unwrap();
-    let dirs = ["a", "b", "c"].map(|name| root.path().join(name));
-    std::fs::create_dir(&dirs[1]).unwrap();
-    Superblock::new(Uuid::from_u128(1), Uuid::from_u128(2), Uuid::from_u128(3), 1, 3, 1)
-        .store(&Directory::new(&dirs[1]))
-        .unwrap();
-    for _ in 0..2 {
-        let (drives, _) = open_store(&dirs, None).unwrap();
-        assert!(drives.iter().all(|drive| drive.health().offline.is_none()));
-        close(drives).await;
-    }
-}
-
-/// The bytes of log records. Each new kind gets a new file; no file is ever changed.
-#[test]
-fn log_records_have_the_bytes_they_always_had() {
-    let mut record = Record::new(BUCKET, version("k", 1, at(1)), at(1));
-    record.blobs.push(blob(9));
-    let shards = vec![(Uuid::from_u128(9), Bytes::from_static(b"shard"))];
-    let purged = Version { purges: stamp(2).into(), ..Version::blank("k", id(1)) };
-    let effects = [
-        Effect::Put { record: record.into(), shards },
-        Effect::Ack { version: id(1), ballot: at(1) },
-        Effect::Abort { version: id(2), ballot: at(3) },
-        Effect::Join { record: Record::new(BUCKET, purged, Hlc::ZERO).into() },
-    ];
-    let incarnation = Uuid::from_u128(0x15);
-    let mut bytes = segment::segment_header(incarnation, 41);
-    for (lsn, effect) in (41..).zip(effects) {
-        let entry = LogEntry { bucket: BUCKET, key: "k".into(), effect };
-        let start = bytes.len();
-        segment::encode(&mut bytes, incarnation, lsn, 0, &entry);
-        let header = segment::RecordHeader::read(&bytes[start..]).unwrap();
-        assert!(header.holds(&bytes[start..], incarnation) && !header.holds(&bytes[start..], Uuid::nil()));
-        let (read, _) = segment::decode(header.kind, &bytes[start + segment::HEADER..]).unwrap();
-        assert_eq!(format!("{read:?}"), format!("{entry:?}"));
-    }
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/log-v1.bin");
-    assert_eq!(std::fs::read(golden).unwrap(), bytes);
 }
 
 #[tokio::test]

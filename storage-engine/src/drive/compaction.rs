@@ -1,0 +1,222 @@
+//! [`Compaction`]: frees a segment of the log of which much is dead.
+//!
+//! A segment is freed after everything in it that is still held was logged again, one version after another
+//! ([`Effect::Restate`]). The committer does that between its batches, so nobody waits for more than a few of them.
+use super::commit::{CommitBatch, Committer};
+use super::index::{Locator, Staged, rows};
+use super::local::LocalDrive;
+use super::log::recover::{ReplayedRecord, SegmentReader};
+use super::log::segment::LogEntry;
+use super::planted::{self, Planted};
+use super::reclaim::ReclaimMessage;
+use super::{Drive, Error, Lsn, Space, log};
+use crate::quorum::participant::{Effect, VersionState};
+use crate::record::BucketId;
+use crate::version::{Ballot, VersionId};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use tokio::sync::MutexGuard;
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+/// Bytes of a segment that are logged again at a time.
+const STEP_BYTES: u64 = 512 << 10;
+
+/// A version that has entries in the segment to be freed.
+pub struct RestatedVersion {
+    bucket: BucketId,
+    key: String,
+    id: VersionId,
+    entries: Entries,
+}
+
+/// What those entries hold.
+#[derive(Default)]
+struct Entries {
+    shards: Vec<(Uuid, Bytes)>,
+    /// One says that the version was forgotten.
+    was_forgotten: bool,
+    /// The highest attempt that they name.
+    highest: Option<Ballot>,
+    last: Lsn,
+}
+
+impl Entries {
+    /// Whether a later write of a null version has replaced all that they say. Its ack then does the same in a rebuild (rule 17).
+    /// Logging them again would keep one entry for every overwrite.
+    fn are_overwritten(&self, state: &VersionState) -> bool {
+        let [(newest, is_flagged)] = &state.records[..] else { return false };
+        // Only a version that is dated by its ballot is newer than all attempts below it.
+        let hides_all = newest.version.birth.as_ref().is_some_and(|birth| birth.order.hlc >= newest.ballot);
+        let is_later = self.highest < Some(newest.ballot) && state.place > Some(self.last);
+        state.id.is_null() && state.aborts.is_empty() && (*is_flagged || newest.acked) && hides_all && is_later
+    }
+}
+
+/// The freeing of one segment. Anything may happen between two steps, and it may be dropped there.
+pub struct Compaction {
+    drive: LocalDrive,
+    segment: u64,
+    /// The last record of the segment.
+    last: Lsn,
+    next: Step,
+}
+
+enum Step {
+    Read(SegmentReader),
+    Restate(SegmentReader, Vec<RestatedVersion>),
+    Checkpoint,
+    Free,
+}
+
+impl Compaction {
+    /// `None`: the log has no such segment, or still writes to it.
+    pub(super) fn of(drive: &LocalDrive, segment: u64) -> Option<Compaction> {
+        let records = drive.usage().records(segment).filter(|records| records.end != Lsn::MAX)?;
+        let (last, next) = (records.end - 1, Step::Read(SegmentReader::new(segment, records)));
+        Some(Compaction { drive: drive.clone(), segment, last, next })
+    }
+
+    /// Takes the next step. `None`: the segment is free.
+    ///
+    /// # Errors
+    /// The drive is offline or full, or the segment is damaged; then it stays.
+    pub async fn step(self) -> Result<Option<Compaction>, Error> {
+        let Compaction { drive, segment, last, next } = self;
+        let next = match next {
+            Step::Read(reader) => drive.read_part(reader).await?,
+            Step::Restate(reader, versions) => {
+                if !planted::has(Planted::NothingRestated) {
+                    drive.reclaim(|answer| ReclaimMessage::Restate(segment, versions, answer)).await?;
+                }
+                if reader.is_at_end() { Step::Checkpoint } else { Step::Read(reader) }
+            }
+            // A start goes on from the last checkpoint. Were that older than the segment, it would miss the deletes in it.
+            Step::Checkpoint => {
+                if !planted::has(Planted::NoCheckpoint) {
+                    let index = drive.index().clone();
+                    drive.files().blocking(move |_| index.save_through(last)).await.map_err(|e| drive.corrupt(&e))?;
+                }
+                Step::Free
+            }
+            Step::Free => {
+                drive.reclaim(|answer| ReclaimMessage::Free(segment, answer)).await?;
+                // Not by the committer: a file system takes milliseconds for it. If this is cut off, the next open does it.
+                let removed = drive.files().blocking(move |files| files.disk.remove(&log::name(segment))).await;
+                removed.map_err(|e| drive.fail(&format!("free a segment of the log: {e}")))?;
+                return Ok(None);
+            }
+        };
+        Ok(Some(Compaction { drive, segment, last, next }))
+    }
+}
+
+impl LocalDrive {
+    /// Frees the segment with the most dead bytes, if they are at least this part of it. `false`: there is none.
+    ///
+    /// # Errors
+    /// As [`Compaction::step`].
+    pub(super) async fn compact_log(&self, least_dead: f64) -> Result<bool, Error> {
+        let segment_bytes = self.shared().segment_bytes as f64;
+        let least = ((segment_bytes * least_dead) as u64).max(1);
+        let Some((segment, dead_bytes)) = self.usage().most_dead(least) else { return Ok(false) };
+        let Some(mut compaction) = Compaction::of(self, segment) else { return Ok(false) };
+        let _turn = self.turn_to_copy(segment).await;
+        let mut begun = Instant::now();
+        while let Some(next) = compaction.step().await? {
+            compaction = next;
+            if let Step::Read(_) = compaction.next {
+                let factor = Space::from(self.space()).pause_factor(dead_bytes as f64 / segment_bytes);
+                if factor > 0.0 {
+                    sleep(begun.elapsed().mul_f64(factor)).await;
+                }
+                begun = Instant::now();
+            }
+        }
+        Ok(true)
+    }
+
+    async fn read_part(&self, mut reader: SegmentReader) -> Result<Step, Error> {
+        let incarnation = self.id();
+        let read = self.files().blocking(move |files| {
+            let found = reader.read(&*files.disk, incarnation, STEP_BYTES);
+            found.map(|found| (reader, versions_of(found)))
+        });
+        let (reader, mut versions) = read.await.map_err(|e| self.corrupt(&e))?;
+        if planted::has(Planted::ShardsNotMoved) {
+            versions.iter_mut().for_each(|version| version.entries.shards.clear());
+        }
+        if planted::has(Planted::ForgottenReturns) {
+            versions.iter_mut().for_each(|version| version.entries.was_forgotten = false);
+        }
+        Ok(Step::Restate(reader, versions))
+    }
+
+    /// Waits until this drive may copy a segment. Drives that share a disk take turns when space is scarce: together they
+    /// could use it all, and none could finish.
+    async fn turn_to_copy(&self, segment: u64) -> Option<MutexGuard<'_, ()>> {
+        let bytes = self.files().disk.len(&log::name(segment)).ok().flatten().unwrap_or(log::SEGMENT_BYTES);
+        match Space::from(self.space()).fits_copies(bytes * u64::from(self.drives_in_set())) {
+            true => None,
+            false => Some(self.shared().last_space.lock().await),
+        }
+    }
+}
+
+/// The versions that these entries are about, each once, with all small shards of the entries.
+fn versions_of(found: Vec<ReplayedRecord>) -> Vec<RestatedVersion> {
+    let mut versions: BTreeMap<(BucketId, String, VersionId), Entries> = BTreeMap::new();
+    for ReplayedRecord { lsn, entry: LogEntry { bucket, key, effect }, .. } in found {
+        let entries = versions.entry((bucket, key, effect.version())).or_default();
+        let (highest, shards) = match effect {
+            Effect::Put { record, shards } => (Some(record.ballot), shards),
+            Effect::Abort { ballot, .. } | Effect::Ack { ballot, .. } => (Some(ballot), Vec::new()),
+            // It changes every attempt.
+            Effect::Join { .. } => (Some(Ballot::from_bits(u64::MAX)), Vec::new()),
+            Effect::Restate { state, shards } => {
+                entries.was_forgotten |= state.is_empty();
+                (state.records.iter().map(|(record, _)| record.ballot).chain(state.aborts).max(), shards)
+            }
+        };
+        entries.shards.extend(shards);
+        (entries.highest, entries.last) = (entries.highest.max(highest), lsn);
+    }
+    versions.into_iter().map(|((bucket, key, id), entries)| RestatedVersion { bucket, key, id, entries }).collect()
+}
+
+impl Committer {
+    pub(super) fn restate(&mut self, segment: u64, versions: Vec<RestatedVersion>) -> Result<(), Error> {
+        self.state.check_online()?;
+        if !self.superblock.is_compacted {
+            self.superblock.is_compacted = true;
+            self.store_superblock()?;
+        }
+        let mut batch = CommitBatch::with_room_for(versions.len(), STEP_BYTES as usize);
+        batch.needs_sync = true;
+        // Earlier segments may still have entries of what was forgotten; a rebuild must not take those for its state.
+        let is_oldest = self.log.usage().is_oldest(segment);
+        for RestatedVersion { bucket, key, id, mut entries } in versions {
+            let state = self.index.version(bucket, &key, id).map_err(|e| self.damaged(&e))?;
+            // The others were moved or freed before.
+            entries.shards.retain(|(blob, _)| {
+                matches!(self.index.locate(*blob), Ok(Some(Locator::Log { segment: at, .. })) if at == segment)
+            });
+            // If this segment does not say that it was forgotten, a later one does.
+            let is_forgotten = state.is_empty() && (is_oldest || !entries.was_forgotten);
+            if entries.shards.is_empty() && (is_forgotten || entries.are_overwritten(&state)) {
+                continue;
+            }
+            let entry = LogEntry { bucket, key, effect: Effect::Restate { state, shards: entries.shards } };
+            self.encode(&mut batch, entry, Staged::default());
+        }
+        self.write(&mut batch).map_err(|e| self.failed(e))
+    }
+
+    pub(super) fn free_segment(&mut self, segment: u64) -> Result<(), Error> {
+        // Entries were dropped because of acks, which may not be durable yet.
+        self.flush();
+        self.state.check_online()?;
+        self.log.free(segment).map_err(|e| self.state.go_offline(&format!("free a segment of the log: {e}")))?;
+        self.apply(vec![(rows::dead_bytes(segment), None)]).map_err(|e| self.failed(e))
+    }
+}

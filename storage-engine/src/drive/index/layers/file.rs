@@ -1,0 +1,182 @@
+//! [`RowFile`]: rows in order, in a file that never changes.
+//!
+//! Rows stand in blocks. A page lists some blocks and has a filter of their stems; the top lists the pages. Only the top is
+//! always in memory, so a row costs two reads at most, and memory does not grow with the rows.
+mod write;
+
+pub use write::FileWriter;
+
+use super::block::{BlockReader, Malformed};
+use super::cache::Cache;
+use super::contents::{Contents, Place};
+use super::filter::{Filter, StemHash};
+use crate::drive::disk::Disk;
+use crate::drive::index::Error;
+use crate::wire::plain::Plain;
+use crc_fast::CrcAlgorithm::Crc32Iscsi;
+use std::io;
+use std::sync::Arc;
+
+/// The folder of a drive that holds the files.
+pub const FOLDER: &str = "index";
+/// Pages that a drive keeps in memory: at most 8 MiB, which list the keys and shards of a million objects.
+const CACHED_PAGES: usize = 2_048;
+/// Blocks that it keeps: 1 MiB. The kernel has the others.
+const CACHED_BLOCKS: usize = 512;
+
+/// The files of one index, and what was read from them lately.
+pub struct RowFiles {
+    pub disk: Arc<dyn Disk>,
+    pages: Cache<Page>,
+    blocks: Cache<Vec<u8>>,
+}
+
+impl RowFiles {
+    pub fn new(disk: Arc<dyn Disk>) -> Self {
+        RowFiles { disk, pages: Cache::with_slots(CACHED_PAGES), blocks: Cache::with_slots(CACHED_BLOCKS) }
+    }
+
+    /// Reads a piece of the file with this number and name, and verifies it.
+    pub fn read(&self, number: u64, name: &str, place: Place) -> Result<Vec<u8>, Error> {
+        let len = place.len as usize;
+        let mut bytes = self.disk.read_at(name, place.offset.into(), len + 4).map_err(|e| match e.kind() {
+            io::ErrorKind::NotFound => Error::Damaged(name.to_owned()),
+            _ => e.into(),
+        })?;
+        match bytes.split_at_checked(len) {
+            Some((piece, sum)) if *sum == checksum(number, place.offset, piece) => bytes.truncate(len),
+            _ => return Err(Error::Damaged(name.to_owned())),
+        }
+        Ok(bytes)
+    }
+}
+
+/// CRC-32C of a piece, bound to its place so that a piece which lands elsewhere is noticed too.
+pub fn checksum(file: u64, offset: u32, piece: &[u8]) -> [u8; 4] {
+    (crc_fast::checksum(Crc32Iscsi, piece) as u32 ^ (file as u32).reverse_bits() ^ offset).to_le_bytes()
+}
+
+pub fn file_name(number: u64) -> String {
+    format!("{FOLDER}/{number:08}.rows")
+}
+
+/// Some blocks, and the stems in them.
+struct Page {
+    stems: Filter,
+    blocks: Contents,
+}
+
+impl Page {
+    fn read(bytes: &[u8]) -> Option<Page> {
+        let mut rest = Plain(bytes);
+        Some(Page { stems: Filter::from_bytes(rest.sized()?)?, blocks: Contents::read(rest)? })
+    }
+}
+
+/// One file with at least one row.
+pub struct RowFile {
+    pub number: u64,
+    pub name: String,
+    /// Its last piece.
+    pub top: Place,
+    pub rows: u64,
+    /// How many of the rows only say that they were removed.
+    pub removed: u64,
+    pub first_name: Vec<u8>,
+    pub last_name: Vec<u8>,
+    pages: Contents,
+}
+
+impl RowFile {
+    pub fn open(files: &RowFiles, number: u64, top: Place) -> Result<RowFile, Error> {
+        let name = file_name(number);
+        RowFile::with_top(number, top, &files.read(number, &name, top)?).ok_or(Error::Damaged(name))
+    }
+
+    fn with_top(number: u64, top: Place, bytes: &[u8]) -> Option<RowFile> {
+        let mut rest = Plain(bytes);
+        let (rows, removed, first_name) = (rest.number()?, rest.number()?, rest.sized()?.to_vec());
+        let pages = Contents::read(rest)?;
+        Some(RowFile {
+            number,
+            name: file_name(number),
+            top,
+            rows,
+            removed,
+            first_name,
+            last_name: pages.last_name(),
+            pages,
+        })
+    }
+
+    /// Whether it may have rows with this stem. `from`: the first name that is of interest, and not above its last.
+    pub fn may_have(&self, files: &RowFiles, from: &[u8], stem: StemHash) -> Result<bool, Error> {
+        Ok(self.page(files, self.pages.find(from))?.is_some_and(|page| page.stems.may_have(stem)))
+    }
+
+    /// The row with this name: `Some(None)` if it was removed, `None` if this file does not know it.
+    pub fn get(&self, files: &RowFiles, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
+        let page = self.page(files, self.pages.find(name))?;
+        let page = page.filter(|page| stem.is_none_or(|stem| page.stems.may_have(stem)));
+        let Some(place) = page.and_then(|page| page.blocks.place(page.blocks.find(name))) else { return Ok(None) };
+        let mut row = BlockReader::default();
+        let has_row = row.seek(self.block(files, place)?, name).map_err(|Malformed| self.damaged())?;
+        Ok((has_row && row.name() == name).then(|| row.into_value()))
+    }
+
+    fn page(&self, files: &RowFiles, page: usize) -> Result<Option<Arc<Page>>, Error> {
+        let Some(place) = self.pages.place(page) else { return Ok(None) };
+        let read = || Page::read(&files.read(self.number, &self.name, place)?).ok_or_else(|| self.damaged());
+        files.pages.get((self.number, page as u64), read).map(Some)
+    }
+
+    fn block(&self, files: &RowFiles, place: Place) -> Result<Arc<Vec<u8>>, Error> {
+        files.blocks.get((self.number, place.offset.into()), || files.read(self.number, &self.name, place))
+    }
+
+    fn damaged(&self) -> Error {
+        Error::Damaged(self.name.clone())
+    }
+}
+
+/// Stands on one row of a file.
+pub struct FileReader<'a> {
+    files: &'a RowFiles,
+    file: &'a RowFile,
+    page: (usize, Arc<Page>),
+    block: usize,
+    pub row: BlockReader,
+}
+
+impl<'a> FileReader<'a> {
+    /// On the first row whose name is not below `from`, which is not above the last name of the file.
+    pub fn seek(files: &'a RowFiles, file: &'a RowFile, from: &[u8]) -> Result<Self, Error> {
+        let number = file.pages.find(from);
+        let page = file.page(files, number)?.ok_or_else(|| file.damaged())?;
+        let block = page.blocks.find(from);
+        let mut reader = FileReader { files, file, page: (number, page), block, row: BlockReader::default() };
+        reader.enter_block(from)?;
+        Ok(reader)
+    }
+
+    fn enter_block(&mut self, from: &[u8]) -> Result<(), Error> {
+        let place = self.page.1.blocks.place(self.block).ok_or_else(|| self.file.damaged())?;
+        match self.row.seek(self.file.block(self.files, place)?, from) {
+            Ok(true) => Ok(()),
+            Ok(false) | Err(Malformed) => Err(self.file.damaged()),
+        }
+    }
+
+    /// Goes to the next row. `false`: there is none.
+    pub fn advance(&mut self) -> Result<bool, Error> {
+        if self.row.advance().map_err(|Malformed| self.file.damaged())? {
+            return Ok(true);
+        }
+        self.block += 1;
+        if self.page.1.blocks.place(self.block).is_none() {
+            let Some(page) = self.file.page(self.files, self.page.0 + 1)? else { return Ok(false) };
+            (self.page, self.block) = ((self.page.0 + 1, page), 0);
+        }
+        self.enter_block(&[]).map(|()| true)
+    }
+}

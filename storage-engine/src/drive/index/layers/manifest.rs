@@ -1,0 +1,71 @@
+//! The manifest: which files make the runs of an index. The intact one with the greatest number counts.
+use super::contents::Place;
+use super::file::{FOLDER, RowFile, RowFiles, checksum};
+use super::run::Run;
+use crate::drive::index::Error;
+use crate::wire::plain::{Plain, put_number, put_sized};
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+/// The first bytes of a manifest. An index with others is made anew.
+const MAGIC: &[u8] = b"ISTHMIX1";
+
+pub fn name(number: u64) -> String {
+    format!("{FOLDER}/{number:08}.runs")
+}
+
+/// Makes these runs, whose files are synced, the durable state.
+pub fn store(files: &RowFiles, number: u64, runs: &[Run]) -> io::Result<()> {
+    let mut bytes = MAGIC.to_vec();
+    for run in runs.iter().filter(|run| !run.files.is_empty()) {
+        put_sized(&mut bytes, &run.from);
+        put_number(&mut bytes, run.files.len() as u64);
+        let numbers = run.files.iter().flat_map(|file| [file.number, file.top.offset.into(), file.top.len.into()]);
+        numbers.for_each(|number| put_number(&mut bytes, number));
+    }
+    bytes.extend(checksum(number, 0, &bytes));
+    files.disk.write_at(&name(number), 0, &bytes)?;
+    files.disk.sync(&name(number))?;
+    files.disk.sync_folder(FOLDER)
+}
+
+/// The number of the manifest that counts, and its runs; zero and none for an empty folder. Removes all other files.
+///
+/// # Errors
+/// The folder holds something, but no whole index.
+pub fn load(files: &RowFiles) -> Result<(u64, Vec<Run>), Error> {
+    let mut left: BTreeSet<String> = files.disk.list(FOLDER)?.iter().map(|file| format!("{FOLDER}/{file}")).collect();
+    if left.is_empty() {
+        return Ok((0, Vec::new()));
+    }
+    // Another program has kept its index here since, and may have freed what ours would have to replay.
+    if let Some(foreign) = left.iter().find(|name| !name.ends_with(".rows") && !name.ends_with(".runs")) {
+        return Err(Error::Damaged(foreign.clone()));
+    }
+    let number_of = |name: &String| name[FOLDER.len() + 1..].strip_suffix(".runs")?.parse().ok();
+    let numbers: BTreeSet<u64> = left.iter().filter_map(number_of).collect();
+    // A power cut may have torn the newest; the files of the one before are then still there.
+    let newest = numbers.into_iter().rev().find_map(|number| Some((number, read(files, number)?)));
+    let (number, runs) = newest.ok_or_else(|| Error::Damaged("its manifest".into()))?;
+    left.remove(&name(number));
+    runs.iter().flat_map(|run| &run.files).for_each(|file| _ = left.remove(&file.name));
+    left.iter().try_for_each(|name| files.disk.remove(name))?;
+    Ok((number, runs))
+}
+
+/// `None`: it or one of its files cannot be read.
+fn read(files: &RowFiles, number: u64) -> Option<Vec<Run>> {
+    let len = files.disk.len(&name(number)).ok()??.checked_sub(4)?.try_into().ok()?;
+    let bytes = files.read(number, &name(number), Place { offset: 0, len }).ok()?;
+    let (mut rest, mut runs) = (Plain(bytes.strip_prefix(MAGIC)?), Vec::new());
+    while !rest.0.is_empty() {
+        let mut run = Run { from: rest.sized()?.to_vec(), files: Vec::new() };
+        for _ in 0..rest.number()? {
+            let (file, top) = (rest.number()?, Place { offset: rest.narrow()?, len: rest.narrow()? });
+            run.files.push(Arc::new(RowFile::open(files, file, top).ok()?));
+        }
+        runs.push(run);
+    }
+    Some(runs)
+}

@@ -1,0 +1,92 @@
+//! [`Merge`]: makes one run of several, so that reads ask few runs and replaced rows go.
+//!
+//! It works in steps of one file. After each the old runs give up the names that the new one has, so a merge needs little
+//! free space however large its runs are, and may stop anywhere.
+use super::file::{FileWriter, RowFiles};
+use super::run::{Merged, Run};
+use crate::drive::index::Error;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The runs that are merged, by their positions from the oldest. The new run stands right after them.
+pub struct Merge(Range<usize>);
+
+impl Merge {
+    /// Begins the merge that is due among the runs from position `first` on, if there is one.
+    pub fn begin(runs: &mut Vec<Run>, first: usize) -> Option<Merge> {
+        let rows: Vec<u64> = runs.iter().map(Run::rows).collect();
+        let merge = Merge(oldest_due(&rows, first)?..runs.len());
+        runs.push(Run::default());
+        Some(merge)
+    }
+
+    /// The position of the first run that is newer than all of its own.
+    pub fn end(&self) -> usize {
+        self.0.end + 1
+    }
+
+    /// Moves the next rows to the new run, in a file with this number of about `file_bytes`. `true`: it has all, and the old
+    /// runs are gone. After an error the runs are unchanged.
+    pub fn step(&self, runs: &mut Vec<Run>, files: &RowFiles, number: u64, file_bytes: usize) -> Result<bool, Error> {
+        // Nothing older is left to hide.
+        let drops_removed = self.0.start == 0;
+        let mut old = Merged::seek(files, runs[self.0.clone()].iter().rev(), &[])?;
+        let (mut new, mut kept) = (FileWriter::new(files, number), Vec::new());
+        while let Some((name, value)) = old.row() {
+            // Many names rise with time, so large files often stay as they are.
+            let stays = old
+                .lone_file()
+                .filter(|file| file.top.offset as usize >= file_bytes / 2 && !(drops_removed && file.removed > 0));
+            if let Some(file) = stays {
+                kept.push(file.clone());
+                old.skip_file()?;
+                continue;
+            }
+            if !kept.is_empty() || new.bytes() >= file_bytes {
+                break;
+            }
+            if value.is_some() || !drops_removed {
+                new.add(name, value)?;
+            }
+            old.advance()?;
+        }
+        let next = old.row().map(|(name, _)| name.to_vec());
+        runs[self.0.end].files.extend(new.finish()?.map(Arc::new).into_iter().chain(kept));
+        match &next {
+            Some(next) => runs[self.0.clone()].iter_mut().for_each(|run| run.cut(next)),
+            None => drop(runs.drain(self.0.clone())),
+        }
+        Ok(next.is_none())
+    }
+}
+
+/// The oldest run from position `first` on that is to be merged with all newer ones. `rows`: of each run, the oldest first.
+///
+/// About four runs of one size make one of the next, so a row is written again each time the index has grown fourfold. The
+/// oldest run joins much sooner: only then replaced and removed rows go, which so take a third of it at most.
+fn oldest_due(rows: &[u64], first: usize) -> Option<usize> {
+    (first..rows.len().saturating_sub(1)).find(|at| {
+        let newer: u64 = rows[at + 1..].iter().sum();
+        if *at == 0 { newer * 3 >= rows[0] } else { newer * 2 >= rows[*at] * 5 }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runs_stay_few_and_rows_are_written_a_few_times() {
+        let (mut rows, mut most, mut written) = (Vec::new(), 0, 0);
+        for _ in 0..10_000 {
+            rows.push(1);
+            most = most.max(rows.len());
+            while let Some(oldest) = oldest_due(&rows, 0) {
+                let merged = rows.drain(oldest..).sum();
+                rows.push(merged);
+                written += merged;
+            }
+        }
+        assert!(most <= 20 && written <= 10 * 10_000, "{most} runs, {written} rows written");
+    }
+}

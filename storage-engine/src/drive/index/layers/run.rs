@@ -1,0 +1,137 @@
+//! [`Run`]: files whose names follow each other, and [`Merged`], which reads several runs as one.
+use super::file::{FileReader, RowFile, RowFiles};
+use super::filter::StemHash;
+use crate::drive::index::Error;
+use std::sync::Arc;
+
+/// Rows of about the same age. A row hides those with its name in older runs.
+#[derive(Clone, Default)]
+pub struct Run {
+    /// In the order of their names.
+    pub files: Vec<Arc<RowFile>>,
+    /// Rows below this name do not count: a merge has moved them to a newer run.
+    pub from: Vec<u8>,
+}
+
+impl Run {
+    pub fn rows(&self) -> u64 {
+        self.files.iter().map(|file| file.rows).sum()
+    }
+
+    /// Its files from the first on that has a name which is not below `from`.
+    fn files_from(&self, from: &[u8]) -> &[Arc<RowFile>] {
+        &self.files[self.files.partition_point(|file| *file.last_name < *from)..]
+    }
+
+    /// As [`RowFile::get`].
+    pub fn get(&self, files: &RowFiles, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
+        match self.files_from(name).first() {
+            Some(file) if *file.first_name <= *name && *self.from <= *name => file.get(files, name, stem),
+            _ => Ok(None),
+        }
+    }
+
+    /// Whether it may have rows with this stem.
+    pub fn may_have(&self, files: &RowFiles, stem: &[u8], hash: StemHash) -> Result<bool, Error> {
+        self.files_from(stem).first().map_or(Ok(false), |file| file.may_have(files, stem, hash))
+    }
+
+    /// Gives up the rows below `from`.
+    pub fn cut(&mut self, from: &[u8]) {
+        self.files = self.files_from(from).to_vec();
+        self.from = from.max(&self.from).to_vec();
+    }
+}
+
+/// Stands on one row of a run.
+struct RunReader<'a> {
+    /// Of two rows with one name, that with the lower age counts.
+    age: usize,
+    /// The file that is being read, and those after it.
+    files: &'a [Arc<RowFile>],
+    file: FileReader<'a>,
+}
+
+impl RunReader<'_> {
+    fn comes_before(&self, other: &Self) -> bool {
+        (self.file.row.name(), self.age) < (other.file.row.name(), other.age)
+    }
+}
+
+/// Stands on the lowest name of several runs, and shows its newest row.
+pub struct Merged<'a> {
+    files: &'a RowFiles,
+    /// The runs that have rows left, by the row they stand on.
+    readers: Vec<Box<RunReader<'a>>>,
+}
+
+impl<'a> Merged<'a> {
+    /// On the first name that is not below `from`. `runs`: the newest first.
+    pub fn seek(files: &'a RowFiles, runs: impl Iterator<Item = &'a Run>, from: &[u8]) -> Result<Self, Error> {
+        let mut merged = Merged { files, readers: Vec::new() };
+        for (age, run) in runs.enumerate() {
+            let from = from.max(&run.from);
+            if let left @ [first, ..] = run.files_from(from) {
+                let file = FileReader::seek(files, first, from)?;
+                merged.readers.insert(0, Box::new(RunReader { age, files: left, file }));
+                merged.sort_in(0);
+            }
+        }
+        Ok(merged)
+    }
+
+    /// Name and value of the row; without a value it was removed. `None`: no row is left.
+    pub fn row(&self) -> Option<(&[u8], Option<&[u8]>)> {
+        self.readers.first().map(|reader| (reader.file.row.name(), reader.file.row.value()))
+    }
+
+    /// Goes to the next name.
+    pub fn advance(&mut self) -> Result<(), Error> {
+        while matches!(&self.readers[..], [shown, hidden, ..] if shown.file.row.name() == hidden.file.row.name()) {
+            self.advance_reader(1)?;
+        }
+        self.advance_reader(0)
+    }
+
+    /// The file that begins with the row, if no other run has a name within it.
+    pub fn lone_file(&self) -> Option<&'a Arc<RowFile>> {
+        let (reader, others) = self.readers.split_first()?;
+        let file = &reader.files[0];
+        let is_alone = || others.first().is_none_or(|other| *other.file.row.name() > *file.last_name);
+        (reader.file.row.name() == file.first_name && is_alone()).then_some(file)
+    }
+
+    /// Goes to the first name after the [`lone_file`](Self::lone_file).
+    pub fn skip_file(&mut self) -> Result<(), Error> {
+        self.next_file(0)
+    }
+
+    fn advance_reader(&mut self, at: usize) -> Result<(), Error> {
+        if !self.readers[at].file.advance()? {
+            return self.next_file(at);
+        }
+        self.sort_in(at);
+        Ok(())
+    }
+
+    fn next_file(&mut self, at: usize) -> Result<(), Error> {
+        let reader = &mut self.readers[at];
+        reader.files = &reader.files[1..];
+        match reader.files.first() {
+            Some(file) => {
+                reader.file = FileReader::seek(self.files, file, &[])?;
+                self.sort_in(at);
+            }
+            None => drop(self.readers.remove(at)),
+        }
+        Ok(())
+    }
+
+    /// Moves a reader behind those whose rows come first. Usually it stays, after one comparison.
+    fn sort_in(&mut self, mut at: usize) {
+        while self.readers.get(at + 1).is_some_and(|next| next.comes_before(&self.readers[at])) {
+            self.readers.swap(at, at + 1);
+            at += 1;
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! [`IndexWriter`]: the thread that writes full layers to files and merges runs. It alone changes the folder of an index.
+use super::file::{FileWriter, RowFile};
+use super::merge::Merge;
+use super::run::Run;
+use super::young::Layer;
+use super::{SharedRows, manifest};
+use crate::drive::index::Error;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// With so many runs merges go first, and the committer waits: every read asks every run.
+const RUNS_MAX: usize = 32;
+/// Priority that this thread gives up: a burst of merges on few cores would otherwise be felt as a pause.
+const NICE: i32 = 5;
+
+pub struct IndexWriter {
+    shared: Arc<SharedRows>,
+    /// The oldest first.
+    runs: Vec<Run>,
+    /// The number of the manifest that counts; zero: there is none.
+    manifest: u64,
+    /// The last number that a file or a manifest got.
+    number: u64,
+    /// Merges under way. Each is about newer runs than the one before it, and ends before that goes on.
+    merges: Vec<Merge>,
+    /// The last step of a merge could not be written; it is tried again after the next layer.
+    is_stuck: bool,
+    /// Files that no run has any more, and that somebody may still read.
+    replaced: Vec<Arc<RowFile>>,
+}
+
+impl IndexWriter {
+    pub fn new(shared: Arc<SharedRows>, manifest: u64, runs: Vec<Run>) -> Self {
+        let (merges, replaced) = (Vec::new(), Vec::new());
+        IndexWriter { shared, runs, manifest, number: manifest, merges, is_stuck: false, replaced }
+    }
+
+    /// Works until the index is closed or has failed.
+    pub fn run(mut self) {
+        // If this is refused, it runs with normal priority.
+        let _ = rustix::process::nice(NICE);
+        let ended = self.work();
+        self.remove_replaced();
+        if let Err(error) = ended {
+            if let Error::Damaged(_) = error {
+                // Without a manifest the next open makes the index anew.
+                drop(self.shared.files.disk.remove(&manifest::name(self.manifest)));
+            }
+            self.shared.fail(error);
+        }
+    }
+
+    fn work(&mut self) -> Result<(), Error> {
+        loop {
+            self.remove_replaced();
+            let first_free = self.merges.last().map_or(0, Merge::end);
+            self.merges.extend(Merge::begin(&mut self.runs, first_free));
+            let can_merge = !self.merges.is_empty() && !self.is_stuck;
+            let mut state = self.shared.state();
+            if state.frozen.is_none() && !can_merge && !state.is_closed && state.failed.is_none() {
+                state = self.shared.wait(state, !self.replaced.is_empty());
+            }
+            state.failed.clone().map_or(Ok(()), Err)?;
+            let (frozen, is_closed) = (state.frozen.clone(), state.is_closed);
+            drop(state);
+            match frozen {
+                Some(layer) if !can_merge || is_closed || self.runs.len() < RUNS_MAX => self.write(&layer)?,
+                _ if is_closed => return Ok(()),
+                _ if can_merge => self.merge()?,
+                _ => {}
+            }
+        }
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.number += 1;
+        self.number
+    }
+
+    /// Writes a layer as the newest run, and takes it out of memory.
+    fn write(&mut self, layer: &Layer) -> Result<(), Error> {
+        let number = self.next_number();
+        let mut file = FileWriter::new(&self.shared.files, number);
+        layer.rows_from(&[]).try_for_each(|(name, value)| file.add(name, value))?;
+        self.runs.push(Run { files: file.finish()?.map(Arc::new).into_iter().collect(), from: Vec::new() });
+        self.is_stuck = false;
+        self.publish(true)
+    }
+
+    fn merge(&mut self) -> Result<(), Error> {
+        let number = self.next_number();
+        let Some(merge) = self.merges.last() else { return Ok(()) };
+        match merge.step(&mut self.runs, &self.shared.files, number, self.shared.sizes.file_bytes) {
+            Ok(is_done) => {
+                self.merges.pop_if(|_| is_done);
+                self.publish(false)
+            }
+            // A full disk, usually. The drive must go on, because only it can free space.
+            Err(Error::Table(why)) => {
+                tracing::warn!(why, "Files of an index were not merged. It is tried again later.");
+                self.is_stuck = true;
+                Ok(())
+            }
+            Err(damaged) => Err(damaged),
+        }
+    }
+
+    /// Makes the runs durable, then shows them to readers. `has_frozen`: they have the rows of the frozen layer.
+    fn publish(&mut self, has_frozen: bool) -> Result<(), Error> {
+        let number = self.next_number();
+        manifest::store(&self.shared.files, number, &self.runs)?;
+        self.shared.files.disk.remove(&manifest::name(std::mem::replace(&mut self.manifest, number)))?;
+        let runs = self.runs.iter().rev().filter(|run| !run.files.is_empty()).cloned().collect();
+        let mut state = self.shared.state();
+        let before = std::mem::replace(&mut state.runs, runs);
+        state.frozen.take_if(|_| has_frozen);
+        state.layers_written += u64::from(has_frozen);
+        drop(state);
+        self.shared.changed.notify_all();
+        let kept: BTreeSet<u64> = self.runs.iter().flat_map(|run| &run.files).map(|file| file.number).collect();
+        let files = before.iter().flat_map(|run| &run.files);
+        self.replaced.extend(files.filter(|file| !kept.contains(&file.number)).cloned());
+        Ok(())
+    }
+
+    fn remove_replaced(&mut self) {
+        for file in self.replaced.extract_if(.., |file| Arc::strong_count(file) == 1) {
+            // If this fails, the next open removes it.
+            drop(self.shared.files.disk.remove(&file.name));
+        }
+    }
+}

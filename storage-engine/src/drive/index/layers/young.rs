@@ -1,0 +1,100 @@
+//! [`Layer`]: young rows in memory, in order. Pure.
+use super::filter::{Filter, StemHash};
+use crate::drive::index::rows;
+use std::collections::BTreeMap;
+use std::ops::{Bound, Range};
+
+/// Overhead of a row in the tree, roughly.
+const ROW_BYTES: usize = 128;
+
+/// Rows by name; without a value: removed.
+pub struct Layer {
+    rows: BTreeMap<Name, Option<Vec<u8>>>,
+    stems: Filter,
+    /// The memory that it takes, roughly.
+    pub bytes: usize,
+}
+
+/// A name with a copy of its first bytes, which decide most comparisons. A search in the tree then reads only its nodes,
+/// and does not miss the processor's cache for every name.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Name {
+    start: [u64; 4],
+    whole: Vec<u8>,
+}
+
+impl From<Vec<u8>> for Name {
+    fn from(whole: Vec<u8>) -> Name {
+        let (mut start, len) = ([[0; 8]; 4], whole.len().min(32));
+        start.as_flattened_mut()[..len].copy_from_slice(&whole[..len]);
+        Name { start: start.map(u64::from_be_bytes), whole }
+    }
+}
+
+impl Layer {
+    /// An empty layer that will take about so many bytes.
+    pub fn for_bytes(bytes: usize) -> Layer {
+        Layer { rows: BTreeMap::new(), stems: Filter::for_stems(bytes / ROW_BYTES), bytes: 0 }
+    }
+
+    pub fn insert(&mut self, name: Vec<u8>, value: Option<Vec<u8>>) {
+        let (weigh, overhead) = (|value: &Option<Vec<u8>>| value.as_ref().map_or(0, Vec::len), name.len() + ROW_BYTES);
+        self.bytes += overhead + weigh(&value);
+        rows::stem(&name).into_iter().for_each(|stem| self.stems.add(StemHash::of(stem)));
+        if let Some(old) = self.rows.insert(name.into(), value) {
+            self.bytes -= overhead + weigh(&old);
+        }
+    }
+
+    pub fn may_have(&self, stem: Option<StemHash>) -> bool {
+        stem.is_none_or(|stem| self.stems.may_have(stem))
+    }
+
+    pub fn get(&self, name: &[u8]) -> Option<&Option<Vec<u8>>> {
+        self.rows.get(&Name::from(name.to_vec()))
+    }
+
+    /// The rows from this name on.
+    pub fn rows_from(&self, from: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> + use<'_> {
+        let rows = self.rows.range((Bound::Included(Name::from(from.to_vec())), Bound::Unbounded));
+        rows.map(|(name, value)| (&name.whole[..], value.as_deref()))
+    }
+}
+
+/// Young rows in order, copied into one buffer so that the lock on their layers is soon free again.
+#[derive(Default)]
+pub struct YoungPage {
+    bytes: Vec<u8>,
+    /// Where the name and the value of each row are; without a value it was removed.
+    rows: Vec<(Range<usize>, Option<Range<usize>>)>,
+    /// The first young row that is not in the page.
+    pub next: Option<Vec<u8>>,
+}
+
+impl YoungPage {
+    /// The first `most` rows in `from..to` of two layers.
+    pub fn copy(newer: Option<&Layer>, older: Option<&Layer>, from: &[u8], to: &[u8], most: usize) -> YoungPage {
+        let [mut newer, mut older] = [newer, older].map(|layer| {
+            let rows = layer.into_iter().flat_map(|layer| layer.rows_from(from));
+            rows.take_while(|(name, _)| *name < to).peekable()
+        });
+        let mut page = YoungPage::default();
+        loop {
+            let row = older.next_if(|(old, _)| newer.peek().is_none_or(|(new, _)| old < new)).or_else(|| newer.next());
+            let Some((name, value)) = row else { return page };
+            older.next_if(|(hidden, _)| *hidden == name);
+            if page.rows.len() == most {
+                return YoungPage { next: Some(name.to_vec()), ..page };
+            }
+            let mut add = |bytes: &[u8]| {
+                page.bytes.extend_from_slice(bytes);
+                page.bytes.len() - bytes.len()..page.bytes.len()
+            };
+            page.rows.push((add(name), value.map(add)));
+        }
+    }
+
+    pub fn rows(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        self.rows.iter().map(|(name, value)| (&self.bytes[name.clone()], value.clone().map(|at| &self.bytes[at])))
+    }
+}

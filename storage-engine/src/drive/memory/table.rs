@@ -1,0 +1,32 @@
+//! [`SimulatedTable`]: where a simulated drive keeps its index.
+use super::MemoryDisk;
+use crate::drive::disk::Disk;
+use crate::drive::index::Error;
+use crate::drive::index::layers::{FOLDER, Layers, Sizes};
+use crate::drive::index::table::{MemoryTable, RowTable};
+use std::sync::Arc;
+
+/// Small, so that a few dozen objects make checkpoints and merges.
+const SIZES: Sizes = Sizes { layer_bytes: 32 << 10, file_bytes: 8 << 10 };
+
+/// A real drive starts in both ways, and each must give the same.
+#[derive(Clone, Copy, Debug)]
+pub enum SimulatedTable {
+    /// Every start rebuilds the index from the log.
+    InMemory,
+    /// Every start goes on from a checkpoint.
+    OnDisk,
+}
+
+impl SimulatedTable {
+    /// `fresh`: what is there is deleted first.
+    pub(super) fn open(self, disk: &Arc<MemoryDisk>, fresh: bool) -> Result<Arc<dyn RowTable>, Error> {
+        if let SimulatedTable::InMemory = self {
+            return Ok(Arc::new(MemoryTable::default()));
+        }
+        if fresh {
+            disk.list(FOLDER)?.iter().try_for_each(|file| disk.remove(&format!("{FOLDER}/{file}")))?;
+        }
+        Ok(Arc::new(Layers::with_sizes(disk.clone(), SIZES, 0)?))
+    }
+}

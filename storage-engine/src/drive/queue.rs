@@ -1,0 +1,125 @@
+//! The queue to a committer, and when that thread is woken.
+//!
+//! A thread that is woken takes the processor from the one that woke it. Woken for each request, the committer would sync
+//! each alone while others are about to come. So it is woken once the async thread has run the tasks that are ready, which
+//! on a quiet store is at once.
+use super::commit::CommitMessage;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// The committer has ended.
+pub struct Ended;
+
+/// Where messages are put in.
+pub struct Queue {
+    /// `None` while it is dropped.
+    messages: Option<Sender<CommitMessage>>,
+    bell: Arc<Bell>,
+}
+
+/// Where the committer takes them out.
+pub struct Inbox {
+    messages: Receiver<CommitMessage>,
+    bell: Arc<Bell>,
+}
+
+#[derive(Default)]
+struct Bell {
+    /// The committer sleeps, and nobody has taken on to wake it.
+    needs_ringing: Mutex<bool>,
+    rung: Condvar,
+}
+
+/// Wakes the committer when it is dropped, so also if its task never runs.
+struct Ring(Arc<Bell>);
+
+pub fn queue() -> (Queue, Inbox) {
+    let ((sender, receiver), bell) = (channel(), Arc::<Bell>::default());
+    (Queue { messages: Some(sender), bell: bell.clone() }, Inbox { messages: receiver, bell })
+}
+
+impl Queue {
+    /// Adds a message. To be called within the async runtime.
+    pub fn send(&self, message: CommitMessage) -> Result<(), Ended> {
+        self.messages.as_ref().ok_or(Ended)?.send(message).map_err(|_| Ended)?;
+        if std::mem::take(&mut *self.bell.lock()) {
+            let ring = Ring(self.bell.clone());
+            #[allow(clippy::disallowed_methods)] // at most one for each sleep of the committer, and it ends at once
+            tokio::spawn(async move {
+                tokio::task::yield_now().await;
+                drop(ring);
+            });
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Queue {
+    fn drop(&mut self) {
+        self.messages = None;
+        // The committer is not between its look at the queue and its sleep once the lock was free.
+        drop(self.bell.lock());
+        self.bell.rung.notify_one();
+    }
+}
+
+impl Inbox {
+    /// The next message, if one waits.
+    pub fn next(&self) -> Option<CommitMessage> {
+        self.messages.try_recv().ok()
+    }
+
+    /// The next message; waits for one at most so long.
+    pub fn wait(&self, patience: Duration) -> Result<CommitMessage, RecvTimeoutError> {
+        let mut message = Err(TryRecvError::Empty);
+        let is_empty = |needs_ringing: &mut bool| {
+            message = self.messages.try_recv();
+            *needs_ringing = matches!(message, Err(TryRecvError::Empty));
+            *needs_ringing
+        };
+        let woken = self.bell.rung.wait_timeout_while(self.bell.lock(), patience, is_empty);
+        *woken.unwrap_or_else(PoisonError::into_inner).0 = false;
+        message.map_err(|error| match error {
+            TryRecvError::Empty => RecvTimeoutError::Timeout,
+            TryRecvError::Disconnected => RecvTimeoutError::Disconnected,
+        })
+    }
+}
+
+impl Bell {
+    fn lock(&self) -> MutexGuard<'_, bool> {
+        self.needs_ringing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Ring {
+    fn drop(&mut self) {
+        self.0.rung.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::sync::oneshot;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_message_is_slept_through_and_neither_is_the_end() {
+        let (queue, inbox) = queue();
+        let committer = tokio::task::spawn_blocking(move || {
+            let begun = std::time::Instant::now();
+            while let Ok(CommitMessage::Close(done)) = inbox.wait(Duration::from_secs(60)) {
+                let _ = done.send(());
+            }
+            begun.elapsed()
+        });
+        for _ in 0..2_000 {
+            let (done, answered) = oneshot::channel();
+            assert!(queue.send(CommitMessage::Close(done)).is_ok());
+            answered.await.unwrap();
+        }
+        drop(queue);
+        assert!(committer.await.unwrap() < Duration::from_secs(60));
+    }
+}
