@@ -35,6 +35,7 @@ use table::Row;
 enum Figure {
     Put4k,
     Get4k,
+    Floor,
     GetOne,
     List,
     Put64m,

@@ -26,6 +26,8 @@ pub enum Verb {
     Get,
     /// A page of 1,000 keys; keys are counted, not pages.
     List,
+    /// HEAD of the bucket: connection, signature and access check, but no drive. No read can be faster.
+    Nothing,
 }
 
 pub const SMALL: usize = 4 << 10;
@@ -41,9 +43,10 @@ pub const PUT: Workload =
 pub const GET: Workload = Workload { name: "GET 4 KiB", goal: "≥ 15,000/s, 0.10 ms", verb: Verb::Get, ..PUT };
 pub const LIST: Workload = Workload { name: "LIST, keys", goal: "≥ 400,000/s", verb: Verb::List, ..PUT };
 
-pub const WORKLOADS: [(Figure, Workload); 6] = [
+pub const WORKLOADS: [(Figure, Workload); 7] = [
     (Figure::Put4k, PUT),
     (Figure::Get4k, GET),
+    (Figure::Floor, Workload { name: "HEAD of a bucket, asks no drive", goal: "", verb: Verb::Nothing, ..GET }),
     (Figure::GetOne, Workload { name: "GET 4 KiB, 1 connection", goal: "median < 1 ms", connections: 1, ..GET }),
     (Figure::List, LIST),
     (
@@ -88,6 +91,7 @@ impl Work for Run {
             Verb::Put => connection.put(&key, content).await.map(|()| 1)?,
             Verb::Get => connection.get(&key, &content).await.map(|()| 1)?,
             Verb::List => connection.list(&key).await?,
+            Verb::Nothing => connection.has("").await?.into(),
         };
         self.done.set(self.done.get() + done);
         Ok(())
