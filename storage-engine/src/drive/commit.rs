@@ -443,7 +443,7 @@ impl Committer {
                 drop(self.store_superblock());
             }
             // If this fails, the next start replays more.
-            drop(self.index.save_through(self.log.synced()));
+            drop(self.index.save());
         }
         self.index.close();
         self.state.set_ceiling(exact.min(self.state.ceiling()));

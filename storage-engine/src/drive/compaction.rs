@@ -197,10 +197,13 @@ impl Committer {
         let is_oldest = self.log.usage().is_oldest(segment);
         for RestatedVersion { bucket, key, id, mut entries } in versions {
             let state = self.index.version(bucket, &key, id).map_err(|e| self.damaged(&e))?;
-            // The others were moved or freed before.
-            entries.shards.retain(|(blob, _)| {
-                matches!(self.index.locate(*blob), Ok(Some(Locator::Log { segment: at, .. })) if at == segment)
-            });
+            for (blob, shard) in std::mem::take(&mut entries.shards) {
+                // Otherwise it was moved or freed before.
+                let place = self.index.locate(blob).map_err(|e| self.damaged(&e))?;
+                if matches!(place, Some(Locator::Log { segment: at, .. }) if at == segment) {
+                    entries.shards.push((blob, shard));
+                }
+            }
             // If this segment does not say that it was forgotten, a later one does.
             let is_forgotten = state.is_empty() && (is_oldest || !entries.was_forgotten);
             if entries.shards.is_empty() && (is_forgotten || entries.are_overwritten(&state)) {

@@ -21,7 +21,7 @@ pub trait Disk: Send + Sync + 'static {
     fn len(&self, name: &str) -> io::Result<Option<u64>>;
     /// At most `len` bytes from `offset`, fewer only at the end of the file.
     fn read_at(&self, name: &str, offset: u64, len: usize) -> io::Result<Vec<u8>>;
-    /// Exactly `len` bytes from `offset`, if that needs no waiting for the disk. After `None` [`read_at`](Disk::read_at) knows more.
+    /// Exactly `len` bytes from `offset`, if that probably needs no waiting for the disk. After `None` [`read_at`](Disk::read_at) knows more.
     fn read_cached(&self, name: &str, offset: u64, len: usize) -> Option<Vec<u8>> {
         self.read_at(name, offset, len).ok().filter(|bytes| bytes.len() == len)
     }
@@ -60,6 +60,11 @@ pub fn space(path: &Path) -> io::Result<(u64, u64)> {
     Ok(free_and_total(&rustix::fs::statvfs(path)?))
 }
 
+/// Whether a write failed for lack of space, which harms nothing.
+pub fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 fn free_and_total(stat: &rustix::fs::StatVfs) -> (u64, u64) {
     (stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize)
 }
@@ -83,7 +88,7 @@ fn write_zeros(file: &File, mut from: u64, to: u64) -> io::Result<()> {
 }
 
 /// How many names a file has. Asks for nothing else: once somebody has seen the time of a file, Linux 6.13 and later write its
-/// inode with the next sync, which costs as much as the sync itself.
+/// inode with the next sync, which is one more trip to the disk.
 fn links(file: &File) -> io::Result<u64> {
     #[cfg(target_os = "linux")]
     if let Ok(found) = rustix::fs::statx(file, "", rustix::fs::AtFlags::EMPTY_PATH, rustix::fs::StatxFlags::NLINK) {
@@ -112,7 +117,7 @@ impl Directory {
     }
 
     /// The files under `root` while the open file `held` is still there under the name `anchor`. After that no file is
-    /// created: the folder was emptied, replaced or unmounted, and what is there now is not ours.
+    /// created or removed: the folder was emptied, replaced or unmounted, and what is there now is not ours.
     pub fn anchored(root: &Path, anchor: &str, held: Arc<File>) -> Self {
         Directory { anchor: Some((root.join(anchor), held)), ..Directory::new(root) }
     }
@@ -270,6 +275,7 @@ impl Disk for Directory {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
+        self.check_anchor()?;
         let removed = std::fs::remove_file(self.root.join(name));
         self.forget(name);
         match removed {

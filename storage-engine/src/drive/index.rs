@@ -58,7 +58,12 @@ impl Index {
 
     /// Makes sure that no start has to replay a record up to this one, which is applied. May block.
     pub fn save_through(&self, lsn: Lsn) -> Result<(), Error> {
-        if self.saved()? < lsn { self.table.save() } else { Ok(()) }
+        if self.saved()? < lsn { self.save() } else { Ok(()) }
+    }
+
+    /// Makes a checkpoint. May block.
+    pub fn save(&self) -> Result<(), Error> {
+        self.table.save()
     }
 
     /// Begins a checkpoint.

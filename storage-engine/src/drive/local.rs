@@ -11,6 +11,7 @@ use super::index::{self, Index, Locator};
 use super::log::recover::{self, recover};
 use super::log::usage::SegmentUsage;
 use super::log::{self, CommitLog, LogLayout, SEGMENT_BYTES};
+use super::planted::{self, Planted};
 use super::queue::{Ended, Queue, queue};
 use super::shard::{ShardFiles, shard_name};
 use super::space::Space;
@@ -249,7 +250,7 @@ fn replay(
     Ok(rebuilt.expect("an empty index is not ahead of a log"))
 }
 
-/// Applies the records that the index lacks. `None`: the index is ahead of the log.
+/// Applies the records that the index lacks. `None`: the index is ahead of the log, or too far behind.
 fn catch_up(
     disk: &Arc<dyn Disk>,
     superblock: &Superblock,
@@ -276,7 +277,9 @@ fn catch_up(
         }
         Ok(())
     })?;
-    if log.next() <= applied {
+    // A checkpoint that is older than what was freed may have versions whose deletes are no longer in the log.
+    let is_too_old = (1..log.last_freed()).contains(&applied) && !planted::has(Planted::NoCheckpoint);
+    if log.next() <= applied || is_too_old {
         return Ok(None);
     }
     if last > applied {

@@ -9,7 +9,7 @@ pub mod segment;
 pub mod usage;
 
 use super::Lsn;
-use super::disk::Disk;
+use super::disk::{self, Disk};
 use gaps::Gaps;
 use segment::SEGMENT_HEADER;
 use std::io;
@@ -74,6 +74,10 @@ impl CommitLog {
     /// How much of each segment is dead.
     pub fn usage(&self) -> &SegmentUsage {
         &self.usage
+    }
+    /// The last record that was freed; 0: none was.
+    pub fn last_freed(&self) -> Lsn {
+        self.gaps.last_record()
     }
     /// The lsn the next record gets.
     pub fn next(&self) -> Lsn {
@@ -155,9 +159,5 @@ fn create(disk: &dyn Disk, incarnation: Uuid, segment: u64, first: Lsn) -> Resul
 }
 
 fn full(e: io::Error) -> Error {
-    if e.kind() == io::ErrorKind::StorageFull || e.kind() == io::ErrorKind::QuotaExceeded {
-        Error::Full
-    } else {
-        Error::Io(e)
-    }
+    if disk::is_full(&e) { Error::Full } else { Error::Io(e) }
 }

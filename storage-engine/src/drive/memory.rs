@@ -136,7 +136,7 @@ impl MemoryDrive {
     }
     /// Saves the index as it is.
     pub fn checkpoint(&self) {
-        self.drive.index().save_through(Lsn::MAX).expect("files in memory take rows");
+        self.drive.index().save().expect("files in memory take rows");
     }
     /// The last record that its checkpoint has.
     pub fn saved(&self) -> Lsn {

@@ -22,7 +22,7 @@ pub enum Planted {
     ShardsNotMoved,
     /// A segment of the log is freed that says that a version was forgotten, while earlier ones still have the version.
     ForgottenReturns,
-    /// A segment of the log is freed that is newer than the last checkpoint of the index.
+    /// A segment of the log is freed that is newer than the last checkpoint of the index, and a start does not notice.
     NoCheckpoint,
 }
 

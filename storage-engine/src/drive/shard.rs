@@ -1,7 +1,7 @@
 //! Shard files: large shards, each in a file of its own under `data/`. Small shards are in the log.
 //!
 //! A file counts once a record in the log names its blob. Files that no record names are removed at the next open.
-use super::disk::Disk;
+use super::disk::{self, Disk};
 use super::state::DriveState;
 use super::{Error, ShardSink};
 use async_trait::async_trait;
@@ -67,9 +67,9 @@ impl ShardFiles {
 
     /// The error for a failed write: a full disk does no harm, anything else takes the drive offline.
     fn write_failed(&self, e: &io::Error) -> Error {
-        match e.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::Full { slot: self.state.slot },
-            _ => self.state.go_offline(&format!("write a shard: {e}")),
+        match disk::is_full(e) {
+            true => Error::Full { slot: self.state.slot },
+            false => self.state.go_offline(&format!("write a shard: {e}")),
         }
     }
 }

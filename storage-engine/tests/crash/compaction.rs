@@ -166,3 +166,28 @@ async fn a_start_replays_little_however_few_rows_the_log_made() {
     disk.flip("log/00000001.seg", 1_000);
     assert_eq!(all(&open(disk)).await, all(&drive).await, "the first segment is not read");
 }
+
+#[tokio::test]
+async fn a_checkpoint_that_is_older_than_what_was_freed_is_not_believed() {
+    let shared = || SharedByDrives { segment_bytes: 2 << 10, ..SharedByDrives::default() };
+    let open = |disk| MemoryDrive::open_on(disk, shared(), SimulatedTable::OnDisk).unwrap();
+    let disk = MemoryDisk::default();
+    MemoryDrive::format(&disk, 0);
+    let drive = open(disk);
+    ask(&drive, "k", put("k", 1, 10)).await.unwrap();
+    drive.checkpoint();
+    let older = drive.disk().power_cut(Loss::All);
+    ask(&drive, "k", purge("k", 1, 2)).await.unwrap();
+    drive.raise_floor(at(2)).await.unwrap();
+    drive.forget(at(2), vec![DeletedVersion { bucket: BUCKET, key: "k".into(), id: id(1) }]).await.unwrap();
+    drive.free_blobs(drive.dropped_blobs(0, 9, 9).await.unwrap()).await.unwrap();
+    ask(&drive, "other", put("other", 9, 3_000)).await.unwrap();
+    assert!(drive.compact(0.01).await.unwrap());
+    let held = all(&drive).await;
+    drive.close().await;
+    let disk = drive.disk().power_cut(Loss::All);
+    let files = |disk: &MemoryDisk| disk.list("index").unwrap().into_iter().map(|file| format!("index/{file}"));
+    files(&disk).for_each(|file| disk.remove(&file).unwrap());
+    files(&older).for_each(|file| disk.write_at(&file, 0, &older.read_at(&file, 0, usize::MAX).unwrap()).unwrap());
+    assert_eq!(all(&open(disk)).await, held);
+}

@@ -43,7 +43,9 @@ pub struct Sizes {
 const SIZES: Sizes = Sizes { layer_bytes: 4 << 20, file_bytes: 8 << 20 };
 /// Drives that take turns in writing their layers instead of all writing at the same moment.
 const STAGGERED: usize = 8;
-/// How soon the writer looks again whether the last reader of a replaced file is done.
+/// How many times its size a layer may reach while the disk has no room for the one before.
+const OVERFULL: usize = 8;
+/// How soon the writer looks again whether there is room, or the last reader of a replaced file is done.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Rows in memory over rows in files.
@@ -68,6 +70,8 @@ struct RowState {
     /// The newest first.
     runs: Arc<[Run]>,
     layers_written: u64,
+    /// The writer finds no room on the disk, and tries again and again.
+    is_full: bool,
     /// Why no more rows are accepted.
     failed: Option<Error>,
     is_closed: bool,
@@ -90,7 +94,15 @@ impl Layers {
         let mut young = Layer::for_bytes(sizes.layer_bytes);
         young.bytes = sizes.layer_bytes / STAGGERED * (STAGGERED - 1 - slot % STAGGERED);
         let shown = runs.iter().rev().cloned().collect();
-        let state = RowState { young, frozen: None, runs: shown, layers_written: 0, failed: None, is_closed: false };
+        let state = RowState {
+            young,
+            frozen: None,
+            runs: shown,
+            layers_written: 0,
+            is_full: false,
+            failed: None,
+            is_closed: false,
+        };
         let shared = Arc::new(SharedRows { sizes, files, state: Mutex::new(state), changed: Condvar::new() });
         let writer = IndexWriter::new(shared.clone(), manifest, runs);
         // A thread of its own: it blocks while it writes whole files, and the committer goes on.
@@ -101,7 +113,8 @@ impl Layers {
 
     /// Hands the young layer to the writer; waits while the one before is still being written.
     fn freeze<'a>(&self, mut state: MutexGuard<'a, RowState>) -> Result<MutexGuard<'a, RowState>, Error> {
-        while state.frozen.is_some() && state.failed.is_none() {
+        while state.frozen.is_some() {
+            state.check_writer()?;
             state = self.shared.wait(state, false);
         }
         state.check_open()?;
@@ -183,6 +196,11 @@ impl RowState {
         [Some(&self.young), self.frozen.as_deref()].map(|layer| layer.filter(|layer| layer.may_have(stem)))
     }
 
+    /// Whether it makes sense to wait for the writer.
+    fn check_writer(&self) -> Result<(), Error> {
+        self.failed.clone().or(self.is_full.then_some(Error::Full)).map_or(Ok(()), Err)
+    }
+
     fn check_open(&self) -> Result<(), Error> {
         match &self.failed {
             Some(error) => Err(error.clone()),
@@ -218,7 +236,14 @@ impl RowTable for Layers {
         let mut state = self.shared.state();
         state.check_open()?;
         if state.young.bytes >= self.shared.sizes.layer_bytes {
-            state = self.freeze(state)?;
+            state = match self.freeze(state) {
+                // Freeing space changes rows too, so they are taken for a while longer.
+                Err(Error::Full) => self.shared.state(),
+                frozen => frozen?,
+            };
+            if state.young.bytes >= OVERFULL * self.shared.sizes.layer_bytes && state.is_full {
+                return Err(Error::Full);
+            }
         }
         rows.into_iter().for_each(|(name, value)| state.young.insert(name, value));
         Ok(())
@@ -238,10 +263,14 @@ impl RowTable for Layers {
     }
 
     fn save(&self) -> Result<(), Error> {
-        let mut state = self.freeze(self.shared.state())?;
+        let mut state = self.shared.state();
+        if state.young.is_empty() && state.frozen.is_none() {
+            return Ok(());
+        }
+        state = self.freeze(state)?;
         let before = state.layers_written;
         while state.layers_written == before {
-            state.failed.clone().map_or(Ok(()), Err)?;
+            state.check_writer()?;
             state = self.shared.wait(state, false);
         }
         Ok(())

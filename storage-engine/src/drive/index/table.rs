@@ -1,5 +1,6 @@
 //! Trait [`RowTable`]: an ordered map with atomic batches, and its implementation in memory. It knows nothing of what
 //! rows mean.
+use crate::drive::disk::is_full;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{PoisonError, RwLock};
@@ -10,6 +11,9 @@ pub enum Error {
     /// The table failed.
     #[error("index: {0}")]
     Table(String),
+    /// Nothing could be saved. The table still works.
+    #[error("no room for the index")]
+    Full,
     /// A row is damaged; delete the folder, and the index is rebuilt from the log.
     #[error("the index is damaged at {0}")]
     Damaged(String),
@@ -17,7 +21,7 @@ pub enum Error {
 
 impl From<std::io::Error> for Error {
     fn from(error: std::io::Error) -> Self {
-        Error::Table(error.to_string())
+        if is_full(&error) { Error::Full } else { Error::Table(error.to_string()) }
     }
 }
 

@@ -60,6 +60,11 @@ impl Gaps {
         self.0.iter().any(|gap| gap.segments.contains(&segment))
     }
 
+    /// The last record that is in a gap; 0: there is none.
+    pub fn last_record(&self) -> Lsn {
+        self.0.iter().map(|gap| gap.records.end.saturating_sub(1)).max().unwrap_or(0)
+    }
+
     /// The first record at or after `lsn` that is in no gap.
     pub fn skip(&self, mut lsn: Lsn) -> Lsn {
         while let Some(gap) = self.0.iter().find(|gap| gap.records.contains(&lsn)) {

@@ -1,7 +1,7 @@
 //! [`RowFile`]: rows in order, in a file that never changes.
 //!
 //! Rows stand in blocks. A page lists some blocks and has a filter of their stems; the top lists the pages. Only the top is
-//! always in memory, so a row costs two reads at most, and memory does not grow with the rows.
+//! always in memory, so a row costs two reads at most, and some hundred usual rows share one name in memory.
 mod write;
 
 pub use write::FileWriter;
@@ -14,6 +14,7 @@ use crate::drive::disk::Disk;
 use crate::drive::index::Error;
 use crate::wire::plain::Plain;
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
+use rustix::io::Errno;
 use std::io;
 use std::sync::Arc;
 
@@ -23,6 +24,8 @@ pub const FOLDER: &str = "index";
 const CACHED_PAGES: usize = 2_048;
 /// Blocks that it keeps: 1 MiB. The kernel has the others.
 const CACHED_BLOCKS: usize = 512;
+/// Longer blocks are not kept: one with the record of an upload in thousands of parts has a megabyte.
+const CACHED_BYTES_MAX: u32 = 8 << 10;
 
 /// The files of one index, and what was read from them lately.
 pub struct RowFiles {
@@ -39,9 +42,10 @@ impl RowFiles {
     /// Reads a piece of the file with this number and name, and verifies it.
     pub fn read(&self, number: u64, name: &str, place: Place) -> Result<Vec<u8>, Error> {
         let len = place.len as usize;
-        let mut bytes = self.disk.read_at(name, place.offset.into(), len + 4).map_err(|e| match e.kind() {
-            io::ErrorKind::NotFound => Error::Damaged(name.to_owned()),
-            _ => e.into(),
+        let mut bytes = self.disk.read_at(name, place.offset.into(), len + 4).map_err(|e| {
+            // A bad sector stays bad; other errors, such as too many open files, may pass.
+            let is_bad = matches!(Errno::from_io_error(&e), Some(Errno::IO | Errno::BADMSG));
+            if is_bad || e.kind() == io::ErrorKind::NotFound { Error::Damaged(name.to_owned()) } else { e.into() }
         })?;
         match bytes.split_at_checked(len) {
             Some((piece, sum)) if *sum == checksum(number, place.offset, piece) => bytes.truncate(len),
@@ -131,7 +135,11 @@ impl RowFile {
     }
 
     fn block(&self, files: &RowFiles, place: Place) -> Result<Arc<Vec<u8>>, Error> {
-        files.blocks.get((self.number, place.offset.into()), || files.read(self.number, &self.name, place))
+        let read = || files.read(self.number, &self.name, place);
+        match place.len <= CACHED_BYTES_MAX {
+            true => files.blocks.get((self.number, place.offset.into()), read),
+            false => read().map(Arc::new),
+        }
     }
 
     fn damaged(&self) -> Error {

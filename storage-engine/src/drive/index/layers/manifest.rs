@@ -25,9 +25,8 @@ pub fn store(files: &RowFiles, number: u64, runs: &[Run]) -> io::Result<()> {
         numbers.for_each(|number| put_number(&mut bytes, number));
     }
     bytes.extend(checksum(number, 0, &bytes));
-    files.disk.write_at(&name(number), 0, &bytes)?;
-    files.disk.sync(&name(number))?;
-    files.disk.sync_folder(FOLDER)
+    let written = files.disk.write_at(&name(number), 0, &bytes).and_then(|()| files.disk.sync(&name(number)));
+    written.and_then(|()| files.disk.sync_folder(FOLDER)).inspect_err(|_| drop(files.disk.remove(&name(number))))
 }
 
 /// The number of the manifest that counts, and its runs; zero and none for an empty folder. Removes all other files.

@@ -8,6 +8,9 @@ use crate::drive::index::Error;
 use std::ops::Range;
 use std::sync::Arc;
 
+/// About what the smallest rows take in a file.
+const LEAST_ROW_BYTES: usize = 16;
+
 /// The runs that are merged, by their positions from the oldest. The new run stands right after them.
 pub struct Merge(Range<usize>);
 
@@ -32,6 +35,8 @@ impl Merge {
         let drops_removed = self.0.start == 0;
         let mut old = Merged::seek(files, runs[self.0.clone()].iter().rev(), &[])?;
         let (mut new, mut kept) = (FileWriter::new(files, number), Vec::new());
+        // Rows that are dropped count too, or a step could keep the next layer waiting for long.
+        let mut rows_left = file_bytes / LEAST_ROW_BYTES;
         while let Some((name, value)) = old.row() {
             // Many names rise with time, so large files often stay as they are.
             let stays = old
@@ -42,13 +47,14 @@ impl Merge {
                 old.skip_file()?;
                 continue;
             }
-            if !kept.is_empty() || new.bytes() >= file_bytes {
+            if !kept.is_empty() || new.bytes() >= file_bytes || rows_left == 0 {
                 break;
             }
             if value.is_some() || !drops_removed {
                 new.add(name, value)?;
             }
             old.advance()?;
+            rows_left -= 1;
         }
         let next = old.row().map(|(name, _)| name.to_vec());
         runs[self.0.end].files.extend(new.finish()?.map(Arc::new).into_iter().chain(kept));

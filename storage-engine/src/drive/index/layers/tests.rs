@@ -159,3 +159,28 @@ fn a_merge_that_finds_the_disk_full_waits_and_loses_nothing() {
     merged_into(&layers, 1);
     assert_eq!(all(&layers).len(), 2_000);
 }
+
+#[test]
+fn a_disk_without_room_takes_rows_and_saves_them_once_it_has_some() {
+    // Room for nothing, and for the file of a layer but not for its manifest.
+    let probe = Arc::new(MemoryDisk::default());
+    let layers = open(&probe).unwrap();
+    layers.commit(keys(0..3, Some(9))).and_then(|()| layers.save()).unwrap();
+    for free in [0, probe.used() - 1] {
+        let disk = Arc::new(MemoryDisk::default());
+        let layers = open(&disk).unwrap();
+        disk.set_free(Some(free));
+        layers.commit(keys(0..3, Some(9))).unwrap();
+        assert!(matches!(layers.save(), Err(Error::Full)));
+        (3..60).for_each(|n| layers.commit(keys(n..n + 1, Some(9))).unwrap());
+        disk.set_free(None);
+        let mut state = layers.shared.state();
+        while state.is_full {
+            state = layers.shared.wait(state, true);
+        }
+        drop(state);
+        layers.save().unwrap();
+        layers.close();
+        assert_eq!(all(&open(&disk).unwrap()).len(), 60);
+    }
+}

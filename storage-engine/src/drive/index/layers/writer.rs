@@ -25,6 +25,10 @@ pub struct IndexWriter {
     merges: Vec<Merge>,
     /// The last step of a merge could not be written; it is tried again after the next layer.
     is_stuck: bool,
+    /// The newest run has the rows of the frozen layer.
+    has_frozen: bool,
+    /// The runs have changed since the manifest was stored.
+    has_news: bool,
     /// Files that no run has any more, and that somebody may still read.
     replaced: Vec<Arc<RowFile>>,
 }
@@ -32,7 +36,17 @@ pub struct IndexWriter {
 impl IndexWriter {
     pub fn new(shared: Arc<SharedRows>, manifest: u64, runs: Vec<Run>) -> Self {
         let (merges, replaced) = (Vec::new(), Vec::new());
-        IndexWriter { shared, runs, manifest, number: manifest, merges, is_stuck: false, replaced }
+        IndexWriter {
+            shared,
+            runs,
+            manifest,
+            number: manifest,
+            merges,
+            is_stuck: false,
+            has_frozen: false,
+            has_news: false,
+            replaced,
+        }
     }
 
     /// Works until the index is closed or has failed.
@@ -57,17 +71,28 @@ impl IndexWriter {
             self.merges.extend(Merge::begin(&mut self.runs, first_free));
             let can_merge = !self.merges.is_empty() && !self.is_stuck;
             let mut state = self.shared.state();
-            if state.frozen.is_none() && !can_merge && !state.is_closed && state.failed.is_none() {
-                state = self.shared.wait(state, !self.replaced.is_empty());
+            let is_idle = state.frozen.is_none() && !can_merge && !self.has_news;
+            if (is_idle || state.is_full) && !state.is_closed && state.failed.is_none() {
+                let for_a_moment = state.is_full || !self.replaced.is_empty();
+                state = self.shared.wait(state, for_a_moment);
             }
             state.failed.clone().map_or(Ok(()), Err)?;
             let (frozen, is_closed) = (state.frozen.clone(), state.is_closed);
             drop(state);
-            match frozen {
-                Some(layer) if !can_merge || is_closed || self.runs.len() < RUNS_MAX => self.write(&layer)?,
+            let done = match frozen {
+                _ if self.has_news => self.publish(),
+                Some(layer) if !can_merge || is_closed || self.runs.len() < RUNS_MAX => self.write(&layer),
                 _ if is_closed => return Ok(()),
-                _ if can_merge => self.merge()?,
-                _ => {}
+                _ if can_merge => self.merge(),
+                _ => Ok(()),
+            };
+            match done {
+                // The drive must go on, because only it can free space.
+                Err(Error::Full) if !is_closed => {
+                    self.shared.state().is_full = true;
+                    self.shared.changed.notify_all();
+                }
+                done => done?,
             }
         }
     }
@@ -83,8 +108,8 @@ impl IndexWriter {
         let mut file = FileWriter::new(&self.shared.files, number);
         layer.rows_from(&[]).try_for_each(|(name, value)| file.add(name, value))?;
         self.runs.push(Run { files: file.finish()?.map(Arc::new).into_iter().collect(), from: Vec::new() });
-        self.is_stuck = false;
-        self.publish(true)
+        (self.is_stuck, self.has_frozen) = (false, true);
+        self.publish()
     }
 
     fn merge(&mut self) -> Result<(), Error> {
@@ -93,25 +118,28 @@ impl IndexWriter {
         match merge.step(&mut self.runs, &self.shared.files, number, self.shared.sizes.file_bytes) {
             Ok(is_done) => {
                 self.merges.pop_if(|_| is_done);
-                self.publish(false)
+                self.publish()
             }
-            // A full disk, usually. The drive must go on, because only it can free space.
-            Err(Error::Table(why)) => {
-                tracing::warn!(why, "Files of an index were not merged. It is tried again later.");
+            Err(damaged @ Error::Damaged(_)) => Err(damaged),
+            // There may still be room for layers, which matter more.
+            Err(error) => {
+                tracing::warn!(%error, "Files of an index were not merged. It is tried again later.");
                 self.is_stuck = true;
                 Ok(())
             }
-            Err(damaged) => Err(damaged),
         }
     }
 
-    /// Makes the runs durable, then shows them to readers. `has_frozen`: they have the rows of the frozen layer.
-    fn publish(&mut self, has_frozen: bool) -> Result<(), Error> {
+    /// Makes the runs durable, then shows them to readers.
+    fn publish(&mut self) -> Result<(), Error> {
+        self.has_news = true;
         let number = self.next_number();
         manifest::store(&self.shared.files, number, &self.runs)?;
         self.shared.files.disk.remove(&manifest::name(std::mem::replace(&mut self.manifest, number)))?;
         let runs = self.runs.iter().rev().filter(|run| !run.files.is_empty()).cloned().collect();
+        let has_frozen = std::mem::take(&mut self.has_frozen);
         let mut state = self.shared.state();
+        (self.has_news, state.is_full) = (false, false);
         let before = std::mem::replace(&mut state.runs, runs);
         state.frozen.take_if(|_| has_frozen);
         state.layers_written += u64::from(has_frozen);

@@ -46,6 +46,10 @@ impl Layer {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
     pub fn may_have(&self, stem: Option<StemHash>) -> bool {
         stem.is_none_or(|stem| self.stems.may_have(stem))
     }

@@ -11,6 +11,8 @@ use std::io;
 const BLOCK_BYTES: usize = 2 << 10;
 /// Bytes at which a page is full, its filter included.
 const PAGE_BYTES: usize = 3 << 10;
+/// Fewest blocks of a page, however long their names are: the top has a name of each page, and stays in memory.
+const PAGE_BLOCKS_MIN: usize = 8;
 /// Bytes that are written to a file at a time.
 const WRITE_BYTES: usize = 256 << 10;
 
@@ -20,6 +22,7 @@ pub struct FileWriter<'a> {
     block: BlockWriter,
     /// The blocks and the stems of the current page.
     blocks: Vec<u8>,
+    block_count: usize,
     stems: Vec<StemHash>,
     pages: Vec<u8>,
     first_name: Vec<u8>,
@@ -31,7 +34,7 @@ impl<'a> FileWriter<'a> {
     pub fn new(files: &'a RowFiles, number: u64) -> Self {
         let out = Pieces { disk: &*files.disk, number, waiting: Vec::new(), written: 0, is_kept: false };
         let (block, blocks, stems, pages, first_name) = Default::default();
-        FileWriter { out, block, blocks, stems, pages, first_name, rows: 0, removed: 0 }
+        FileWriter { out, block, blocks, block_count: 0, stems, pages, first_name, rows: 0, removed: 0 }
     }
 
     /// Adds a row whose name is above all before.
@@ -42,7 +45,7 @@ impl<'a> FileWriter<'a> {
         // Rows of different kinds have nothing in common to be stored once.
         if self.block.bytes().len() >= BLOCK_BYTES || name.first() != self.block.last_name().first() {
             self.end_block()?;
-            if self.blocks.len() + self.stems.len() * 3 / 2 >= PAGE_BYTES {
+            if self.block_count >= PAGE_BLOCKS_MIN && self.blocks.len() + self.stems.len() * 3 / 2 >= PAGE_BYTES {
                 self.end_page()?;
             }
         }
@@ -62,6 +65,7 @@ impl<'a> FileWriter<'a> {
         if !self.block.bytes().is_empty() {
             Contents::put(&mut self.blocks, self.block.last_name(), self.out.add(self.block.bytes())?);
             self.block.clear();
+            self.block_count += 1;
         }
         Ok(())
     }
@@ -71,6 +75,7 @@ impl<'a> FileWriter<'a> {
         self.stems.drain(..).for_each(|stem| filter.add(stem));
         put_sized(&mut page, filter.as_bytes());
         page.append(&mut self.blocks);
+        self.block_count = 0;
         Contents::put(&mut self.pages, self.block.last_name(), self.out.add(&page)?);
         Ok(())
     }
