@@ -15,7 +15,7 @@ pub mod verification;
 pub use consumer::{ConsumerReport, DroppedConsumer};
 pub use link::{ConditionReport, LinkReport, ProofReport};
 pub use site::{
-    BucketReport, DriveReport, HealingReport, JournalReport, LastDrill, Leadership, OtherCertificate,
+    BucketReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, Leadership, OtherCertificate,
     OtherCertificates, PeerReport, ProblemReport, RefillReport, SiteReport, StoreReport, Validity,
 };
 pub use verification::{LinkVerify, Sample, VerifyReport};

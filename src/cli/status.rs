@@ -6,8 +6,8 @@ use super::socket;
 use crate::exit;
 use crate::report::verdict::{verdict, why};
 use crate::report::{
-    ConsumerReport, DriveReport, HealingReport, JournalReport, LastDrill, LinkReport, PeerReport, SiteReport,
-    StoreReport,
+    ConsumerReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, LinkReport, PeerReport,
+    SiteReport, StoreReport,
 };
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -70,6 +70,18 @@ fn store_line(store: &StoreReport) -> String {
         output::bytes(free),
         store.drives.iter().filter_map(told).collect::<String>()
     )
+}
+
+/// The live bytes, and the dead ones by what holds them; `None`: the store does not say.
+fn space_line(store: &StoreReport) -> Option<String> {
+    let DeadReport { log_bytes, lock_bytes, reader_bytes } = store.dead?;
+    let holders =
+        [(log_bytes, "until logs are compacted"), (lock_bytes, "for object locks"), (reader_bytes, "for readers")];
+    let told =
+        holders.iter().filter(|(bytes, _)| *bytes > 0).map(|(bytes, why)| format!("{} {why}", output::bytes(*bytes)));
+    let dead = Some(told.collect::<Vec<_>>().join(", ")).filter(|dead| !dead.is_empty()).unwrap_or("none".into());
+    let live = store.buckets.iter().map(|bucket| bucket.bytes).reduce(|sum, bytes| sum + bytes);
+    Some(format!("live in objects: {}; dead on all drives: {dead}", or_dash(live.map(output::bytes))))
 }
 
 /// What it costs to keep consumers that no rule needs; `None`: there are none.
@@ -144,6 +156,9 @@ fn render(report: &SiteReport, is_wide: bool) -> String {
     if let Some(store) = &report.store {
         out += &format!("\nSTORE  {}\n", store_line(store));
     }
+    if let Some(line) = report.store.as_ref().and_then(space_line) {
+        out += &format!("\nSPACE  {line}\n");
+    }
     if let Some(line) = consumers_line(&report.unneeded_consumers) {
         out += &format!("\nCONSUMERS  {line}\n");
     }
@@ -166,6 +181,17 @@ fn render(report: &SiteReport, is_wide: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::BucketReport;
+
+    #[test]
+    fn dead_bytes_are_told_by_what_holds_them() {
+        let buckets = vec![BucketReport { bytes: 1 << 30, ..BucketReport::default() }; 2];
+        let line = |dead| space_line(&StoreReport { buckets: buckets.clone(), dead, ..StoreReport::default() });
+        assert_eq!(line(None), None);
+        assert_eq!(line(Some(DeadReport::default())).unwrap(), "live in objects: 2.0GiB; dead on all drives: none");
+        let dead = line(Some(DeadReport { log_bytes: 3 << 20, lock_bytes: 5 << 30, reader_bytes: 0 })).unwrap();
+        assert!(dead.ends_with("drives: 3.0MiB until logs are compacted, 5.0GiB for object locks"), "{dead}");
+    }
 
     #[test]
     fn wide_has_more_columns_and_yaml_says_all_of_it() {

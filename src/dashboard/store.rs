@@ -197,12 +197,13 @@ fn drives() -> Vec<Panel> {
         .absent("no bucket has a quota"),
         Panel::new(
             Chart::Lines,
-            "How much of the commit logs is dead?",
+            "How much is dead, and what holds it?",
             Unit::Bytes,
             "IsthmusDriveFull",
-            "It is freed by and by: a segment of 64 MiB once half of it is dead.",
+            "Logs are freed by and by: a segment once half of it is dead. Readers and object locks keep what they may still need.",
         )
-        .asks("{{site}}", "sum by (site) (isthmus_store_log_dead_bytes)"),
+        .asks("{{site}} logs", "sum by (site) (isthmus_store_log_dead_bytes)")
+        .asks("{{site}} {{reason}}", "sum by (site, reason) (isthmus_store_kept_dead_bytes)"),
         Panel::new(
             Chart::Lines,
             "How much is free in 4 hours, if it goes on like this?",

@@ -8,7 +8,7 @@ use super::link::LinkReport;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use storage_engine::api::{DriveHealth, ShownCertificate, StoreHealth};
+use storage_engine::api::{DeadBytes, DriveHealth, ShownCertificate, StoreHealth};
 use storage_engine::drive::HealingStage;
 use storage_engine::object::BucketUsage;
 
@@ -150,6 +150,20 @@ pub struct StoreReport {
     /// What each bucket has; empty if there is none, or it is not known.
     #[serde(default)]
     pub buckets: Vec<BucketReport>,
+    /// Absent if the store is of an earlier release.
+    #[serde(default)]
+    pub dead: Option<DeadReport>,
+}
+
+/// Bytes on all drives together that no version needs, by what holds them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeadReport {
+    /// They wait for the compaction of their part of a log.
+    pub log_bytes: u64,
+    /// An object lock may still make their delete void.
+    pub lock_bytes: u64,
+    /// Somebody was reading them.
+    pub reader_bytes: u64,
 }
 
 /// What a bucket has, and what it may have.
@@ -243,6 +257,11 @@ impl From<StoreHealth> for StoreReport {
             tier_troubles: health.tier_troubles,
             inventory_troubles: health.inventory_troubles,
             buckets: health.buckets.into_iter().map(bucket).collect(),
+            dead: health.dead.map(|DeadBytes { in_logs, kept }| DeadReport {
+                log_bytes: in_logs,
+                lock_bytes: kept.for_locks,
+                reader_bytes: kept.for_readers,
+            }),
         }
     }
 }

@@ -220,6 +220,11 @@ impl StoreMetrics {
             let bytes = health.dead_log_bytes.cast_signed();
             dead.encode_family(&[("drive", drive.as_str())])?.encode_gauge(&bytes)?;
         }
+        let (help, kept) = ("Bytes of shards that no version needs and that have to stay", self.metrics.kept.sum());
+        let mut staying = to.encode_descriptor("store_kept_dead_bytes", help, None, MetricType::Gauge)?;
+        for (reason, bytes) in [("lock", kept.for_locks), ("reader", kept.for_readers)] {
+            staying.encode_family(&[("reason", reason)])?.encode_gauge(&bytes.cast_signed())?;
+        }
         let help = "Seconds of a sync of the commit log";
         let mut fsync = to.encode_descriptor("store_log_fsync_seconds", help, None, MetricType::Histogram)?;
         for (drive, health, _) in &drives {

@@ -12,7 +12,7 @@ pub mod remote;
 pub mod serve;
 
 pub use bucket::BucketInfo;
-pub use health::{DriveHealth, ShownCertificate, StoreHealth};
+pub use health::{DeadBytes, DriveHealth, ShownCertificate, StoreHealth};
 pub use message::drill::{DrillReply, DrillRequest};
 pub use message::piece::PieceRequest;
 pub use message::remote::{RemoteAnswer, RemoteRead};

@@ -191,6 +191,10 @@ pub trait Drive: Send + Sync + 'static {
     async fn needs_blob(&self, _blob: Uuid) -> Result<bool, Error> {
         Ok(true)
     }
+    /// The bytes of this drive's shard of a blob; 0 if it has none, or some version needs it.
+    async fn dead_shard_bytes(&self, _blob: Uuid) -> Result<u64, Error> {
+        Ok(0)
+    }
     /// Blobs with a shard file in this folder that no record names.
     async fn unnamed_blobs(&self, _folder: u8) -> Result<Vec<Uuid>, Error> {
         Ok(Vec::new())

@@ -1,5 +1,6 @@
 //! The counters of a store, as plain numbers. The process that reads them decides on their text format.
 pub mod filters;
+pub mod kept;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -57,6 +58,8 @@ pub trait Times: Send + Sync + std::fmt::Debug {
 /// Counters of one store.
 #[derive(Debug)]
 pub struct Metrics {
+    /// Dead shards that have to stay.
+    pub kept: kept::KeptShards,
     /// By operation and status. Bounded: the operations of S3 and of the private API, each with a few dozen statuses.
     requests: Mutex<BTreeMap<String, BTreeMap<u16, u64>>>,
     times: OnceLock<Box<dyn Times>>,
@@ -152,6 +155,7 @@ pub struct MetricsSnapshot {
 impl Default for Metrics {
     fn default() -> Self {
         Metrics {
+            kept: kept::KeptShards::default(),
             requests: Mutex::default(),
             times: OnceLock::new(),
             reads_without_quorum: AtomicU64::new(0),

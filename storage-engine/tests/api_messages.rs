@@ -8,10 +8,12 @@ use storage_engine::api::message::{
     ApiAnswer, ApiCall, ApiReply, ApiRequest, error_from_bytes, error_to_bytes, event_from_bytes, event_to_bytes,
 };
 use storage_engine::api::{
-    BucketInfo, DrillRequest, DriveHealth, PieceRequest, RemoteAnswer, RemoteRead, ShownCertificate, StoreHealth,
+    BucketInfo, DeadBytes, DrillRequest, DriveHealth, PieceRequest, RemoteAnswer, RemoteRead, ShownCertificate,
+    StoreHealth,
 };
 use storage_engine::drive::{Healing, HealingStage};
 use storage_engine::feed::{Backlog, Cursor, FeedEvent, Interest};
+use storage_engine::metrics::kept::KeptBytes;
 use storage_engine::object::{
     Applied, BucketDocument, ConsumerUsage, DocumentKind, Error, LifecycleQuestion, PieceLayout,
 };
@@ -139,6 +141,13 @@ fn answers() -> Vec<(&'static str, ApiAnswer)> {
                     DriveHealth { healing: Some(Healing::begun(HealingStage::CatchingUp)), ..drive(0, None) },
                     DriveHealth { healing: Some(filled), ..drive(1, Some("it is being filled".into())) },
                 ],
+                ..StoreHealth::default()
+            }),
+        ),
+        (
+            "health-dead",
+            ApiAnswer::Health(StoreHealth {
+                dead: Some(DeadBytes { in_logs: 1, kept: KeptBytes { for_locks: 2, for_readers: 3 } }),
                 ..StoreHealth::default()
             }),
         ),

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use storage_engine::clock::SystemClock;
 use storage_engine::drive::Drive;
 use storage_engine::drive::memory::MemoryBay;
+use storage_engine::erasure;
+use storage_engine::metrics::kept::KeptBytes;
 use storage_engine::object::{
     Body, BodyClaims, Collector, Conditions, Error, NewObject, Objects, PartRef, Quota, Versioning,
 };
@@ -47,12 +49,33 @@ impl Store {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
+    /// What has to stay, once all drives have got to the deletes.
+    async fn kept(&self) -> KeptBytes {
+        self.objects.settle().await;
+        // Flags are synced a moment later, and the collector looks only at what is synced.
+        let is_synced = async |drive: &Arc<dyn Drive>| {
+            let head = *drive.head().borrow();
+            drive.dropped_blobs(head + 1, u64::MAX - 1, 1).await.unwrap().is_empty()
+        };
+        for drive in self.objects.drives() {
+            while !is_synced(drive).await {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        }
+        self.collect(u64::MAX).await;
+        self.objects.store_health().dead.unwrap().kept
+    }
     async fn put(&self, bucket: &str, key: &str, len: usize) {
         self.objects.put(bucket, key, NewObject::default(), body(len)).await.unwrap();
     }
     async fn delete(&self, bucket: &str, key: &str) {
         self.objects.delete(bucket, key, None, Conditions::default(), false).await.unwrap();
     }
+}
+
+/// The bytes of an object on all four drives.
+fn all_shards(len: usize) -> u64 {
+    4 * erasure::shard_bytes(len as u64, erasure::STRIPE_BYTES, 2)
 }
 
 fn body(len: usize) -> Body {
@@ -145,6 +168,7 @@ async fn who_reads_a_version_reads_it_to_its_end() {
     store.delete("box", "key").await;
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(store.collect(u64::MAX).await > LARGE as u64);
+    assert_eq!(store.kept().await, KeptBytes { for_locks: 0, for_readers: all_shards(LARGE) });
     let rest: Vec<_> = reading.try_collect().await.unwrap();
     assert_eq!(first.len() + rest.concat().len(), LARGE);
 }
@@ -158,6 +182,7 @@ async fn where_a_delete_may_turn_out_to_be_void_the_bytes_stay() {
     store.objects.delete("vault", "key", Some(written.version.id), Conditions::default(), false).await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(store.collect(u64::MAX).await > 2 * LARGE as u64);
+    assert_eq!(store.kept().await, KeptBytes { for_locks: all_shards(LARGE), for_readers: 0 });
 }
 
 #[tokio::test]

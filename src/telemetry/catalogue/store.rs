@@ -81,6 +81,12 @@ pub(super) const STORE: Section = Section {
             &["drive"],
             "bytes of the commit log that nothing needs any more, roughly; a segment is freed once half of it is dead",
         ),
+        gauge(
+            &["store_kept_dead_bytes"],
+            &["reason"],
+            "bytes of shards on all drives that no version needs and that have to stay: for an object `lock` that may make \
+             their delete void, or for a `reader`; looked at again every 10 minutes",
+        ),
         histogram(
             &["store_log_fsync_seconds", "store_group_commit_records"],
             &["drive"],

@@ -1,5 +1,6 @@
 //! The state of a store for people: its drives, its debt, its certificates, its clock. Nothing is decided by it.
 use crate::drive::{DriveStatus, Healing};
+use crate::metrics::kept::KeptBytes;
 use crate::object::{BucketUsage, Objects};
 
 /// A store at this moment.
@@ -26,6 +27,16 @@ pub struct StoreHealth {
     pub inventory_troubles: Vec<String>,
     /// What each bucket has; empty: there is none, or it is not known.
     pub buckets: Vec<BucketUsage>,
+    /// `None`: an earlier release does not say.
+    pub dead: Option<DeadBytes>,
+}
+
+/// Bytes on all drives together that no version needs, roughly. What was deleted within the last minute is not among them yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DeadBytes {
+    /// They wait for the compaction of their segments.
+    pub in_logs: u64,
+    pub kept: KeptBytes,
 }
 
 /// A certificate that a store's process shows.
@@ -61,11 +72,12 @@ impl Objects {
 
     /// What is known of it without a question to its drives.
     pub fn store_health(&self) -> StoreHealth {
-        let mut drives = Vec::with_capacity(self.drives().len());
+        let (mut drives, mut in_logs) = (Vec::with_capacity(self.drives().len()), 0);
         for drive in self.drives() {
             let (free_bytes, total_bytes) = drive.space();
             let slot = u32::try_from(drive.slot()).unwrap_or(u32::MAX);
-            let DriveStatus { offline, healing, .. } = drive.health();
+            let DriveStatus { offline, healing, dead_log_bytes, .. } = drive.health();
+            in_logs += dead_log_bytes;
             drives.push(DriveHealth { slot, offline, healing, free_bytes, total_bytes });
         }
         StoreHealth {
@@ -80,6 +92,7 @@ impl Objects {
             tier_troubles: self.0.tiers.troubles.sentences(),
             inventory_troubles: self.0.inventory_troubles.sentences(),
             buckets: Vec::new(),
+            dead: Some(DeadBytes { in_logs, kept: self.metrics().kept.sum() }),
         }
     }
 }

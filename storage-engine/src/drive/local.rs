@@ -462,6 +462,9 @@ impl Drive for LocalDrive {
         self.state().check_online()?;
         self.0.index.is_needed(blob).map_err(|e| self.corrupt(&e))
     }
+    async fn dead_shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
+        self.measure_dead_shard(blob).await
+    }
     async fn unnamed_blobs(&self, folder: u8) -> Result<Vec<Uuid>, Error> {
         self.state().check_online()?;
         let index = self.0.index.clone();

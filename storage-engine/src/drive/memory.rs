@@ -222,6 +222,9 @@ impl Drive for MemoryDrive {
     async fn needs_blob(&self, blob: Uuid) -> Result<bool, Error> {
         self.reachable()?.needs_blob(blob).await
     }
+    async fn dead_shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
+        self.reachable()?.dead_shard_bytes(blob).await
+    }
     async fn unnamed_blobs(&self, folder: u8) -> Result<Vec<Uuid>, Error> {
         self.reachable()?.unnamed_blobs(folder).await
     }

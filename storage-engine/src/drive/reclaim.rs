@@ -9,6 +9,7 @@ use super::local::LocalDrive;
 use super::shard::shard_name;
 use crate::record::{BucketId, Record};
 use tokio::sync::oneshot;
+use uuid::Uuid;
 
 /// What the committer is asked to do.
 pub enum ReclaimMessage {
@@ -34,6 +35,22 @@ impl LocalDrive {
         // What is not removed here is an orphan, which the next open removes.
         self.files().blocking(move |files| names.iter().for_each(|name| drop(files.disk.remove(name)))).await;
         Ok(())
+    }
+
+    /// The bytes of the shard of a blob; 0 if there is none, or some version needs it.
+    ///
+    /// # Errors
+    /// The index is damaged.
+    pub(super) async fn measure_dead_shard(&self, blob: Uuid) -> Result<u64, Error> {
+        let held = self.index().blob_rows(blob).map_err(|e| self.corrupt(&e))?;
+        Ok(match held.first().filter(|_| !held.contains(&BlobRow::Owner)) {
+            Some(BlobRow::Shard(Locator::Log { len, .. })) => u64::from(*len),
+            Some(BlobRow::Shard(Locator::File)) => {
+                let len = self.files().blocking(move |files| files.disk.len(&shard_name(blob))).await;
+                len.ok().flatten().unwrap_or(0)
+            }
+            Some(BlobRow::Owner) | None => 0,
+        })
     }
 
     /// Notes that the version of this record no longer needs its blobs.

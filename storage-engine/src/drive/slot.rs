@@ -286,6 +286,9 @@ impl Drive for DriveSlot {
     async fn needs_blob(&self, blob: Uuid) -> Result<bool, Error> {
         self.voter()?.needs_blob(blob).await
     }
+    async fn dead_shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
+        self.writer()?.dead_shard_bytes(blob).await
+    }
     async fn unnamed_blobs(&self, folder: u8) -> Result<Vec<Uuid>, Error> {
         self.writer()?.unnamed_blobs(folder).await
     }

@@ -6,6 +6,7 @@
 use super::error::unavailable;
 use super::{Bucket, Error, Objects};
 use crate::drive::{Drive, DroppedBlob, Lsn, Space};
+use crate::metrics::kept::KeptBytes;
 use crate::record::BucketId;
 use crate::version::VersionId;
 use futures::future::join_all;
@@ -56,6 +57,8 @@ struct DrivePlace {
     heads: VecDeque<(Instant, Lsn)>,
     /// What was dropped before this place was dealt with, or has to stay for now.
     next: Lsn,
+    /// What has to stay.
+    kept: KeptBytes,
     /// When that began with the first one.
     begun: Instant,
     /// The folder with shard files that is searched next.
@@ -172,13 +175,12 @@ impl Collector {
                 locked =
                     Some(buckets.filter(|bucket| bucket.lock.is_some()).map(|bucket| (bucket.id, bucket)).collect());
             }
-            let mut free = Vec::new();
+            let (mut free, mut staying) = (Vec::new(), Vec::new());
             for dropped in found {
-                if self
-                    .may_free(&**drive, dropped.blob, locked.as_ref().and_then(|locked| locked.get(&dropped.bucket)))
-                    .await
-                {
-                    free.push(dropped);
+                let bucket = locked.as_ref().and_then(|locked| locked.get(&dropped.bucket));
+                match self.may_free(&**drive, dropped.blob, bucket).await {
+                    true => free.push(dropped),
+                    false => staying.push((dropped, bucket.is_some())),
                 }
             }
             // One version may have dropped more than a page.
@@ -187,8 +189,13 @@ impl Collector {
                 false => last + u64::from(free.is_empty()),
             };
             drive.free_blobs(free).await.map_err(unavailable)?;
-            self.place(drive).next = from;
+            // The others are met again on the next page.
+            staying.retain(|(dropped, _)| dropped.lsn < from);
+            let kept = measure(&**drive, staying).await;
+            let mut place = self.place(drive);
+            (place.next, place.kept) = (from, place.kept + kept);
         }
+        self.objects.metrics().kept.set(drive.slot(), self.place(drive).kept);
         Ok(())
     }
 
@@ -232,10 +239,20 @@ impl Collector {
     }
 }
 
+/// The bytes of blobs that have to stay. Each comes with whether its bucket has object lock; if not, somebody reads it.
+async fn measure(drive: &dyn Drive, staying: Vec<(DroppedBlob, bool)>) -> KeptBytes {
+    let mut kept = KeptBytes::default();
+    for (dropped, is_locked) in staying {
+        let sum = if is_locked { &mut kept.for_locks } else { &mut kept.for_readers };
+        *sum += drive.dead_shard_bytes(dropped.blob).await.unwrap_or(0);
+    }
+    kept
+}
+
 impl DrivePlace {
     fn new(incarnation: Option<Uuid>) -> Self {
         let (heads, strays) = (VecDeque::new(), BTreeMap::new());
-        DrivePlace { incarnation, heads, next: 0, begun: Instant::now(), folder: 0, strays }
+        DrivePlace { incarnation, heads, next: 0, kept: KeptBytes::default(), begun: Instant::now(), folder: 0, strays }
     }
 
     /// Between which places of the log blobs were dropped that can be freed now.
@@ -244,7 +261,7 @@ impl DrivePlace {
             *self = DrivePlace::new(drive.incarnation());
         }
         if self.begun.elapsed() > AGAIN_EVERY {
-            (self.begun, self.next) = (Instant::now(), 0);
+            (self.begun, self.next, self.kept) = (Instant::now(), 0, KeptBytes::default());
         }
         self.heads.push_back((Instant::now(), *drive.head().borrow()));
         let is_over = |(at, _): &(Instant, Lsn)| at.elapsed() >= grace;

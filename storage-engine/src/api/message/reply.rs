@@ -1,8 +1,9 @@
 //! Replies, and the events that follow them, <-> bytes.
 use super::{ApiAnswer, ApiReply, documents, row, tag};
-use crate::api::{BucketInfo, DriveHealth, RemoteRead, ShownCertificate, StoreHealth};
+use crate::api::{BucketInfo, DeadBytes, DriveHealth, RemoteRead, ShownCertificate, StoreHealth};
 use crate::drive::{Healing, HealingStage};
 use crate::feed::{Backlog, FeedEvent};
+use crate::metrics::kept::KeptBytes;
 use crate::object::{Applied, BucketUsage, ConsumerUsage, Quota};
 use crate::version::Origin;
 use crate::wire::{self, Fields};
@@ -11,6 +12,8 @@ use crate::wire::{self, Fields};
 type DriveRow = (u32, Option<String>, u64, u64);
 /// Slot, name of the stage, how far that is in thousandths, seconds left.
 type HealingRow = (u32, String, u32, Option<u64>);
+/// Dead bytes in logs, kept for locks, kept for readers.
+type DeadRow = (u64, u64, u64);
 /// Owner, start and end of its validity.
 type CertificateRow = (String, u64, u64);
 /// Bucket, its objects, their bytes, most bytes, most objects.
@@ -108,7 +111,12 @@ impl ApiReply {
                 tier_troubles,
                 inventory_troubles,
                 buckets,
+                dead,
             }) => {
+                f.put_some::<DeadRow>(
+                    tag::DEAD_BYTES,
+                    &dead.map(|d| (d.in_logs, d.kept.for_locks, d.kept.for_readers)),
+                );
                 let row = |d: &DriveHealth| (d.slot, d.offline.clone(), d.free_bytes, d.total_bytes);
                 f.put(tag::DRIVES, &drives.iter().map(row).collect::<Vec<DriveRow>>());
                 f.put(tag::BELOW_TARGET, below_target);
@@ -228,6 +236,10 @@ impl ApiReply {
                     tier_troubles: f.take(tag::TIER_TROUBLES)?.unwrap_or_default(),
                     inventory_troubles: f.take(tag::INVENTORY_TROUBLES)?.unwrap_or_default(),
                     buckets: f.take::<Vec<UsageRow>>(tag::USAGE)?.unwrap_or_default().into_iter().map(usage).collect(),
+                    dead: f.take::<DeadRow>(tag::DEAD_BYTES)?.map(|(in_logs, for_locks, for_readers)| DeadBytes {
+                        in_logs,
+                        kept: KeptBytes { for_locks, for_readers },
+                    }),
                 })
             }
             17 => {

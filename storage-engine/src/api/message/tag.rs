@@ -66,6 +66,7 @@ pub const EVENT_TROUBLES: u32 = 80;
 pub const TIER_TROUBLES: u32 = 82;
 pub const INVENTORY_TROUBLES: u32 = 83;
 pub const BORN_SINCE: u32 = 81;
+pub const DEAD_BYTES: u32 = 84;
 
 /// A value with names for its fields, as text.
 pub(super) fn put_json<T: Serialize>(f: &mut Fields, value: &T) {

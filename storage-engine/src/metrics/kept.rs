@@ -1,0 +1,36 @@
+//! [`KeptShards`]: how much of what no version needs has to stay on the drives, and for whom.
+use std::collections::BTreeMap;
+use std::ops::Add;
+use std::sync::{Mutex, PoisonError};
+
+/// Bytes of shards that no version needs and that could not be freed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeptBytes {
+    /// An object lock may still make their delete void.
+    pub for_locks: u64,
+    /// Somebody was reading them.
+    pub for_readers: u64,
+}
+
+impl Add for KeptBytes {
+    type Output = KeptBytes;
+    fn add(self, more: KeptBytes) -> KeptBytes {
+        KeptBytes { for_locks: self.for_locks + more.for_locks, for_readers: self.for_readers + more.for_readers }
+    }
+}
+
+/// What the collector has found on each drive.
+#[derive(Debug, Default)]
+pub struct KeptShards(Mutex<BTreeMap<usize, KeptBytes>>);
+
+impl KeptShards {
+    pub fn set(&self, slot: usize, kept: KeptBytes) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(slot, kept);
+    }
+
+    /// Of all drives together.
+    pub fn sum(&self) -> KeptBytes {
+        let drives = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        drives.values().fold(KeptBytes::default(), |sum, kept| sum + *kept)
+    }
+}
