@@ -78,6 +78,9 @@ impl DriveFolder {
             if fresh && folder.exists() {
                 fs::remove_dir_all(&folder)?;
             }
+            if !folder.exists() {
+                fs::create_dir(&folder)?;
+            }
             // With open files of its own, so that those of shards do not push them out.
             Ok(Arc::new(Layers::open(Arc::new(Directory::anchored(dir, LOCK, lock.clone())), slot)?))
         };

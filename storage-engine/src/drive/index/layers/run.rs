@@ -62,6 +62,7 @@ impl RunReader<'_> {
 pub struct Merged<'a> {
     files: &'a RowFiles,
     /// The runs that have rows left, by the row they stand on.
+    #[allow(clippy::vec_box)] // they change places with many rows, and a pointer is less to move
     readers: Vec<Box<RunReader<'a>>>,
 }
 
