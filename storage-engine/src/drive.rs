@@ -78,8 +78,9 @@ pub enum Error {
 pub trait ShardSink: Send {
     /// Appends bytes; the caller frames and checksums them (`erasure/block.rs`).
     async fn write(&mut self, bytes: Bytes) -> Result<(), Error>;
-    /// Nobody is expected to read this shard, so it need not stay in memory.
-    fn skip_cache(&mut self) {}
+    /// Nobody is expected to read this shard soon, so it need not pass through the kernel's cache. It will have at least so
+    /// many bytes. To be called before the first write.
+    fn skip_cache(&mut self, _least_bytes: u64) {}
     /// Ends the shard. It is durable once a record that names its blob is answered `Ok`.
     async fn seal(self: Box<Self>) -> Result<(), Error>;
 }

@@ -7,7 +7,8 @@ pub mod block;
 pub mod code;
 
 use crate::record::Blob;
-use block::{BLOCK_BYTES, BlockRange, CHECKSUM_BYTES, ShardId, framed_bytes};
+use block::{BLOCK_BYTES, BlockRange, CHECKSUM_BYTES, LaidOut, ShardId, framed_bytes};
+use bytes::Bytes;
 use code::{Code, Error};
 use std::ops::Range;
 use uuid::Uuid;
@@ -28,25 +29,27 @@ pub fn piece_bytes(data_bytes: usize, k: usize) -> usize {
 ///
 /// # Errors
 /// [`Error::Shape`] for an empty stripe: empty blobs have no stripe.
-pub fn encode(code: &Code, blob: Uuid, stripe: u64, data: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
+pub fn encode(code: &Code, blob: Uuid, stripe: u64, data: &[u8]) -> Result<Vec<Bytes>, Error> {
     if data.is_empty() {
         return Err(Error::Shape);
     }
     let piece = piece_bytes(data.len(), code.k());
     let mut own = data.chunks(piece);
-    let mut framed: Vec<Vec<u8>> =
-        (0..code.shards()).map(|_| block::laid_out(piece, own.next().unwrap_or_default())).collect();
+    let full = piece_bytes(STRIPE_BYTES as usize, code.k());
+    let lay_out = |_| LaidOut::new(piece, own.next().unwrap_or_default(), stripe * framed_bytes(full) as u64);
+    let mut pieces: Vec<LaidOut> = (0..code.shards()).map(lay_out).collect();
+    let mut framed: Vec<&mut [u8]> = pieces.iter_mut().map(LaidOut::bytes_mut).collect();
     let (held, parity) = framed.split_at_mut(code.k());
     for block in block::blocks(piece) {
         let held: Vec<&[u8]> = held.iter().map(|shard| &shard[block.clone()]).collect();
         let mut parity: Vec<&mut [u8]> = parity.iter_mut().map(|shard| &mut shard[block.clone()]).collect();
         code.encode(&held, &mut parity)?;
     }
-    let first_block = stripe * piece_bytes(STRIPE_BYTES as usize, code.k()).div_ceil(BLOCK_BYTES) as u64;
-    for (index, shard) in (0..).zip(&mut framed) {
+    let first_block = stripe * full.div_ceil(BLOCK_BYTES) as u64;
+    for (index, shard) in (0..).zip(framed) {
         ShardId { blob, index }.seal(first_block, shard);
     }
-    Ok(framed)
+    Ok(pieces.into_iter().map(LaidOut::freeze).collect())
 }
 
 /// The `data_bytes` of a stripe from any k of its pieces.
@@ -123,12 +126,11 @@ pub fn place(blob: &Blob, stripe: u64, data_bytes: usize, wanted: Range<usize>) 
 mod tests {
     use super::*;
     use crate::erasure::block::tests::frame;
-    use bytes::Bytes;
     use proptest::prelude::*;
 
     /// The pieces of a stripe, without their checksums.
     fn coded(code: &Code, data: &[u8]) -> Vec<Vec<u8>> {
-        let bare = |framed: &Vec<u8>| -> Vec<u8> {
+        let bare = |framed: &Bytes| -> Vec<u8> {
             let piece = piece_bytes(data.len(), code.k());
             block::blocks(piece).flat_map(|block| framed[block].to_vec()).collect()
         };
@@ -167,6 +169,16 @@ mod tests {
                 at = start + slice.wanted.end as u64;
             }
             prop_assert_eq!(at, range.end.min(size));
+        }
+    }
+
+    #[test]
+    fn large_pieces_stand_in_memory_as_they_do_in_their_files() {
+        let (code, data, mut offset) = (Code::new(3, 2).unwrap(), vec![7; STRIPE_BYTES as usize], 0);
+        for stripe in 0..3 {
+            let pieces = encode(&code, Uuid::nil(), stripe, &data).unwrap();
+            assert!(pieces.iter().all(|piece| piece.as_ptr().addr() % 4096 == offset % 4096), "stripe {stripe}");
+            offset += pieces[0].len();
         }
     }
 

@@ -49,6 +49,14 @@ pub struct Blob {
     pub unknown: Fields,
 }
 
+impl Blob {
+    /// Whether the shard of this drive is parity.
+    pub fn has_parity_on(&self, slot: usize) -> bool {
+        let (k, n) = (usize::from(self.k), usize::from(self.k) + usize::from(self.m));
+        (k..n).any(|index| (usize::from(self.first) + index) % n == slot)
+    }
+}
+
 /// The data key of a blob, sealed under a master key of this store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seal {
@@ -223,7 +231,7 @@ impl Coded {
         self.0.bytes.get_or_init(|| short::write(self).unwrap_or_else(|| self.to_bytes()).into())
     }
     /// Whether its bytes are the short form, which earlier programs cannot read.
-    pub fn is_short(&self) -> bool {
+    pub fn has_short_form(&self) -> bool {
         self.bytes().first() == Some(&short::TAG)
     }
     /// The record flagged acked. It is made once and shared, since every drive that holds the record flags it.

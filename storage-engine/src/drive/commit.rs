@@ -9,6 +9,7 @@ use super::disk::Disk;
 use super::index::key::IndexedKey;
 use super::index::table::RowChanges;
 use super::index::{Index, Staged};
+use super::log::records::{LARGE_SHARD_BYTES, Records};
 use super::log::segment::{self, LogEntry, ShardPlaces};
 use super::log::{self, CommitLog};
 use super::queue::Inbox;
@@ -118,7 +119,7 @@ struct EncodedChange {
 /// What a batch will write and answer.
 #[derive(Default)]
 pub(super) struct CommitBatch {
-    bytes: Vec<u8>,
+    bytes: Records,
     changes: Vec<EncodedChange>,
     pub(super) rows: RowChanges,
     answers: Vec<(CommitJob, DriveVerdict)>,
@@ -131,7 +132,7 @@ impl CommitBatch {
     /// An empty batch that usually takes so many changes with shards of so many bytes without growing.
     pub(super) fn with_room_for(changes: usize, shard_bytes: usize) -> Self {
         CommitBatch {
-            bytes: Vec::with_capacity(shard_bytes + changes * ENTRY_BYTES),
+            bytes: Records::with_capacity(shard_bytes + changes * ENTRY_BYTES),
             changes: Vec::with_capacity(changes),
             rows: Vec::with_capacity(changes * ENTRY_ROWS),
             answers: Vec::with_capacity(changes),
@@ -279,7 +280,8 @@ impl Committer {
 
     /// Judges the requests one by one; nothing is written yet.
     fn judge(&mut self, jobs: Vec<CommitJob>) -> CommitBatch {
-        let mut batch = CommitBatch::with_room_for(jobs.len(), jobs.iter().map(|job| weight(&job.request)).sum());
+        let copied = jobs.iter().map(|job| weight(&job.request)).filter(|bytes| *bytes < LARGE_SHARD_BYTES);
+        let mut batch = CommitBatch::with_room_for(jobs.len(), copied.sum());
         let full = jobs.iter().any(|job| grows(&job.request))
             && self.disk.space().is_ok_and(|space| Space::from(space).is_full());
         for mut job in jobs {
@@ -335,10 +337,10 @@ impl Committer {
     pub(super) fn encode(&self, batch: &mut CommitBatch, entry: LogEntry, staged: Staged) {
         let lsn = self.log.next() + batch.changes.len() as u64;
         let unsynced = u32::try_from(lsn - self.log.synced() - 1).expect("acks are synced within 100 ms");
-        let begin = batch.bytes.len();
+        let begin = batch.bytes.size();
         let placed = segment::encode(&mut batch.bytes, self.log.incarnation(), lsn, unsynced, &entry);
         let shards: usize = placed.shards.iter().map(|(_, _, len)| len).sum();
-        let bytes = (batch.bytes.len() - begin - segment::HEADER - shards) as u64;
+        let bytes = (batch.bytes.size() - begin - segment::HEADER - shards) as u64;
         batch.changes.push(EncodedChange { entry, placed, bytes, staged });
     }
 
@@ -365,6 +367,7 @@ impl Committer {
             self.log.sync().map_err(|e| offline("sync the log", &e))?;
             self.state.fsync_seconds.observe(started.elapsed().as_secs_f64());
             self.state.group_records.observe(batch.changes.len() as f64);
+            batch.changes.iter().for_each(|change| self.uncache_parity(change, at));
         }
         self.unannounced.extend(batch.changes.iter().map(|change| change.entry.bucket));
         // A batch of acks alone is applied before its sync: the flag only says what other logs hold durably.
@@ -376,12 +379,21 @@ impl Committer {
         }
         self.apply(rows)?;
         self.announce();
-        self.unsaved_bytes += batch.bytes.len();
-        if self.unsaved_bytes >= CHECKPOINT_BYTES {
+        self.unsaved_bytes += batch.bytes.size();
+        if self.unsaved_bytes >= CHECKPOINT_BYTES && self.index.save_soon() {
             self.unsaved_bytes = 0;
-            self.index.save_soon();
         }
         Ok(())
+    }
+
+    /// Parity is read only when a data shard is lost. It would push as many useful bytes out of memory.
+    fn uncache_parity(&self, change: &EncodedChange, (segment, at): (u64, u64)) {
+        let Effect::Put { record, .. } = &change.entry.effect else { return };
+        for (id, offset, len) in change.placed.shards.iter().filter(|(.., len)| *len >= LARGE_SHARD_BYTES) {
+            if record.blobs.iter().any(|blob| blob.id == *id && blob.has_parity_on(self.state.slot)) {
+                self.disk.uncache(&log::name(segment), at + *offset as u64..at + (offset + len) as u64);
+            }
+        }
     }
 
     /// Before the first record that earlier programs would misread, makes them refuse the drive.
@@ -390,7 +402,7 @@ impl Committer {
         let kinds: [(&mut bool, fn(&Coded) -> bool); 3] = [
             (is_encrypted, |record| record.is_encrypted()),
             (has_stand_ins, |record| record.is_stand_in()),
-            (has_short_records, Coded::is_short),
+            (has_short_records, Coded::has_short_form),
         ];
         let mut is_raised = false;
         for (has_kind, is_of_kind) in kinds {

@@ -2,7 +2,11 @@
 //!
 //! Everything a drive must not lose goes through it (superblock, log, shard files), so that the disk in
 //! `memory/disk.rs` can lose, tear and fail exactly there. It knows no format. Only short reads run on async threads.
+#[cfg(target_os = "linux")]
+mod direct;
+
 use super::descriptors;
+use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 use std::collections::HashMap;
@@ -12,6 +16,9 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+
+/// What direct writes are aligned to, in the file and in memory: the largest sector of usual disks.
+pub const DIRECT_BYTES: usize = 4 << 10;
 
 /// The files of one drive. Names are relative, with `/`; a missing folder is made on the first write.
 pub trait Disk: Send + Sync + 'static {
@@ -25,10 +32,25 @@ pub trait Disk: Send + Sync + 'static {
     fn read_cached(&self, name: &str, offset: u64, len: usize) -> Option<Vec<u8>> {
         self.read_at(name, offset, len).ok().filter(|bytes| bytes.len() == len)
     }
-    /// What is synced of this file need not stay in memory.
-    fn uncache(&self, _name: &str) {}
+    /// These bytes are synced, and need not stay in memory.
+    fn uncache(&self, _name: &str, _range: Range<u64>) {}
     /// Writes all bytes at `offset`, making the file.
     fn write_at(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// The same for bytes in several parts.
+    fn write_parts(&self, name: &str, mut offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        for part in parts {
+            self.write_at(name, offset, part)?;
+            offset += part.len() as u64;
+        }
+        Ok(())
+    }
+    /// The same past the kernel's cache where the file system allows that. They extend the file, begin and end at a
+    /// multiple of [`DIRECT_BYTES`], and still need a sync.
+    fn write_direct(&self, name: &str, offset: u64, parts: &[Bytes]) -> io::Result<()> {
+        self.write_at(name, offset, &parts.concat())
+    }
+    /// These bytes will be written, so the file system may find one place for all of them. The length of the file stays.
+    fn expect(&self, _name: &str, _range: Range<u64>) {}
     /// Makes the file reach at least to the end of `spare` and allocates its space; what is added reads as zeros. The
     /// caller writes up to `spare` at once, and into it later, in small steps.
     ///
@@ -221,15 +243,42 @@ impl Disk for Directory {
     }
 
     #[cfg(target_os = "linux")]
-    fn uncache(&self, name: &str) {
+    fn uncache(&self, name: &str, range: Range<u64>) {
         if let Ok(file) = self.handle(name, false) {
             // It is only advice.
-            let _ = rustix::fs::fadvise(&*file, 0, None, rustix::fs::Advice::DontNeed);
+            let _ = rustix::fs::fadvise(
+                &*file,
+                range.start,
+                std::num::NonZero::new(range.end - range.start),
+                rustix::fs::Advice::DontNeed,
+            );
         }
     }
 
     fn write_at(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.handle(name, true)?.write_all_at(bytes, offset)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn write_direct(&self, name: &str, offset: u64, parts: &[Bytes]) -> io::Result<()> {
+        let cached = self.handle(name, true)?;
+        match direct::write(&self.root.join(name), offset, parts) {
+            Some(written) => written,
+            None => cached.write_all_at(&parts.concat(), offset),
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn expect(&self, name: &str, range: Range<u64>) {
+        if let Ok(file) = self.handle(name, true) {
+            // It is only advice: a full disk shows when the bytes are written.
+            let _ = rustix::fs::fallocate(
+                &*file,
+                rustix::fs::FallocateFlags::KEEP_SIZE,
+                range.start,
+                range.end - range.start,
+            );
+        }
     }
 
     fn reserve(&self, name: &str, spare: Range<u64>) -> io::Result<()> {

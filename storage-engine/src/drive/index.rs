@@ -46,6 +46,11 @@ impl Index {
         Index { table, recent }
     }
 
+    /// The same index for async threads: its reads fail with [`Error::Uncached`] rather than wait for the disk.
+    pub fn cached(&self) -> Index {
+        Index { table: self.table.cached().unwrap_or_else(|| self.table.clone()), recent: self.recent.clone() }
+    }
+
     /// The last lsn that is applied to the rows; 0 for an empty index.
     pub fn applied(&self) -> Result<Lsn, Error> {
         read_applied(self.table.get(rows::APPLIED)?)
@@ -66,9 +71,9 @@ impl Index {
         self.table.save()
     }
 
-    /// Begins a checkpoint.
-    pub fn save_soon(&self) {
-        self.table.save_soon();
+    /// Begins a checkpoint. `false`: the one before is still being written.
+    pub fn save_soon(&self) -> bool {
+        self.table.save_soon()
     }
 
     /// On return its files stay as they are.

@@ -57,6 +57,8 @@ struct OpenDrive {
     standing: Mutex<Standing>,
     files: ShardFiles,
     index: Index,
+    /// The index as far as it is in memory.
+    cached: Index,
     usage: SegmentUsage,
     shared: SharedByDrives,
     /// How many drives its set has.
@@ -128,6 +130,7 @@ impl LocalDrive {
             standing: Mutex::new(superblock.standing.clone()),
             files: ShardFiles { disk: disk.clone(), state: state.clone() },
             index: index.clone(),
+            cached: index.cached(),
             usage: log.usage().clone(),
             shared,
             drives_in_set: superblock.drives,
@@ -203,10 +206,31 @@ impl LocalDrive {
         self.0.queue.send(message).map_err(|Ended| self.closed())
     }
 
-    /// The file that holds part of a shard, and where in the file.
-    fn locate(&self, blob: Uuid, range: Range<u64>) -> Result<(String, Range<u64>), Error> {
+    /// Reads a few rows: on this thread if they are in memory, otherwise on one that may wait for the disk.
+    pub(super) async fn look_up<T: Send + 'static>(
+        &self,
+        read: impl Fn(&Index) -> Result<T, index::Error> + Send + 'static,
+    ) -> Result<T, Error> {
         self.state().check_online()?;
-        match self.0.index.locate(blob).map_err(|e| self.corrupt(&e))? {
+        match read(&self.0.cached) {
+            Err(index::Error::Uncached) => self.wait_for_index(read).await,
+            found => found.map_err(|e| self.corrupt(&e)),
+        }
+    }
+
+    /// Reads rows on a thread that may block.
+    async fn wait_for_index<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Index) -> Result<T, index::Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.state().check_online()?;
+        let index = self.0.index.clone();
+        self.0.files.blocking(move |_| read(&index)).await.map_err(|e| self.corrupt(&e))
+    }
+
+    /// The file that holds part of a shard, and where in the file.
+    async fn locate(&self, blob: Uuid, range: Range<u64>) -> Result<(String, Range<u64>), Error> {
+        match self.look_up(move |index| index.locate(blob)).await? {
             None => Err(Error::NoShard { slot: self.slot(), blob }),
             Some(Locator::Log { len, .. }) if range.end > u64::from(len) => {
                 Err(self.corrupt(&format!("shard {blob} (it is too short)")))
@@ -375,18 +399,18 @@ impl Drive for LocalDrive {
     }
 
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error> {
-        let place = self.locate(blob, range.clone())?;
+        let place = self.locate(blob, range.clone()).await?;
         match self.read_at(blob, &place).await {
             // Its segment was freed a moment ago, so it is somewhere else.
-            Err(Error::NoShard { .. }) if self.locate(blob, range.clone())? != place => {
-                self.read_at(blob, &self.locate(blob, range)?).await
+            Err(Error::NoShard { .. }) if self.locate(blob, range.clone()).await? != place => {
+                self.read_at(blob, &self.locate(blob, range).await?).await
             }
             read => read,
         }
     }
 
     async fn mend_shard(&self, blob: Uuid, offset: u64, bytes: Bytes) -> Result<(), Error> {
-        let (name, range) = self.locate(blob, offset..offset + bytes.len() as u64)?;
+        let (name, range) = self.locate(blob, offset..offset + bytes.len() as u64).await?;
         self.0.files.blocking(move |files| files.mend(&name, range.start, &bytes)).await
     }
 
@@ -399,29 +423,25 @@ impl Drive for LocalDrive {
     }
 
     async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, Error> {
-        self.state().check_online()?;
-        let mut view = self.0.index.load_newest(bucket, key, &[]);
-        if view.as_ref().is_ok_and(|view| view.rest.is_some()) {
-            // A history of any length would hold the async thread up.
-            let (index, key) = (self.0.index.clone(), key.to_owned());
-            view = self.0.files.blocking(move |_| Ok(index.load(bucket, &key)?.view)).await;
+        let newest = self.read_newest(bucket, key, &[]).await?;
+        if newest.rest.is_none() {
+            return Ok(newest);
         }
-        Ok(self.above_floor(view.map_err(|e| self.corrupt(&e))?))
+        // A history of any length would hold the async thread up.
+        let key = key.to_owned();
+        Ok(self.above_floor(self.wait_for_index(move |index| index.load(bucket, &key)).await?.view))
     }
 
     async fn scan(&self, bucket: BucketId, prefix: &str, after: Option<&str>, limit: usize) -> Result<Heads, Error> {
-        self.state().check_online()?;
-        let (index, prefix, after) = (self.0.index.clone(), prefix.to_owned(), after.map(str::to_owned));
-        let scan = move |_: &ShardFiles| index.scan(bucket, &prefix, after.as_deref(), limit);
-        let mut heads = self.0.files.blocking(scan).await.map_err(|e| self.corrupt(&e))?;
+        let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
+        let mut heads = self.wait_for_index(move |index| index.scan(bucket, &prefix, after.as_deref(), limit)).await?;
         heads.gc_floor = self.state().gc_floor();
         Ok(heads)
     }
 
     async fn read_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, Error> {
-        self.state().check_online()?;
-        let view = self.0.index.load_newest(bucket, key, also).map_err(|e| self.corrupt(&e))?;
-        Ok(self.above_floor(view))
+        let (key, also) = (key.to_owned(), also.to_vec());
+        Ok(self.above_floor(self.look_up(move |index| index.load_newest(bucket, &key, &also)).await?))
     }
 
     async fn read_older(
@@ -431,36 +451,26 @@ impl Drive for LocalDrive {
         from: Option<Hlc>,
         limit: usize,
     ) -> Result<OlderVersions, Error> {
-        self.state().check_online()?;
-        let (index, key) = (self.0.index.clone(), key.to_owned());
-        let older = self.0.files.blocking(move |_| index.load_older(bucket, &key, from, limit)).await;
-        let OlderVersions { view, through } = older.map_err(|e| self.corrupt(&e))?;
+        let key = key.to_owned();
+        let OlderVersions { view, through } =
+            self.wait_for_index(move |index| index.load_older(bucket, &key, from, limit)).await?;
         Ok(OlderVersions { view: self.above_floor(view), through })
     }
     async fn last_change(&self, bucket: BucketId, key: &str, version: VersionId) -> Result<Option<Logged>, Error> {
-        self.state().check_online()?;
-        self.0.index.last_change(bucket, key, version).map_err(|e| self.corrupt(&e))
+        let key = key.to_owned();
+        self.look_up(move |index| index.last_change(bucket, &key, version)).await
     }
     async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, Error> {
-        self.state().check_online()?;
         let behind = self.state().head.borrow().saturating_sub(after);
-        let index = self.0.index.clone();
-        let found = match behind <= TAIL_INLINE {
-            true => index.tail(bucket, after, limit),
-            false => self.0.files.blocking(move |_| index.tail(bucket, after, limit)).await,
-        };
-        found.map_err(|e| self.corrupt(&e))
+        let read = move |index: &Index| index.tail(bucket, after, limit);
+        if behind <= TAIL_INLINE { self.look_up(read).await } else { self.wait_for_index(read).await }
     }
 
     async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {
-        self.state().check_online()?;
-        let index = self.0.index.clone();
-        let found = self.0.files.blocking(move |_| index.dropped(from, through, limit)).await;
-        found.map_err(|e| self.corrupt(&e))
+        self.wait_for_index(move |index| index.dropped(from, through, limit)).await
     }
     async fn needs_blob(&self, blob: Uuid) -> Result<bool, Error> {
-        self.state().check_online()?;
-        self.0.index.is_needed(blob).map_err(|e| self.corrupt(&e))
+        self.look_up(move |index| index.is_needed(blob)).await
     }
     async fn dead_shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
         self.measure_dead_shard(blob).await

@@ -4,6 +4,7 @@
 //! at open, `usage` counts what is dead, `gaps` remembers what was freed. After a failed write
 //! or sync nothing is tried again: the caller takes the drive offline.
 pub mod gaps;
+pub mod records;
 pub mod recover;
 pub mod segment;
 pub mod usage;
@@ -11,6 +12,7 @@ pub mod usage;
 use super::Lsn;
 use super::disk::{self, Disk};
 use gaps::Gaps;
+use records::Records;
 use segment::SEGMENT_HEADER;
 use std::io;
 use std::sync::Arc;
@@ -88,10 +90,10 @@ impl CommitLog {
         self.synced
     }
 
-    /// Appends `count` records, encoded from [`next`](Self::next) on, with one write but without a sync. Returns the
+    /// Appends `count` records, encoded from [`next`](Self::next) on, without a sync. Returns the
     /// segment and the offset of `batch`.
-    pub fn append(&mut self, batch: &[u8], count: u64) -> Result<(u64, u64), Error> {
-        let len = batch.len() as u64;
+    pub fn append(&mut self, batch: &Records, count: u64) -> Result<(u64, u64), Error> {
+        let len = batch.size() as u64;
         if self.offset + len > self.layout.segment_bytes && self.offset > SEGMENT_HEADER {
             self.rotate()?;
         }
@@ -106,7 +108,7 @@ impl CommitLog {
             self.disk.reserve(&name(self.segment), end..upto).map_err(full)?;
             self.reserved = upto;
         }
-        self.disk.write_at(&name(self.segment), self.offset, batch)?;
+        self.disk.write_parts(&name(self.segment), self.offset, &batch.parts())?;
         let at = self.offset;
         self.offset = end;
         self.next += count;

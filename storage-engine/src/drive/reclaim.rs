@@ -42,7 +42,7 @@ impl LocalDrive {
     /// # Errors
     /// The index is damaged.
     pub(super) async fn measure_dead_shard(&self, blob: Uuid) -> Result<u64, Error> {
-        let held = self.index().blob_rows(blob).map_err(|e| self.corrupt(&e))?;
+        let held = self.look_up(move |index| index.blob_rows(blob)).await?;
         Ok(match held.first().filter(|_| !held.contains(&BlobRow::Owner)) {
             Some(BlobRow::Shard(Locator::Log { len, .. })) => u64::from(*len),
             Some(BlobRow::Shard(Locator::File)) => {

@@ -5,7 +5,7 @@
 //! over (blob id, shard index, block number) and the bytes, so it detects a flipped bit as well as a swapped
 //! block, shard or file. Block numbers run through the whole shard. Lengths are not stored: they follow from the
 //! blob's size.
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use crc_fast::{CrcAlgorithm, Digest};
 use std::ops::Range;
 use uuid::Uuid;
@@ -14,6 +14,8 @@ use uuid::Uuid;
 pub const BLOCK_BYTES: usize = 64 << 10;
 /// Bytes of the checksum before each block.
 pub const CHECKSUM_BYTES: usize = 8;
+/// Bytes of a page, of memory and of a file.
+const PAGE_BYTES: usize = 4 << 10;
 
 /// A block that differs from what was written there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -56,23 +58,46 @@ pub fn blocks(piece_bytes: usize) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-/// A piece of `piece_bytes` in the layout of the drive: room for the checksums, then `bytes`, then zeros to the end.
-/// Data is copied once, to here, and parity is computed in place.
-pub fn laid_out(piece_bytes: usize, bytes: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(framed_bytes(piece_bytes));
-    let mut rest = bytes;
-    for block in blocks(piece_bytes) {
-        out.resize(block.start, 0);
-        let (held, after) = rest.split_at(rest.len().min(block.len()));
-        out.extend_from_slice(held);
-        out.resize(block.end, 0);
-        rest = after;
+/// A piece in the layout of the drive, while it is being made.
+pub struct LaidOut {
+    buffer: Vec<u8>,
+    start: usize,
+}
+
+impl LaidOut {
+    /// A piece of `piece_bytes`: room for the checksums, then `bytes`, then zeros to the end. Data is copied once, to here, and
+    /// parity is computed in place.
+    ///
+    /// A large piece stands in its page of memory as `offset`, its place in the shard, does in a page of the file. A drive can
+    /// then write it past the kernel's cache without another copy.
+    pub fn new(piece_bytes: usize, bytes: &[u8], offset: u64) -> LaidOut {
+        let is_large = piece_bytes >= BLOCK_BYTES;
+        let mut buffer = Vec::<u8>::with_capacity(framed_bytes(piece_bytes) + if is_large { PAGE_BYTES } else { 0 });
+        let start = if is_large { (offset as usize).wrapping_sub(buffer.as_ptr().addr()) % PAGE_BYTES } else { 0 };
+        let mut rest = bytes;
+        for block in blocks(piece_bytes) {
+            buffer.resize(start + block.start, 0);
+            let (held, after) = rest.split_at(rest.len().min(block.len()));
+            buffer.extend_from_slice(held);
+            buffer.resize(start + block.end, 0);
+            rest = after;
+        }
+        LaidOut { buffer, start }
     }
-    out
+
+    pub fn bytes_mut(&mut self) -> &mut [u8] {
+        &mut self.buffer[self.start..]
+    }
+
+    pub fn freeze(self) -> Bytes {
+        let mut bytes = Bytes::from(self.buffer);
+        bytes.advance(self.start);
+        bytes
+    }
 }
 
 impl ShardId {
-    /// Fills in the checksums of a piece (or whole blocks of one) that is [laid out](laid_out).
+    /// Fills in the checksums of a piece (or whole blocks of one) that is [laid out](LaidOut).
     pub fn seal(self, first_block: u64, framed: &mut [u8]) {
         for (block, framed) in (first_block..).zip(framed.chunks_mut(CHECKSUM_BYTES + BLOCK_BYTES)) {
             let (checksum, bytes) = framed.split_at_mut(CHECKSUM_BYTES);
@@ -125,9 +150,9 @@ pub(super) mod tests {
 
     /// Appends a piece in the layout of the drive.
     pub fn frame(shard: ShardId, first_block: u64, piece: &[u8], out: &mut Vec<u8>) {
-        let mut framed = laid_out(piece.len(), piece);
-        shard.seal(first_block, &mut framed);
-        out.extend(framed);
+        let mut framed = LaidOut::new(piece.len(), piece, 0);
+        shard.seal(first_block, framed.bytes_mut());
+        out.extend(framed.freeze());
     }
 
     #[test]

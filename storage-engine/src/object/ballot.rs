@@ -303,21 +303,27 @@ impl Inner {
         let record = record.clone();
         let bytes: usize = data.shards.iter().flatten().map(|(_, shard)| shard.len()).sum();
         self.background(bytes, async move {
-            let (tally, acks) = futures::join!(asked.drain_and_count(), acks.drain_and_count());
-            let mut lacking = tally.lacking();
-            let unflagged = acks.lacking() & !lacking;
-            for drive in drives.iter().filter(|d| tally.refused(d.slot())) {
-                let acked = Record { acked: true, ..(*record).clone() };
-                let op = DriveOp::Insert { record: acked.into(), shards: data.shards_of(drive.slot()) };
-                let request = DriveRequest { epoch, bucket: record.bucket, key: record.key().to_owned(), op };
-                match drive.call(request).await {
-                    Ok(reply) => lacking &= !(u64::from(reply.verdict == DriveVerdict::Ok) << drive.slot()),
-                    Err(err) => {
-                        tracing::debug!(drive = drive.slot(), %err, "A drive stays without a decided record until it heals.");
+            let missing = u64::from(record.missing);
+            // It takes the shards along, so that they do not stay in memory until the flags are in.
+            let delivering = async move {
+                let tally = asked.drain_and_count().await;
+                let mut lacking = tally.lacking();
+                for drive in drives.iter().filter(|d| tally.refused(d.slot())) {
+                    let acked = Record { acked: true, ..(*record).clone() };
+                    let op = DriveOp::Insert { record: acked.into(), shards: data.shards_of(drive.slot()) };
+                    let request = DriveRequest { epoch, bucket: record.bucket, key: record.key().to_owned(), op };
+                    match drive.call(request).await {
+                        Ok(reply) => lacking &= !(u64::from(reply.verdict == DriveVerdict::Ok) << drive.slot()),
+                        Err(err) => {
+                            tracing::debug!(drive = drive.slot(), %err, "A drive stays without a decided record until it heals.");
+                        }
                     }
                 }
-            }
-            lacking |= u64::from(record.missing);
+                (tally.lacking(), lacking)
+            };
+            let ((at_first, mut lacking), acks) = futures::join!(delivering, acks.drain_and_count());
+            let unflagged = acks.lacking() & !at_first;
+            lacking |= missing;
             if lacking != 0 {
                 metrics.committed_below_target();
             }

@@ -10,7 +10,6 @@ mod sealed;
 mod tests;
 mod write;
 
-pub(crate) use digest::hex;
 pub(crate) use rebuild::RebuildError;
 pub(crate) use sealed::{Owner, Sealing, read_parts};
 pub(crate) use write::StoredBody;

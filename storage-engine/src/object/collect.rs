@@ -180,7 +180,10 @@ impl Collector {
                 let bucket = locked.as_ref().and_then(|locked| locked.get(&dropped.bucket));
                 match self.may_free(&**drive, dropped.blob, bucket).await {
                     true => free.push(dropped),
-                    false => staying.push((dropped, bucket.is_some())),
+                    false => {
+                        let is_locked = bucket.is_some() && !self.objects.0.pins.has(dropped.blob);
+                        staying.push((dropped, is_locked));
+                    }
                 }
             }
             // One version may have dropped more than a page.
@@ -239,7 +242,7 @@ impl Collector {
     }
 }
 
-/// The bytes of blobs that have to stay. Each comes with whether its bucket has object lock; if not, somebody reads it.
+/// The bytes of blobs that have to stay. Each comes with whether object lock keeps it; if not, somebody reads it.
 async fn measure(drive: &dyn Drive, staying: Vec<(DroppedBlob, bool)>) -> KeptBytes {
     let mut kept = KeptBytes::default();
     for (dropped, is_locked) in staying {

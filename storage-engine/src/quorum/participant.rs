@@ -177,6 +177,13 @@ impl Effect {
             Effect::Restate { state, .. } => state.id,
         }
     }
+    /// The shards that come inside it.
+    pub fn shards(&self) -> &[(Uuid, Bytes)] {
+        match self {
+            Effect::Put { shards, .. } | Effect::Restate { shards, .. } => shards,
+            Effect::Abort { .. } | Effect::Ack { .. } | Effect::Join { .. } => &[],
+        }
+    }
     /// Whether it brings a record of this kind.
     pub fn brings(&self, is_of_kind: fn(&Coded) -> bool) -> bool {
         match self {

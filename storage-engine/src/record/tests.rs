@@ -175,6 +175,21 @@ const UNSAID: [fn(&mut Record); 21] = [
 ];
 
 #[test]
+fn parity_follows_the_data_round_the_drives() {
+    let blob = Blob {
+        id: Uuid::nil(),
+        size_bytes: 1,
+        k: 4,
+        m: 2,
+        first: 3,
+        stripe_bytes: 1,
+        seal: None,
+        unknown: Fields::default(),
+    };
+    assert_eq!((0..6).filter(|slot| blob.has_parity_on(*slot)).collect::<Vec<_>>(), [1, 2]);
+}
+
+#[test]
 fn a_record_is_short_exactly_if_nothing_of_it_is_lost() {
     assert!(Coded::from(usual()).bytes().len() <= 112, "{} as fields", usual().to_bytes().len());
     for chosen in 0..1 << SAID.len() {
@@ -184,7 +199,7 @@ fn a_record_is_short_exactly_if_nothing_of_it_is_lost() {
         UNSAID[chosen % UNSAID.len()](&mut other);
         for (record, is_short) in [(record, true), (other, false)] {
             let coded = Coded::from(record.clone());
-            assert_eq!((coded.is_short(), Record::from_bytes(coded.bytes())), (is_short, Ok(record)));
+            assert_eq!((coded.has_short_form(), Record::from_bytes(coded.bytes())), (is_short, Ok(record)));
         }
     }
     let bytes = Coded::from(usual()).bytes().clone();

@@ -13,7 +13,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, StatusCode};
-use md5::{Digest, Md5};
 use s3s::dto::{
     DeleteBucketEncryptionInput, DeleteBucketEncryptionOutput, GetBucketEncryptionInput, GetBucketEncryptionOutput,
     PutBucketEncryptionInput, PutBucketEncryptionOutput, ServerSideEncryption, ServerSideEncryptionByDefault,
@@ -81,7 +80,7 @@ pub fn given_key(
     let bytes: Option<[u8; KEY_BYTES]> = BASE64.decode(key).ok().and_then(|bytes| bytes.try_into().ok());
     let bytes =
         bytes.ok_or_else(|| s3_error!(InvalidArgument, "The secret key was invalid for the specified algorithm."))?;
-    if BASE64.encode(Md5::digest(bytes)) != md5 {
+    if BASE64.encode(fast_md5::digest(&bytes)) != md5 {
         return Err(s3_error!(
             InvalidArgument,
             "The calculated MD5 hash of the key did not match the hash that was provided."

@@ -1,5 +1,6 @@
 //! The bytes of log records. Each new kind gets a new file; no file is ever changed.
 use super::*;
+use storage_engine::drive::log::records::Records;
 
 /// Writes these entries, reads them back, and compares their bytes with a golden file.
 fn assert_logged_as(file: &str, effects: impl IntoIterator<Item = Effect>) {
@@ -8,7 +9,9 @@ fn assert_logged_as(file: &str, effects: impl IntoIterator<Item = Effect>) {
     for (lsn, effect) in (41..).zip(effects) {
         let entry = LogEntry { bucket: BUCKET, key: "k".into(), effect };
         let start = bytes.len();
-        segment::encode(&mut bytes, incarnation, lsn, 0, &entry);
+        let mut record = Records::default();
+        segment::encode(&mut record, incarnation, lsn, 0, &entry);
+        bytes.extend(record.parts().concat());
         let header = segment::RecordHeader::read(&bytes[start..]).unwrap();
         assert!(header.holds(&bytes[start..], incarnation) && !header.holds(&bytes[start..], Uuid::nil()));
         let (read, _) = segment::decode(header.kind, &bytes[start + segment::HEADER..]).unwrap();

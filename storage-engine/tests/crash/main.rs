@@ -4,6 +4,7 @@
 mod compaction;
 mod folders;
 mod format;
+mod shards;
 mod worlds;
 
 use bytes::Bytes;
@@ -158,6 +159,33 @@ fn workload(mut seed: u64, steps: u64) -> Vec<(String, DriveOp)> {
         done.push((key, op));
     }
     done
+}
+
+#[tokio::test]
+async fn a_drive_of_which_nothing_is_in_memory_gives_the_same_answers() {
+    let disk = MemoryDisk::default();
+    MemoryDrive::format(&disk, 0);
+    let open = |disk| MemoryDrive::open_on(disk, SharedByDrives::default(), SimulatedTable::OnDisk).unwrap();
+    let warm = open(disk);
+    for (key, op) in workload(7, 120).into_iter().chain([("k".into(), put("k", 500, 700))]) {
+        ask(&warm, &key, op).await.unwrap();
+    }
+    warm.close().await;
+    let (disk, blob) = (warm.disk(), Uuid::from_u128(500));
+    // Each question gets a drive that has read nothing yet.
+    let drive = |is_cold| {
+        let drive = open(disk.power_cut(Loss::None));
+        drive.disk().set_cold(is_cold);
+        drive
+    };
+    assert_eq!(drive(true).read_shard(blob, 0..700).await.unwrap(), vec![500u64 as u8; 700]);
+    assert!(drive(true).needs_blob(blob).await.unwrap());
+    assert_eq!(drive(true).last_change(BUCKET, "k", id(500)).await.unwrap().unwrap().record.id(), id(500));
+    for key in ["a", "k", "absent"] {
+        assert_eq!(drive(true).read_key(BUCKET, key).await.unwrap(), drive(false).read_key(BUCKET, key).await.unwrap());
+    }
+    let last = *warm.head().borrow() - 1;
+    assert_eq!(lsns(&drive(true).tail(BUCKET, last, 9).await.unwrap()), [(last + 1, id(500))]);
 }
 
 #[tokio::test]

@@ -38,8 +38,8 @@ pub struct Sizes {
     pub file_bytes: usize,
 }
 
-/// At most two layers exist, one taking rows and one being written, so eight drives have at most 64 MiB of young rows. A merge
-/// needs free space for about one file of each of its runs.
+/// At most two layers exist, one taking rows and one being written, so eight drives whose disks have room hold at most
+/// 64 MiB of young rows. A merge needs free space for about one file of each of its runs.
 const SIZES: Sizes = Sizes { layer_bytes: 4 << 20, file_bytes: 8 << 20 };
 /// Drives that take turns in writing their layers instead of all writing at the same moment.
 const STAGGERED: usize = 8;
@@ -51,13 +51,15 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// Rows in memory over rows in files.
 pub struct Layers {
     shared: Arc<SharedRows>,
+    /// How it reads.
+    files: RowFiles,
+    /// `None`: it is closed, or only [another way to read](RowTable::cached) an index.
     writer: Mutex<Option<JoinHandle<()>>>,
 }
 
 /// What readers, the committer and the writer share.
 struct SharedRows {
     sizes: Sizes,
-    files: RowFiles,
     state: Mutex<RowState>,
     /// A layer was frozen or written, or the index has ended.
     changed: Condvar,
@@ -103,12 +105,12 @@ impl Layers {
             failed: None,
             is_closed: false,
         };
-        let shared = Arc::new(SharedRows { sizes, files, state: Mutex::new(state), changed: Condvar::new() });
-        let writer = IndexWriter::new(shared.clone(), manifest, runs);
+        let shared = Arc::new(SharedRows { sizes, state: Mutex::new(state), changed: Condvar::new() });
+        let writer = IndexWriter::new(shared.clone(), files.clone(), manifest, runs);
         // A thread of its own: it blocks while it writes whole files, and the committer goes on.
         #[allow(clippy::disallowed_methods)]
         let writer = std::thread::Builder::new().name("index".into()).spawn(move || writer.run())?;
-        Ok(Layers { shared, writer: Mutex::new(Some(writer)) })
+        Ok(Layers { shared, files, writer: Mutex::new(Some(writer)) })
     }
 
     /// Hands the young layer to the writer; waits while the one before is still being written.
@@ -126,7 +128,7 @@ impl Layers {
 
     /// The newest row with this name in these runs.
     fn in_files(&self, runs: &[Run], name: &[u8], stem: Option<StemHash>) -> Result<Option<Vec<u8>>, Error> {
-        let found = runs.iter().find_map(|run| run.get(&self.shared.files, name, stem).transpose());
+        let found = runs.iter().find_map(|run| run.get(&self.files, name, stem).transpose());
         self.noting_damage(found.unwrap_or(Ok(None)))
     }
 
@@ -139,7 +141,7 @@ impl Layers {
             let [newer, older] = state.layers(stem.map(|(_, hash)| hash));
             (YoungPage::copy(newer, older, from, to, most), state.runs.clone())
         };
-        let files = &self.shared.files;
+        let files = &self.files;
         // A run whose filter cannot be read is asked, which tells the error.
         let may_have = |run: &&Run| stem.is_none_or(|(stem, hash)| run.may_have(files, stem, hash).unwrap_or(true));
         let mut old = Merged::seek(files, runs.iter().filter(may_have), from)?;
@@ -232,6 +234,12 @@ impl RowTable for Layers {
         Ok(())
     }
 
+    fn cached(&self) -> Option<Arc<dyn RowTable>> {
+        let mut files = self.files.clone();
+        files.may_wait = false;
+        Some(Arc::new(Layers { shared: self.shared.clone(), files, writer: Mutex::default() }))
+    }
+
     fn commit(&self, rows: RowChanges) -> Result<(), Error> {
         let mut state = self.shared.state();
         state.check_open()?;
@@ -254,12 +262,10 @@ impl RowTable for Layers {
         self.in_files(&runs, name, rows::stem(name).map(StemHash::of))
     }
 
-    fn save_soon(&self) {
+    fn save_soon(&self) -> bool {
         let state = self.shared.state();
-        if state.frozen.is_none() {
-            // The next commit tells an error.
-            drop(self.freeze(state));
-        }
+        // The next commit tells an error.
+        state.frozen.is_none() && self.freeze(state).is_ok()
     }
 
     fn save(&self) -> Result<(), Error> {
@@ -267,7 +273,9 @@ impl RowTable for Layers {
         if state.young.is_empty() && state.frozen.is_none() {
             return Ok(());
         }
-        state = self.freeze(state)?;
+        if !state.young.is_empty() {
+            state = self.freeze(state)?;
+        }
         let before = state.layers_written;
         while state.layers_written == before {
             state.check_writer()?;
@@ -278,11 +286,11 @@ impl RowTable for Layers {
 
     /// Finishes the layer that is being written; the other rows are replayed from the log.
     fn close(&self) {
+        let Some(writer) = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take() else { return };
         self.shared.state().is_closed = true;
         self.shared.changed.notify_all();
-        let writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take();
         // The writer only fails by a panic, which has been reported.
-        drop(writer.map(JoinHandle::join));
+        drop(writer.join());
     }
 }
 

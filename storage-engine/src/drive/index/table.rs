@@ -3,7 +3,7 @@
 use crate::drive::disk::is_full;
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 
 /// Why the index gave no answer.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -14,6 +14,9 @@ pub enum Error {
     /// Nothing could be saved. The table still works.
     #[error("no room for the index")]
     Full,
+    /// A table that never waits would have to.
+    #[error("the row is not in memory")]
+    Uncached,
     /// A row is damaged; delete the folder, and the index is rebuilt from the log.
     #[error("the index is damaged at {0}")]
     Damaged(String),
@@ -46,6 +49,11 @@ pub trait RowTable: Send + Sync + 'static {
         self.visit(from, to, most, &mut |name, value| found.push((name.to_vec(), value.to_vec())))?;
         Ok(found)
     }
+    /// The same table for async threads: its reads fail with [`Error::Uncached`] rather than wait for a disk. `None`: this one
+    /// never waits.
+    fn cached(&self) -> Option<Arc<dyn RowTable>> {
+        None
+    }
     /// All of the rows or none.
     fn commit(&self, rows: RowChanges) -> Result<(), Error>;
     /// One value as the next open would find it.
@@ -56,8 +64,10 @@ pub trait RowTable: Send + Sync + 'static {
     fn save(&self) -> Result<(), Error> {
         Ok(())
     }
-    /// The same without waiting, unless it is saving already.
-    fn save_soon(&self) {}
+    /// The same without waiting. `false`: not at the moment, since it is still saving earlier rows.
+    fn save_soon(&self) -> bool {
+        true
+    }
     /// On return it changes no file any more, so that another table may open them.
     fn close(&self) {}
 }

@@ -348,7 +348,7 @@ mod tests {
         let mut log = recover::<Error>(&disk, layout, 0, 0, SegmentUsage::default(), |_| Ok(())).unwrap();
         // Records 1 to 3, 4 and 5, 6.
         for (count, is_last) in [(3, false), (2, false), (1, true)] {
-            let mut batch = Vec::new();
+            let mut batch = super::super::records::Records::default();
             for lsn in log.next()..log.next() + count {
                 let effect = Effect::Abort { version: VersionId::NULL, ballot: Hlc::ZERO };
                 let entry = LogEntry { bucket: BucketId::SYSTEM, key: "k".into(), effect };

@@ -1,5 +1,6 @@
 //! The bytes of the commit log: segment headers and records. Pure. `storage-engine/README.md` has the tables.
 //!
+use super::records::Records;
 use crate::drive::Lsn;
 use crate::quorum::participant::{Effect, VersionState};
 use crate::record::{BucketId, Coded};
@@ -76,7 +77,7 @@ impl RecordHeader {
 
     /// Whether `record`, header and payload, is intact and was written by this incarnation.
     pub fn holds(&self, record: &[u8], incarnation: Uuid) -> bool {
-        record.len() == HEADER + self.length && checksum(record, incarnation) == self.crc
+        record.len() == HEADER + self.length && checksum(record, &[], incarnation) == self.crc
     }
 }
 
@@ -85,12 +86,13 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
 }
 
 /// CRC-32C of everything but the magic number and the checksum itself, salted with the incarnation: object bytes that
-/// look like a log record, by chance or on purpose, are not taken for one.
-fn checksum(record: &[u8], incarnation: Uuid) -> u32 {
+/// look like a log record, by chance or on purpose, are not taken for one. `shards` follow the other bytes.
+fn checksum(record: &[u8], shards: &[(Uuid, Bytes)], incarnation: Uuid) -> u32 {
     let mut digest = crc_fast::Digest::new(Crc32Iscsi);
     digest.update(incarnation.as_bytes());
     digest.update(&record[4..24]);
     digest.update(&record[HEADER..]);
+    shards.iter().for_each(|(_, shard)| digest.update(shard));
     digest.finalize() as u32
 }
 
@@ -118,13 +120,13 @@ pub fn read_segment_header(bytes: &[u8], incarnation: Uuid) -> Option<Lsn> {
 }
 
 /// Appends an entry as one record.
-pub fn encode(out: &mut Vec<u8>, incarnation: Uuid, lsn: Lsn, unsynced: u32, entry: &LogEntry) -> ShardPlaces {
+pub fn encode(records: &mut Records, incarnation: Uuid, lsn: Lsn, unsynced: u32, entry: &LogEntry) -> ShardPlaces {
+    let out = &mut records.copied;
     let start = out.len();
     out.extend_from_slice(&[0; HEADER]);
-    let mut placed = ShardPlaces::default();
     let kind = match &entry.effect {
         Effect::Put { record, shards } if has_short_kind(record, shards) => {
-            placed = put_short(out, record, shards);
+            put_sized(out, record.bytes());
             SHORT_PUT
         }
         Effect::Restate { state: VersionState { records, aborts, place: Some(place), .. }, shards }
@@ -133,17 +135,17 @@ pub fn encode(out: &mut Vec<u8>, incarnation: Uuid, lsn: Lsn, unsynced: u32, ent
         {
             put_number(out, *place);
             put_number(out, (*acked).into());
-            placed = put_short(out, record, shards);
+            put_sized(out, record.bytes());
             SHORT_RESTATE
         }
         Effect::Put { record, shards } => {
             block(out, record.bytes());
-            placed = put_shards(out, shards);
+            list_shards(out, shards);
             PUT
         }
         Effect::Restate { state, shards } => {
             block(out, &state_fields(entry, state).to_bytes());
-            placed = put_shards(out, shards);
+            list_shards(out, shards);
             RESTATE
         }
         Effect::Join { record } => {
@@ -159,15 +161,21 @@ pub fn encode(out: &mut Vec<u8>, incarnation: Uuid, lsn: Lsn, unsynced: u32, ent
             ACK
         }
     };
-    let length = out.len() - start - HEADER;
+    let shards = entry.effect.shards();
+    let length = out.len() - start - HEADER + shards.iter().map(|(_, shard)| shard.len()).sum::<usize>();
     let header = &mut out[start..];
     header[..4].copy_from_slice(&MAGIC);
     header[4..8].copy_from_slice(&u32::try_from(length).expect("a record is far below 4 GiB").to_le_bytes());
     header[8..16].copy_from_slice(&lsn.to_le_bytes());
     header[16..20].copy_from_slice(&unsynced.to_le_bytes());
     header[20] = kind;
-    let crc = checksum(header, incarnation);
+    let crc = checksum(header, shards, incarnation);
     header[24..28].copy_from_slice(&crc.to_le_bytes());
+    let mut placed = ShardPlaces::default();
+    for (blob, shard) in shards {
+        placed.shards.push((*blob, records.size(), shard.len()));
+        records.add_shard(shard);
+    }
     placed
 }
 
@@ -210,14 +218,9 @@ pub fn decode(kind: u8, payload: &[u8]) -> Result<(LogEntry, ShardPlaces), wire:
 
 /// Whether the record has its short form, and at most the shard of its one blob comes with it.
 fn has_short_kind(record: &Coded, shards: &[(Uuid, Bytes)]) -> bool {
-    record.is_short()
+    record.has_short_form()
         && shards.len() <= 1
         && shards.iter().all(|(id, shard)| *id == record.blobs[0].id && !shard.is_empty())
-}
-
-fn put_short(out: &mut Vec<u8>, record: &Coded, shards: &[(Uuid, Bytes)]) -> ShardPlaces {
-    put_sized(out, record.bytes());
-    put_bytes_of(out, shards)
 }
 
 fn take_short(kind: u8, payload: &[u8]) -> Option<(LogEntry, ShardPlaces)> {
@@ -239,23 +242,13 @@ fn take_short(kind: u8, payload: &[u8]) -> Option<(LogEntry, ShardPlaces)> {
     Some((LogEntry { bucket, key, effect }, placed))
 }
 
-/// Appends a list of small shards, then their bytes.
-fn put_shards(out: &mut Vec<u8>, shards: &[(Uuid, Bytes)]) -> ShardPlaces {
+/// Appends the list of the shards that follow.
+fn list_shards(out: &mut Vec<u8>, shards: &[(Uuid, Bytes)]) {
     let mut list = Fields::default();
     for (i, (blob, bytes)) in (0u32..).zip(shards) {
         list.put_fields(i, &shard_fields(*blob, bytes.len()));
     }
     block(out, &list.to_bytes());
-    put_bytes_of(out, shards)
-}
-
-fn put_bytes_of(out: &mut Vec<u8>, shards: &[(Uuid, Bytes)]) -> ShardPlaces {
-    let mut placed = ShardPlaces::default();
-    for (blob, bytes) in shards {
-        placed.shards.push((*blob, out.len(), bytes.len()));
-        out.extend_from_slice(bytes);
-    }
-    placed
 }
 
 fn take_shards(payload: &[u8], at: usize, placed: &mut ShardPlaces) -> Result<Vec<(Uuid, Bytes)>, wire::Error> {

@@ -50,6 +50,7 @@ struct MemoryFiles {
     fault: Option<io::ErrorKind>,
     delay: Duration,
     free: Option<u64>,
+    is_cold: bool,
 }
 
 /// Files in memory.
@@ -97,6 +98,10 @@ impl MemoryDisk {
     /// Bytes free from now on, reduced by every write; `None`: plenty.
     pub fn set_free(&self, free: Option<u64>) {
         self.files().free = free;
+    }
+    /// While `true` nothing is in the kernel's cache, so every read would wait.
+    pub fn set_cold(&self, is_cold: bool) {
+        self.files().is_cold = is_cold;
     }
     /// Bytes that its files have.
     pub fn used(&self) -> u64 {
@@ -222,6 +227,10 @@ impl Disk for MemoryDisk {
         let file = files.files.get(name).ok_or(io::ErrorKind::NotFound)?;
         let from = (offset as usize).min(file.now.len());
         Ok(file.now[from..file.now.len().min(from.saturating_add(len))].to_vec())
+    }
+    fn read_cached(&self, name: &str, offset: u64, len: usize) -> Option<Vec<u8>> {
+        let is_cold = self.files().is_cold;
+        self.read_at(name, offset, len).ok().filter(|bytes| !is_cold && bytes.len() == len)
     }
     fn write_at(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.do_step(DiskStep::Write { name: name.into(), offset, bytes: bytes.into() })

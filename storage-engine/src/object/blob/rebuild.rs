@@ -53,6 +53,8 @@ impl Inner {
                 true => None,
                 false => Some(target.create_shard(blob.id).await.map_err(RebuildError::Target)?),
             };
+            // What is healed would push what is used out of memory.
+            file.iter_mut().for_each(|file| file.skip_cache(len as u64));
             let shard = self.rebuild_one(blob, missing, target.slot(), file.as_mut()).await?;
             match file {
                 Some(file) => file.seal().await.map_err(RebuildError::Target)?,
@@ -83,7 +85,7 @@ impl Inner {
             let at = erasure::place(blob, slice.stripe, slice.data_bytes, piece).on_drive.start;
             let bytes =
                 self.piece(others.clone(), code.clone(), blob, slice, shard).await.map_err(RebuildError::Source)?;
-            target.mend_shard(blob.id, at, bytes.into()).await.map_err(RebuildError::Target)?;
+            target.mend_shard(blob.id, at, bytes).await.map_err(RebuildError::Target)?;
             mended += 1;
         }
         Ok(mended)
@@ -112,7 +114,7 @@ impl Inner {
         while let Some(piece) = pieces.next().await {
             let piece = piece.map_err(RebuildError::Source)?;
             match &mut file {
-                Some(file) => file.write(piece.into()).await.map_err(RebuildError::Target)?,
+                Some(file) => file.write(piece).await.map_err(RebuildError::Target)?,
                 None => whole.extend_from_slice(&piece),
             }
         }
@@ -127,7 +129,7 @@ impl Inner {
         blob: &Blob,
         slice: Slice,
         shard: usize,
-    ) -> Result<Vec<u8>, Error> {
+    ) -> Result<Bytes, Error> {
         let (id, stripe, data_bytes) = (blob.id, slice.stripe, slice.data_bytes);
         let data = super::read::joined(reader.read(slice).await?);
         let encode = move || erasure::encode(&code, id, stripe, &data);
@@ -148,7 +150,7 @@ impl Inner {
         &self,
         blob: &Blob,
         data_bytes: usize,
-        pieces: &[Vec<u8>],
+        pieces: &[Bytes],
         rebuilt: usize,
     ) -> Result<(), Error> {
         let k = usize::from(blob.k);

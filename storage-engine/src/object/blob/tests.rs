@@ -251,3 +251,14 @@ async fn parts_read_as_one_body() {
     }
     assert!(store.read(&record, 0..1_300_001).await.is_err(), "beyond the record");
 }
+
+#[tokio::test]
+async fn etags_agree_with_another_md5_at_every_edge_of_a_block_and_a_stripe() {
+    use md5::Digest;
+    let store = store(4, 2, &[]);
+    for len in (0..130).chain([65_536, 65_537, (1 << 20) - 1, 1 << 20, (1 << 20) + 55, (2 << 20) + 56]) {
+        let body: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
+        let (_, stored) = store.write(&body, BodyClaims::default()).await.unwrap();
+        assert_eq!(stored.etag, crate::wire::plain::hex(&md5::Md5::digest(&body)), "{len} bytes");
+    }
+}

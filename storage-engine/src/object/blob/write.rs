@@ -1,9 +1,10 @@
 //! Stores a body: gathers it into stripes, hashes and encodes them, and spreads the shards over the drives.
 //!
-//! While one stripe is processed, the next one is gathered: two stripes of memory per stream and no more. MD5 is the
+//! While one stripe is coded, the next one is gathered and those before are written, so memory does not grow with the body. MD5 is the
 //! slowest step and runs in parallel with the coding, both off the async threads. A dropped future leaves nothing
 //! behind: unsealed shards are deleted, and no record names the blob.
 use super::digest::{self, Checksums};
+use super::read::joined;
 use super::sealed::customer_place;
 use super::{BlobSet, INLINE_SHARD_BYTES, INLINE_WORK_BYTES, Sealing, slot, task_error};
 use crate::drive::{self, Drive, ShardSink, Space};
@@ -17,11 +18,12 @@ use crate::seal::DataKey;
 use crate::seal::block::{PLAIN_BYTES, SEALED_BYTES, sealed_bytes};
 use crate::version::PartSeal;
 use crate::wire::Fields;
+use crate::wire::plain::hex;
 use bytes::{Bytes, BytesMut};
 use crc_fast::CrcAlgorithm;
+use fast_md5::Md5;
 use futures::future::{OptionFuture, join_all};
 use futures::stream::{Fuse, StreamExt};
-use md5::{Digest, Md5};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +79,8 @@ impl Inner {
         let mut reader = StripeReader { body, rest: Bytes::new(), received: 0, size_bytes, stripe_bytes };
         let mut stripe = reader.gather().await?;
         self.backpressure.admit(|| self.lacks_room()).await;
-        let mut writer = BlobWriter::new(self, size_bytes.unwrap_or(stripe.len() as u64), key.clone()).await?;
+        let mut writer =
+            BlobWriter::new(self, size_bytes.unwrap_or(stripe.len() as u64), key.clone(), expect.is_replica).await?;
         let sealed = matches!(sealing, Some(Sealing::ByCustomer(..)));
         let sealed = sealed.then(|| crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme));
         let mut hashes = Hashes { md5: (!expect.is_replica).then(Md5::new), sums, sealed };
@@ -85,7 +88,7 @@ impl Inner {
             let (next, done) = tokio::try_join!(reader.gather(), writer.take(hashes, stripe))?;
             (stripe, hashes) = (next, done);
         }
-        let md5: Option<[u8; 16]> = hashes.md5.map(|md5| md5.finalize().into());
+        let md5 = hashes.md5.map(Md5::finalize);
         let (crc64nvme, checksums) = hashes.sums.finish();
         let sealed_crc = hashes.sealed.map_or(0, |crc| crc.finalize());
         digest::verify(expect, md5, &checksums)?;
@@ -108,7 +111,7 @@ impl Inner {
             }
             None => {}
         }
-        let etag = md5.map(|md5| digest::hex(&md5)).unwrap_or_default();
+        let etag = md5.map(|md5| hex(&md5)).unwrap_or_default();
         Ok(StoredBody { data, size_bytes: reader.received, etag, crc64nvme, checksums, seal })
     }
 
@@ -186,8 +189,8 @@ struct Hashes {
 
 /// Where the shards are collected.
 enum ShardOutput {
-    /// One buffer per shard.
-    Inline(Vec<Vec<u8>>),
+    /// The pieces of each stripe.
+    Inline(Vec<Vec<Bytes>>),
     /// One file per shard; `None`: that drive failed, and its shard will be missing.
     Files(Vec<Option<Box<dyn ShardSink>>>),
 }
@@ -201,6 +204,10 @@ struct BlobWriter<'a> {
     key: Option<Arc<DataKey>>,
     blob: Blob,
     stripes: u64,
+    /// Each shard will have at least so many bytes.
+    least_shard_bytes: u64,
+    /// How many shards go through the kernel's cache if they are files; data comes first.
+    cached: usize,
     pin: Pin,
     output: ShardOutput,
     /// Some drive was full.
@@ -208,7 +215,7 @@ struct BlobWriter<'a> {
 }
 
 impl<'a> BlobWriter<'a> {
-    async fn new(inner: &'a Inner, size_hint: u64, key: Option<Arc<DataKey>>) -> Result<Self, Error> {
+    async fn new(inner: &'a Inner, size_hint: u64, key: Option<Arc<DataKey>>, is_replica: bool) -> Result<Self, Error> {
         let (n, k) = (inner.quorum.n, inner.quorum.k);
         let code = inner.code.clone().map_err(|e| Error::Invalid(e.to_string()))?;
         // Ids that rise with time put new rows of the index side by side, so its older files are not written again.
@@ -232,8 +239,12 @@ impl<'a> BlobWriter<'a> {
             key,
             blob,
             stripes: 0,
+            least_shard_bytes: erasure::shard_bytes(size_hint, STRIPE_BYTES, k),
+            // What a client writes is often read at once, by the replicator if by nobody else. A replica is not, and parity only when
+            // a data shard is lost.
+            cached: if is_replica { 0 } else { k },
             pin: inner.pins.keep(id),
-            output: ShardOutput::Inline(vec![Vec::new(); n]),
+            output: ShardOutput::Inline(Vec::new()),
             is_full: false,
         };
         if size_hint > (INLINE_SHARD_BYTES * k) as u64 {
@@ -247,7 +258,7 @@ impl<'a> BlobWriter<'a> {
         let (code, key, id, stripe) = (self.code.clone(), self.key.clone(), self.blob.id, self.stripes);
         self.stripes += 1;
         if data.len() <= INLINE_WORK_BYTES {
-            hashes.md5 = hashes.md5.map(|md5| md5.chain_update(&data));
+            hashes.md5.iter_mut().for_each(|md5| md5.update(&data));
             hashes.sums.update(&data);
             let pieces = pieces(&code, key.as_deref(), hashes.sealed.as_mut(), id, stripe, &data);
             self.write(pieces).await?;
@@ -255,7 +266,12 @@ impl<'a> BlobWriter<'a> {
         }
         let Hashes { md5, mut sums, mut sealed } = hashes;
         let copy = data.clone();
-        let hashing = OptionFuture::from(md5.map(|md5| spawn_blocking(move || md5.chain_update(&copy))));
+        let hashing = OptionFuture::from(md5.map(|mut md5| {
+            spawn_blocking(move || {
+                md5.update(&copy);
+                md5
+            })
+        }));
         let coding = spawn_blocking(move || {
             sums.update(&data);
             let pieces = pieces(&code, key.as_deref(), sealed.as_mut(), id, stripe, &data);
@@ -271,15 +287,11 @@ impl<'a> BlobWriter<'a> {
         Ok(Hashes { md5, sums, sealed })
     }
 
-    async fn write(&mut self, pieces: Vec<Vec<u8>>) -> Result<(), Error> {
-        if let ShardOutput::Inline(shards) = &mut self.output {
-            for (shard, piece) in shards.iter_mut().zip(pieces) {
-                if shard.is_empty() { *shard = piece } else { shard.extend(piece) }
-            }
-            let grown = shards.first().map_or(0, Vec::len);
-            return if grown > INLINE_SHARD_BYTES { self.open_files().await } else { Ok(()) };
-        }
-        self.write_files(pieces).await
+    async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), Error> {
+        let ShardOutput::Inline(stripes) = &mut self.output else { return self.write_files(pieces).await };
+        stripes.push(pieces);
+        let shard_bytes: usize = stripes.iter().map(|pieces| pieces[0].len()).sum();
+        if shard_bytes > INLINE_SHARD_BYTES { self.open_files().await } else { Ok(()) }
     }
 
     /// From now on the shards are files; what was collected in memory is written first.
@@ -290,20 +302,21 @@ impl<'a> BlobWriter<'a> {
         });
         let opened = join_all(opening).await;
         let mut sinks: Vec<_> = opened.into_iter().map(|sink| self.working(sink)).collect();
-        // Parity is read only when a data shard is lost. It would push as many useful bytes out of memory.
-        sinks[self.blob.k.into()..].iter_mut().flatten().for_each(|parity| parity.skip_cache());
-        match std::mem::replace(&mut self.output, ShardOutput::Files(sinks)) {
-            ShardOutput::Inline(kept) if self.stripes > 0 => self.write_files(kept).await,
-            _ => self.check_files(),
+        sinks[self.cached..].iter_mut().flatten().for_each(|sink| sink.skip_cache(self.least_shard_bytes));
+        if let ShardOutput::Inline(stripes) = std::mem::replace(&mut self.output, ShardOutput::Files(sinks)) {
+            for pieces in stripes {
+                self.write_files(pieces).await?;
+            }
         }
+        self.check_files()
     }
 
-    async fn write_files(&mut self, pieces: Vec<Vec<u8>>) -> Result<(), Error> {
+    async fn write_files(&mut self, pieces: Vec<Bytes>) -> Result<(), Error> {
         let ShardOutput::Files(sinks) = &mut self.output else { return Ok(()) };
         let writing = std::mem::take(sinks).into_iter().zip(pieces).enumerate().map(async |(i, (sink, piece))| {
             let mut sink = sink?;
             let slot = slot(&self.blob, i, self.drives.len());
-            Some(with_time_limit(slot, sink.write(piece.into())).await.map(|()| sink))
+            Some(with_time_limit(slot, sink.write(piece)).await.map(|()| sink))
         });
         let written = join_all(writing).await;
         let sinks = written.into_iter().map(|sink| sink.and_then(|sink| self.working(sink))).collect();
@@ -320,9 +333,10 @@ impl<'a> BlobWriter<'a> {
         let (mut shards, mut missing) = (vec![Vec::new(); n], 0u32);
         self.blob.size_bytes = if self.key.is_some() { sealed_bytes(size_bytes) } else { size_bytes };
         match std::mem::replace(&mut self.output, ShardOutput::Inline(Vec::new())) {
-            ShardOutput::Inline(kept) => {
-                for (i, shard) in kept.into_iter().enumerate() {
-                    shards[slot(&self.blob, i, n)].push((self.blob.id, shard.into()));
+            ShardOutput::Inline(mut stripes) => {
+                for i in 0..n {
+                    let shard = joined(stripes.iter_mut().map(|pieces| std::mem::take(&mut pieces[i])).collect());
+                    shards[slot(&self.blob, i, n)].push((self.blob.id, shard));
                 }
             }
             ShardOutput::Files(sinks) => {
@@ -373,7 +387,7 @@ fn pieces(
     blob: Uuid,
     stripe: u64,
     data: &[u8],
-) -> Vec<Vec<u8>> {
+) -> Vec<Bytes> {
     let sealed = key.map(|key| key.seal(stripe * BLOCKS as u64, data));
     if let Some((crc, sealed)) = sealed_crc.zip(sealed.as_ref()) {
         crc.update(sealed);

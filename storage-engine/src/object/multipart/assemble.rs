@@ -3,15 +3,15 @@
 //! Source: Amazon S3 API Reference, CompleteMultipartUpload; User Guide, "Checking object integrity"
 //! (a composite checksum is the checksum of the parts' checksums, with `-N`; the CRC of the whole follows from
 //! the CRCs and lengths of the parts, so that no byte is read again).
-use crate::object::blob::hex;
 use crate::object::document::{DocumentContent, SystemDocument};
 use crate::object::{Conditions, Error, PartRef, UploadChecksum};
 use crate::version::{Guards, Order, Part};
 use crate::wire::Fields;
+use crate::wire::plain::hex;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use crc_fast::CrcAlgorithm;
-use md5::{Digest, Md5};
+use sha2::Digest;
 use std::collections::BTreeMap;
 
 /// Least size of a part that is not the last: 5 MiB.
@@ -52,14 +52,14 @@ pub(super) fn assemble(
         return Err(Error::InvalidPartOrder);
     }
     let mut whole = DocumentContent::default();
-    let mut md5s = Md5::new();
+    let mut md5s = fast_md5::Md5::new();
     for (at, part) in named.iter().enumerate() {
         let content = stored.get(&part.number).map(|d| &d.content).filter(|c| is_named(part, c));
         let content = content.ok_or(Error::InvalidPart(part.number))?;
         if content.size_bytes < PART_BYTES_MIN && at + 1 < named.len() {
             return Err(Error::EntityTooSmall(part.number));
         }
-        md5s.update(unhex(&content.etag).ok_or_else(|| Error::Corrupt(format!("the ETag of part {}", part.number)))?);
+        md5s.update(&unhex(&content.etag).ok_or_else(|| Error::Corrupt(format!("the ETag of part {}", part.number)))?);
         whole.crc64nvme = match at {
             0 => content.crc64nvme,
             _ => crc_fast::checksum_combine(
@@ -189,6 +189,7 @@ fn unhex(text: &str) -> Option<[u8; 16]> {
 mod tests {
     use super::*;
     use crate::version::{Hlc, Origin, VersionId};
+    use md5::Md5;
 
     fn part(body: &[u8]) -> SystemDocument {
         let etag = hex(&Md5::digest(body));

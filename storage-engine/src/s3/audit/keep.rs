@@ -1,11 +1,11 @@
 //! Moves the finished files of the audit log into a bucket, where nobody can delete them before their time.
 use super::AuditLog;
 use crate::config::AuditBucket;
-use crate::object::blob::hex;
 use crate::object::{BodyClaims, Error, NewObject, Objects, Protection};
 use crate::version::guard::{Retention, RetentionMode};
+use crate::wire::plain::hex;
+use fast_md5::Md5;
 use futures::{StreamExt, TryStreamExt};
-use md5::{Digest, Md5};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -94,5 +94,5 @@ async fn digest(path: &Path) -> std::io::Result<([u8; 16], u64)> {
         md5.update(&chunk);
         size_bytes += chunk.len() as u64;
     }
-    Ok((md5.finalize().into(), size_bytes))
+    Ok((md5.finalize(), size_bytes))
 }

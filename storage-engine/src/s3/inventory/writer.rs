@@ -4,15 +4,14 @@ use super::row::{self, Column};
 use super::{ARN, Inventory, KIND};
 use crate::entropy;
 use crate::lifecycle::midnight_after;
-use crate::object::blob::hex;
 use crate::object::list::PAGE_MAX;
 use crate::object::{Error, ListMarker, ListQuery, NewObject, Objects};
 use crate::s3::named;
 use crate::version::Encryption;
+use crate::wire::plain::hex;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::stream::{self, StreamExt};
-use md5::{Digest, Md5};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -146,7 +145,7 @@ impl InventoryWriter {
             encryption: inventory.is_encrypted.then_some(encryption),
             ..NewObject::default()
         };
-        let md5 = hex(&Md5::digest(&bytes));
+        let md5 = hex(&fast_md5::digest(&bytes));
         self.objects.put(to, key, object, stream::iter([Ok(bytes.into())]).boxed()).await.map(|_| md5)
     }
 }

@@ -27,32 +27,41 @@ const CACHED_BLOCKS: usize = 512;
 /// Longer blocks are not kept: one with the record of an upload in thousands of parts has a megabyte.
 const CACHED_BYTES_MAX: u32 = 8 << 10;
 
-/// The files of one index, and what was read from them lately.
+/// The files of one index, and what was read from them lately. Clones share that.
+#[derive(Clone)]
 pub struct RowFiles {
     pub disk: Arc<dyn Disk>,
-    pages: Cache<Page>,
-    blocks: Cache<Vec<u8>>,
+    pages: Arc<Cache<Page>>,
+    blocks: Arc<Cache<Vec<u8>>>,
+    /// Otherwise what the kernel does not have in memory is [`Error::Uncached`].
+    pub may_wait: bool,
 }
 
 impl RowFiles {
     pub fn new(disk: Arc<dyn Disk>) -> Self {
-        RowFiles { disk, pages: Cache::with_slots(CACHED_PAGES), blocks: Cache::with_slots(CACHED_BLOCKS) }
+        let (pages, blocks) = (Cache::with_slots(CACHED_PAGES).into(), Cache::with_slots(CACHED_BLOCKS).into());
+        RowFiles { disk, pages, blocks, may_wait: true }
     }
 
     /// Reads a piece of the file with this number and name, and verifies it.
     pub fn read(&self, number: u64, name: &str, place: Place) -> Result<Vec<u8>, Error> {
         let len = place.len as usize;
-        let mut bytes = self.disk.read_at(name, place.offset.into(), len + 4).map_err(|e| {
-            // A bad sector stays bad; other errors, such as too many open files, may pass.
-            let is_bad = matches!(Errno::from_io_error(&e), Some(Errno::IO | Errno::BADMSG));
-            if is_bad || e.kind() == io::ErrorKind::NotFound { Error::Damaged(name.to_owned()) } else { e.into() }
-        })?;
+        let mut bytes = match self.may_wait {
+            true => self.disk.read_at(name, place.offset.into(), len + 4).map_err(|e| unreadable(name, e))?,
+            false => self.disk.read_cached(name, place.offset.into(), len + 4).ok_or(Error::Uncached)?,
+        };
         match bytes.split_at_checked(len) {
             Some((piece, sum)) if *sum == checksum(number, place.offset, piece) => bytes.truncate(len),
             _ => return Err(Error::Damaged(name.to_owned())),
         }
         Ok(bytes)
     }
+}
+
+/// A bad sector stays bad; other errors, such as too many open files, may pass.
+fn unreadable(name: &str, error: io::Error) -> Error {
+    let is_bad = matches!(Errno::from_io_error(&error), Some(Errno::IO | Errno::BADMSG));
+    if is_bad || error.kind() == io::ErrorKind::NotFound { Error::Damaged(name.to_owned()) } else { error.into() }
 }
 
 /// CRC-32C of a piece, bound to its place so that a piece which lands elsewhere is noticed too.

@@ -125,6 +125,32 @@ fn files_with_many_pages_are_read_and_go_when_their_rows_do() {
 }
 
 #[test]
+fn a_reader_that_may_not_wait_is_told_so_and_harms_nothing() {
+    let disk = Arc::new(MemoryDisk::default());
+    let layers = open(&disk).unwrap();
+    layers.commit(keys(0..3, Some(4))).and_then(|()| layers.save()).unwrap();
+    layers.commit(keys(3..4, Some(4))).unwrap();
+    disk.set_cold(true);
+    let cached = layers.cached().unwrap();
+    assert!(matches!(cached.get(b"k00000001"), Err(Error::Uncached)));
+    assert!(matches!(cached.range(b"k", b"l", 9), Err(Error::Uncached)));
+    assert_eq!(cached.get(b"k00000003").unwrap(), Some(vec![3, 0, 0, 0]), "it is young");
+    assert_eq!(layers.get(b"k00000001").unwrap(), Some(vec![1, 0, 0, 0]));
+    assert_eq!(all(&*cached).len(), 4, "both share what was read");
+    drop(cached);
+    layers.commit(keys(4..5, Some(4))).and_then(|()| layers.save()).unwrap();
+}
+
+#[test]
+fn a_checkpoint_that_cannot_begin_says_so() {
+    let disk = Arc::new(MemoryDisk::default());
+    let layers = open(&disk).unwrap();
+    disk.set_free(Some(0));
+    layers.commit(keys(0..1, Some(4))).unwrap();
+    assert_eq!((layers.save_soon(), layers.save_soon()), (true, false));
+}
+
+#[test]
 fn a_flipped_bit_is_an_error_and_the_index_does_not_open_again() {
     let disk = Arc::new(MemoryDisk::default());
     let layers = open(&disk).unwrap();

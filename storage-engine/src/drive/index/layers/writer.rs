@@ -1,5 +1,5 @@
 //! [`IndexWriter`]: the thread that writes full layers to files and merges runs. It alone changes the folder of an index.
-use super::file::{FileWriter, RowFile};
+use super::file::{FileWriter, RowFile, RowFiles};
 use super::merge::Merge;
 use super::run::Run;
 use super::young::Layer;
@@ -15,6 +15,7 @@ const NICE: i32 = 5;
 
 pub struct IndexWriter {
     shared: Arc<SharedRows>,
+    files: RowFiles,
     /// The oldest first.
     runs: Vec<Run>,
     /// The number of the manifest that counts; zero: there is none.
@@ -34,10 +35,11 @@ pub struct IndexWriter {
 }
 
 impl IndexWriter {
-    pub fn new(shared: Arc<SharedRows>, manifest: u64, runs: Vec<Run>) -> Self {
+    pub fn new(shared: Arc<SharedRows>, files: RowFiles, manifest: u64, runs: Vec<Run>) -> Self {
         let (merges, replaced) = (Vec::new(), Vec::new());
         IndexWriter {
             shared,
+            files,
             runs,
             manifest,
             number: manifest,
@@ -58,7 +60,7 @@ impl IndexWriter {
         if let Err(error) = ended {
             if let Error::Damaged(_) = error {
                 // Without a manifest the next open makes the index anew.
-                drop(self.shared.files.disk.remove(&manifest::name(self.manifest)));
+                drop(self.files.disk.remove(&manifest::name(self.manifest)));
             }
             self.shared.fail(error);
         }
@@ -105,7 +107,7 @@ impl IndexWriter {
     /// Writes a layer as the newest run, and takes it out of memory.
     fn write(&mut self, layer: &Layer) -> Result<(), Error> {
         let number = self.next_number();
-        let mut file = FileWriter::new(&self.shared.files, number);
+        let mut file = FileWriter::new(&self.files, number);
         layer.rows_from(&[]).try_for_each(|(name, value)| file.add(name, value))?;
         self.runs.push(Run { files: file.finish()?.map(Arc::new).into_iter().collect(), from: Vec::new() });
         (self.is_stuck, self.has_frozen) = (false, true);
@@ -115,7 +117,7 @@ impl IndexWriter {
     fn merge(&mut self) -> Result<(), Error> {
         let number = self.next_number();
         let Some(merge) = self.merges.last() else { return Ok(()) };
-        match merge.step(&mut self.runs, &self.shared.files, number, self.shared.sizes.file_bytes) {
+        match merge.step(&mut self.runs, &self.files, number, self.shared.sizes.file_bytes) {
             Ok(is_done) => {
                 self.merges.pop_if(|_| is_done);
                 self.publish()
@@ -134,8 +136,8 @@ impl IndexWriter {
     fn publish(&mut self) -> Result<(), Error> {
         self.has_news = true;
         let number = self.next_number();
-        manifest::store(&self.shared.files, number, &self.runs)?;
-        self.shared.files.disk.remove(&manifest::name(std::mem::replace(&mut self.manifest, number)))?;
+        manifest::store(&self.files, number, &self.runs)?;
+        self.files.disk.remove(&manifest::name(std::mem::replace(&mut self.manifest, number)))?;
         let runs = self.runs.iter().rev().filter(|run| !run.files.is_empty()).cloned().collect();
         let has_frozen = std::mem::take(&mut self.has_frozen);
         let mut state = self.shared.state();
@@ -154,7 +156,7 @@ impl IndexWriter {
     fn remove_replaced(&mut self) {
         for file in self.replaced.extract_if(.., |file| Arc::strong_count(file) == 1) {
             // If this fails, the next open removes it.
-            drop(self.shared.files.disk.remove(&file.name));
+            drop(self.files.disk.remove(&file.name));
         }
     }
 }

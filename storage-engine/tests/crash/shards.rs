@@ -1,0 +1,97 @@
+//! Large shards: those in files of their own, through the kernel's cache and past it, and those that the log takes without a copy.
+use super::*;
+use std::os::unix::fs::MetadataExt;
+use storage_engine::drive::ShardSink;
+use storage_engine::drive::shard::{ShardFiles, shard_name};
+use storage_engine::drive::state::DriveState;
+
+const BLOB: Uuid = Uuid::from_u128(9);
+/// Of a full stripe over four data drives.
+const PIECE_BYTES: usize = (256 << 10) + 32;
+
+fn content(len: usize) -> Bytes {
+    (0..len).map(|at| (at % 251) as u8).collect()
+}
+
+/// `direct`: the least length of a shard that skips the cache.
+fn sink(disk: Arc<dyn Disk>, direct: Option<usize>) -> Box<dyn ShardSink> {
+    let mut sink = ShardFiles { disk, state: Arc::new(DriveState::new(0, 0, Hlc::ZERO, Hlc::ZERO)) }.create(BLOB);
+    direct.into_iter().for_each(|len| sink.skip_cache(len as u64));
+    sink
+}
+
+async fn write(sink: &mut Box<dyn ShardSink>, mut bytes: Bytes, piece_bytes: usize) -> Result<(), Error> {
+    while !bytes.is_empty() {
+        sink.write(bytes.split_to(piece_bytes.min(bytes.len()))).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_sealed_shard_is_whole_after_a_power_cut_and_takes_no_more_space_than_it_needs() {
+    let sizes = [(1, 1), (512 << 10, 4 << 10), (1_200_000, 1_000), (2_000_001, 87_398), (9_000_000, PIECE_BYTES)];
+    for ((len, piece_bytes), is_direct) in sizes.into_iter().flat_map(|size| [(size, false), (size, true)]) {
+        let (dir, memory, bytes) = (tempfile::tempdir().unwrap(), Arc::new(MemoryDisk::default()), content(len));
+        for disk in [Arc::new(Directory::new(dir.path())) as Arc<dyn Disk>, memory.clone()] {
+            let mut sink = sink(disk, is_direct.then_some(len));
+            write(&mut sink, bytes.clone(), piece_bytes).await.unwrap();
+            sink.seal().await.unwrap();
+        }
+        let path = dir.path().join(shard_name(BLOB));
+        assert!(std::fs::read(&path).unwrap() == bytes, "{len} bytes, direct: {is_direct}");
+        assert!(memory.power_cut(Loss::All).read_at(&shard_name(BLOB), 0, usize::MAX).unwrap() == bytes);
+        assert!(!is_direct || path.metadata().unwrap().blocks() * 512 < len as u64 + (128 << 10), "{len} bytes");
+    }
+}
+
+#[tokio::test]
+async fn a_write_that_fails_after_its_caller_went_on_fails_the_seal() {
+    for direct in [None, Some(2 * PIECE_BYTES)] {
+        let disk = Arc::new(MemoryDisk::default());
+        disk.set_free(Some(0));
+        let mut sink = sink(disk.clone(), direct);
+        write(&mut sink, content(512 << 10), 512 << 10).await.unwrap();
+        // The write has failed once it has made the file. The seal's own write and sync would succeed.
+        while disk.len(&shard_name(BLOB)).unwrap().is_none() {
+            tokio::task::yield_now().await;
+        }
+        disk.set_free(None);
+        assert!(matches!(sink.seal().await, Err(Error::Full { .. })));
+    }
+}
+
+#[tokio::test]
+async fn a_shard_that_is_dropped_amid_a_write_leaves_no_file() {
+    for direct in [None, Some(9 << 20)].repeat(10) {
+        let disk = Arc::new(MemoryDisk::default());
+        let mut sink = sink(disk.clone(), direct);
+        write(&mut sink, content(2 * PIECE_BYTES), PIECE_BYTES).await.unwrap();
+        drop(sink);
+        while Arc::strong_count(&disk) > 1 {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(disk.len(&shard_name(BLOB)).unwrap(), None);
+    }
+}
+
+#[tokio::test]
+async fn large_shards_in_the_log_are_whole_or_absent_after_a_power_cut_at_any_step() {
+    let disk = MemoryDisk::recording();
+    MemoryDrive::format(&disk, 5);
+    let drive = MemoryDrive::open(disk).unwrap();
+    let (begun, sizes) = (drive.disk().steps().len(), [70_000, 10, 65_536, 200_000, 65_535]);
+    let puts = (1..).zip(sizes).map(|(n, bytes)| ask(&drive, "k", put("k", n, bytes)));
+    futures::future::try_join_all(puts).await.unwrap();
+    let steps = drive.disk().steps();
+    for cut in begun..=steps.len() {
+        for loss in [Loss::All, Loss::None, Loss::Torn { sector_bytes: 4_096, seed: cut as u64 }] {
+            let after = MemoryDrive::open(MemoryDisk::after(&steps[..cut], loss)).unwrap();
+            let held = after.read_key(BUCKET, "k").await.unwrap().records.len();
+            assert!(cut < steps.len() || held == sizes.len());
+            for (n, bytes) in (1u8..).zip(sizes).take(held) {
+                let read = after.read_shard(Uuid::from_u128(n.into()), 0..bytes as u64).await.unwrap();
+                assert!(read == vec![n; bytes], "shard {n} after {cut} steps, {loss:?}");
+            }
+        }
+    }
+}
