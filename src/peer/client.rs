@@ -45,6 +45,8 @@ const FAREWELL_MAX: Duration = Duration::from_secs(1);
 /// The most pieces of large versions in flight on one connection: each is in memory as a whole, and has its own
 /// stream.
 const PIECES_AT_ONCE: usize = 4;
+/// The most bytes of small bodies that are being read or wait for the outbox, on one connection.
+const READ_AHEAD_BYTES: usize = 8 << 20;
 /// The most reads under way on one connection: half a MiB each, and no more than the other end lets wait.
 const READS_AT_ONCE: usize = 16;
 
@@ -224,6 +226,7 @@ struct Shared {
     reads: Arc<Semaphore>,
     /// Bytes that may still be sent on this connection before the receiver gives credit back.
     credit: Arc<Semaphore>,
+    read_ahead: Arc<Semaphore>,
     /// One permit per version that may still be in flight.
     slots: Arc<Semaphore>,
     /// Limits streamed bodies in flight. Their windows together leave a quarter of the connection's window free, so
@@ -277,6 +280,7 @@ impl Connection {
             pieces: Semaphore::new(PIECES_AT_ONCE),
             reads: Arc::new(Semaphore::new(READS_AT_ONCE)),
             credit: Arc::new(Semaphore::new(windows.connection_bytes as usize)),
+            read_ahead: Arc::new(Semaphore::new(READ_AHEAD_BYTES)),
             slots: Arc::new(Semaphore::new(windows.streams as usize)),
             bodies: Semaphore::new(turns as usize),
             waiting: Mutex::default(),
@@ -458,13 +462,16 @@ impl Shared {
         slot: OwnedSemaphorePermit,
         may_send: &MaySend,
     ) -> Result<Ack, Error> {
-        // Credit first, so that bodies that are read but not yet sent stay within the window too.
+        // Credit first: a body is only read once it may be sent.
         let credit = self.spend(&self.credit, head_bytes + body.as_ref().map_or(0, |(_, size)| *size)).await?;
+        let read_ahead = self.spend(&self.read_ahead, body.as_ref().map_or(0, |(_, size)| *size)).await?;
         if let Some((body, size)) = body {
             put.body = PutBody::Inline(read_whole(body, size).await.map_err(Error::Body)?);
         }
         let frame = encode(&put)?;
+        drop(put);
         let room = self.outbox.room(&frame).await.map_err(|_| self.gone())?;
+        drop(read_ahead);
         check_owned(may_send)?;
         let (ack, acked) = oneshot::channel();
         let stream = self.register(Waiter::Push { slot, credit: Arc::new(Semaphore::new(0)), ack })?;
@@ -662,6 +669,7 @@ impl Shared {
             }
         }
         self.credit.close();
+        self.read_ahead.close();
         self.slots.close();
         self.bodies.close();
         self.pieces.close();

@@ -301,19 +301,17 @@ impl Session {
         Ok(())
     }
 
-    fn on_put(self: &Arc<Self>, stream: u32, put: Put, cost: usize, leaving: bool) -> Result<(), Ended> {
+    fn on_put(self: &Arc<Self>, stream: u32, mut put: Put, cost: usize, leaving: bool) -> Result<(), Ended> {
         self.charge(cost)?;
-        let (sender, body) = match &put.body {
+        // Taken out, so that the bytes are freed once the store has coded them.
+        let (sender, body) = match std::mem::replace(&mut put.body, PutBody::None) {
             PutBody::Streamed => {
                 let window = Arc::new(Window::new(self.server.settings.windows.stream_bytes));
                 let (tell, pieces) = mpsc::unbounded_channel();
                 let body = ArrivingBody { session: self.clone(), stream, window: window.clone(), pieces, over: false };
                 (Some((tell, window)), Some(body.boxed()))
             }
-            PutBody::Inline(bytes) => {
-                let bytes = bytes.clone();
-                (None, Some(futures::stream::once(async move { Ok(bytes) }).boxed()))
-            }
+            PutBody::Inline(bytes) => (None, Some(futures::stream::once(async move { Ok(bytes) }).boxed())),
             PutBody::None => (None, None),
         };
         {
