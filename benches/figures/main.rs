@@ -3,6 +3,7 @@
 //! Starts `isthmus site` (8 drives, 4+4, in one directory on disk, fsync on) and sends it S3 requests. The client uses
 //! little CPU, because it shares the cores with the server. Prints the figures with their goals and conditions, and
 //! asserts only that every byte read is the byte written.
+mod bare;
 mod client;
 mod conditions;
 mod encryption;
@@ -26,6 +27,7 @@ mod wire;
 use anyhow::Context;
 use clap::{Parser, ValueEnum};
 use conditions::Conditions;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use table::Row;
@@ -88,6 +90,9 @@ struct Args {
     /// How to print the result.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
+    /// Be the bare server at this address; the benchmark starts itself so.
+    #[arg(long, hide = true)]
+    bare: Option<SocketAddr>,
     /// What `cargo bench` passes.
     #[arg(long, hide = true)]
     bench: bool,
@@ -104,6 +109,9 @@ impl Args {
 
 fn main() -> anyhow::Result<()> {
     let args = Args::parse();
+    if let Some(address) = args.bare {
+        return Ok(bare::serve(address)?);
+    }
     // One thread, so that the client takes little from the cores it shares with the servers.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the client")?;
     runtime.block_on(run(&args))
@@ -168,11 +176,12 @@ async fn stores(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
     }
     let sites = sites::start(args, dir, &["solo"]).await?;
     let others = others::Others::start(&dir.join("others"), args.ceph.as_deref()).await?;
-    let (mut rows, mut objects) = (Vec::new(), vec![store::Objects::new(); 1 + others.servers.len()]);
+    let (mut rows, mut objects) = (Vec::new(), vec![store::Objects::new(); 2 + others.servers.len()]);
     for (_, workload) in wanted {
         let ours = store::measure(workload, &sites[0].server, &mut objects[0], args.span(10)).await?;
         rows.push(ours.clone());
-        for (server, objects) in others.servers.iter().zip(&mut objects[1..]) {
+        let bare = others.bare.iter().filter(|_| workload.bytes == store::LARGE);
+        for (server, objects) in others.servers.iter().chain(bare).zip(&mut objects[1..]) {
             rows.push(store::measure(workload, server, objects, args.span(10)).await?.beside(&server.name, &ours));
         }
     }

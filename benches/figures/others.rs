@@ -1,5 +1,5 @@
 //! Starts other stores to be measured beside ours, on the same disk and with their syncs on: MinIO and Garage where they
-//! are on the path, Ceph's gateway where its folder is named.
+//! are on the path, Ceph's gateway where its folder is named, and the bare server.
 use crate::client::{Connection, Server};
 use crate::sites::{ACCESS_KEY, SECRET_KEY, free_ports};
 use anyhow::{Context, ensure};
@@ -20,6 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub struct Others {
     pub servers: Vec<Server>,
+    /// It takes only large objects.
+    pub bare: Option<Server>,
     children: Vec<Child>,
     ceph: Option<PathBuf>,
 }
@@ -47,7 +49,17 @@ impl Others {
         if let Some(folder) = ceph {
             others.ceph(folder).await.context("start Ceph")?;
         }
+        others.bare(dir).await.context("start the bare server")?;
         Ok(others)
+    }
+
+    async fn bare(&mut self, dir: &Path) -> anyhow::Result<()> {
+        let (s3, mut bare) = (free_ports(1)?[0], Command::new(std::env::current_exe()?));
+        let pids = self.spawn(bare.args(["--bare", &s3.to_string()]).current_dir(dir))?;
+        let name = "bare: socket, MD5 and files only".into();
+        self.add(Server { name, s3, access_key: ACCESS_KEY, secret_key: SECRET_KEY, pids }).await?;
+        self.bare = self.servers.pop();
+        Ok(())
     }
 
     async fn minio(&mut self, dir: &Path) -> anyhow::Result<()> {

@@ -31,7 +31,7 @@ pub enum Verb {
 }
 
 pub const SMALL: usize = 4 << 10;
-const LARGE: usize = 64 << 20;
+pub const LARGE: usize = 64 << 20;
 pub const CONNECTIONS: usize = 16;
 /// A prime step reaches all objects, in an order that no cache can predict.
 const STEP: u64 = 2_654_435_761;

@@ -1,0 +1,77 @@
+//! A server that does only what no store can leave out for a large object, to show what the machine allows.
+//!
+//! A PUT is received, hashed with MD5, written twice (as 4+4 does: once through the kernel's cache, once past it) and synced. A GET
+//! is read and sent. There are no signatures, coding, checksums or records.
+use bytes::Bytes;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use storage_engine::drive::disk::{DIRECT_BYTES, Directory, Disk};
+
+/// Bytes that are received and written at a time.
+const PUT_BYTES: usize = 1 << 20;
+/// Bytes that are read and sent at a time: they stay in the processor's cache.
+const GET_BYTES: usize = 256 << 10;
+
+/// Serves from the working directory until the process is killed, with a thread for each connection.
+pub fn serve(address: SocketAddr) -> io::Result<()> {
+    for stream in TcpListener::bind(address)?.incoming() {
+        let stream = stream?;
+        stream.set_nodelay(true)?;
+        // The client reports what goes wrong.
+        std::thread::spawn(move || converse(&stream));
+    }
+    Ok(())
+}
+
+fn converse(mut stream: &TcpStream) -> io::Result<()> {
+    let mut requests = BufReader::new(stream);
+    loop {
+        let lines = requests.by_ref().lines().take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
+        let head: Vec<String> = lines.collect::<io::Result<_>>()?;
+        let Some((method, target)) = head.first().and_then(|line| line.split_once(' ')) else { return Ok(()) };
+        let name: String = target.chars().filter(char::is_ascii_alphanumeric).collect();
+        if method == "GET" {
+            get(&name, stream)?;
+            continue;
+        }
+        let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        let md5 = put(&name, length.unwrap_or(0), &mut requests)?;
+        stream.write_all(format!("HTTP/1.1 200 OK\r\netag: \"{md5:032x}\"\r\ncontent-length: 0\r\n\r\n").as_bytes())?;
+    }
+}
+
+/// `length` is a multiple of [`PUT_BYTES`].
+fn put(name: &str, length: u64, body: &mut impl Read) -> io::Result<u128> {
+    let (disk, second, mut md5) = (Directory::new(Path::new(".")), format!("{name}.second"), fast_md5::Md5::new());
+    let mut buffer = Bytes::from(vec![0; PUT_BYTES + DIRECT_BYTES]);
+    let start = buffer.as_ptr().align_offset(DIRECT_BYTES);
+    disk.expect(&second, 0..length);
+    for at in (0..length).step_by(PUT_BYTES) {
+        let mut empty = buffer.try_into_mut().expect("the last write has ended");
+        body.read_exact(&mut empty[start..start + PUT_BYTES])?;
+        buffer = empty.freeze();
+        let piece = buffer.slice(start..start + PUT_BYTES);
+        md5.update(&piece);
+        disk.write_at(name, at, &piece)?;
+        disk.write_direct(&second, at, &[piece])?;
+    }
+    if length > 0 {
+        disk.sync(name)?;
+        disk.sync(&second)?;
+        disk.sync_folder("")?;
+    }
+    Ok(u128::from_be_bytes(md5.finalize()))
+}
+
+fn get(name: &str, mut stream: &TcpStream) -> io::Result<()> {
+    let (file, mut buffer) = (std::fs::File::open(name)?, vec![0; GET_BYTES]);
+    let length = file.metadata()?.len();
+    stream.write_all(format!("HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n").as_bytes())?;
+    for at in (0..length).step_by(GET_BYTES) {
+        file.read_exact_at(&mut buffer, at)?;
+        stream.write_all(&buffer)?;
+    }
+    Ok(())
+}
