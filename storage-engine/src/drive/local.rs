@@ -395,7 +395,7 @@ impl Drive for LocalDrive {
         if Space::from(self.space()).is_full() {
             return Err(Error::Full { slot: self.slot() });
         }
-        Ok(self.0.files.create(blob))
+        Ok(self.0.files.create(blob).await)
     }
 
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error> {

@@ -26,9 +26,9 @@ pub struct ShardFiles {
 }
 
 impl ShardFiles {
-    /// Begins a shard file.
-    pub fn create(&self, blob: Uuid) -> Box<dyn ShardSink> {
-        Box::new(ShardWriter::new(self.clone(), shard_name(blob)))
+    /// Begins a shard file, once an earlier writer of it has ended.
+    pub async fn create(&self, blob: Uuid) -> Box<dyn ShardSink> {
+        Box::new(ShardWriter::new(self.clone(), blob).await)
     }
 
     /// Reads a range of a shard from the file `name`, which may be a segment of the log.

@@ -3,9 +3,11 @@ use super::listeners::Listeners;
 use super::{Error, Lsn};
 use crate::metrics::{FSYNC_BOUNDS, GROUP_BOUNDS, Histogram};
 use crate::version::Hlc;
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::watch;
+use uuid::Uuid;
 
 /// Why a drive that was closed is offline: the one reason that is no fault.
 pub const CLOSED: &str = "closed";
@@ -21,6 +23,8 @@ pub struct DriveState {
     pub head: watch::Sender<Lsn>,
     /// Readers that wait for changes of a bucket.
     pub listeners: Listeners,
+    /// Blobs whose shard file is being written.
+    pub new_shards: watch::Sender<BTreeSet<Uuid>>,
     /// Bits of the persisted ceiling.
     ceiling: AtomicU64,
     /// Bits of the floor of what may be forgotten.
@@ -40,6 +44,7 @@ impl DriveState {
             folder_lost: AtomicBool::new(false),
             head: watch::Sender::new(head),
             listeners: Listeners::default(),
+            new_shards: watch::Sender::default(),
             ceiling: AtomicU64::new(ceiling.bits()),
             gc_floor: AtomicU64::new(gc_floor.bits()),
             fsync_seconds: Histogram::new(&FSYNC_BOUNDS),

@@ -13,9 +13,13 @@ fn content(len: usize) -> Bytes {
     (0..len).map(|at| (at % 251) as u8).collect()
 }
 
+fn files(disk: Arc<dyn Disk>) -> ShardFiles {
+    ShardFiles { disk, state: Arc::new(DriveState::new(0, 0, Hlc::ZERO, Hlc::ZERO)) }
+}
+
 /// `direct`: the least length of a shard that skips the cache.
-fn sink(disk: Arc<dyn Disk>, direct: Option<usize>) -> Box<dyn ShardSink> {
-    let mut sink = ShardFiles { disk, state: Arc::new(DriveState::new(0, 0, Hlc::ZERO, Hlc::ZERO)) }.create(BLOB);
+async fn sink(disk: Arc<dyn Disk>, direct: Option<usize>) -> Box<dyn ShardSink> {
+    let mut sink = files(disk).create(BLOB).await;
     direct.into_iter().for_each(|len| sink.skip_cache(len as u64));
     sink
 }
@@ -33,7 +37,7 @@ async fn a_sealed_shard_is_whole_after_a_power_cut_and_takes_no_more_space_than_
     for ((len, piece_bytes), is_direct) in sizes.into_iter().flat_map(|size| [(size, false), (size, true)]) {
         let (dir, memory, bytes) = (tempfile::tempdir().unwrap(), Arc::new(MemoryDisk::default()), content(len));
         for disk in [Arc::new(Directory::new(dir.path())) as Arc<dyn Disk>, memory.clone()] {
-            let mut sink = sink(disk, is_direct.then_some(len));
+            let mut sink = sink(disk, is_direct.then_some(len)).await;
             write(&mut sink, bytes.clone(), piece_bytes).await.unwrap();
             sink.seal().await.unwrap();
         }
@@ -49,7 +53,7 @@ async fn a_write_that_fails_after_its_caller_went_on_fails_the_seal() {
     for direct in [None, Some(2 * PIECE_BYTES)] {
         let disk = Arc::new(MemoryDisk::default());
         disk.set_free(Some(0));
-        let mut sink = sink(disk.clone(), direct);
+        let mut sink = sink(disk.clone(), direct).await;
         write(&mut sink, content(512 << 10), 512 << 10).await.unwrap();
         // The write has failed once it has made the file. The seal's own write and sync would succeed.
         while disk.len(&shard_name(BLOB)).unwrap().is_none() {
@@ -64,7 +68,7 @@ async fn a_write_that_fails_after_its_caller_went_on_fails_the_seal() {
 async fn a_shard_that_is_dropped_amid_a_write_leaves_no_file() {
     for direct in [None, Some(9 << 20)].repeat(10) {
         let disk = Arc::new(MemoryDisk::default());
-        let mut sink = sink(disk.clone(), direct);
+        let mut sink = sink(disk.clone(), direct).await;
         write(&mut sink, content(2 * PIECE_BYTES), PIECE_BYTES).await.unwrap();
         drop(sink);
         while Arc::strong_count(&disk) > 1 {
@@ -72,6 +76,26 @@ async fn a_shard_that_is_dropped_amid_a_write_leaves_no_file() {
         }
         assert_eq!(disk.len(&shard_name(BLOB)).unwrap(), None);
     }
+}
+
+#[tokio::test]
+async fn a_shard_that_is_begun_again_is_not_removed_by_its_first_try() {
+    let disk = Arc::new(MemoryDisk::default());
+    let files = files(disk.clone());
+    // The first try is dropped amid a slow sync.
+    disk.set_delay(std::time::Duration::from_millis(300));
+    let mut first = files.create(BLOB).await;
+    write(&mut first, content(20 * PIECE_BYTES), PIECE_BYTES).await.unwrap();
+    drop(first);
+    disk.set_delay(std::time::Duration::ZERO);
+    let mut second = files.create(BLOB).await;
+    write(&mut second, content(20 * PIECE_BYTES), PIECE_BYTES).await.unwrap();
+    second.seal().await.unwrap();
+    drop(files);
+    while Arc::strong_count(&disk) > 1 {
+        tokio::task::yield_now().await;
+    }
+    assert!(disk.read_at(&shard_name(BLOB), 0, usize::MAX).unwrap() == content(20 * PIECE_BYTES));
 }
 
 #[tokio::test]

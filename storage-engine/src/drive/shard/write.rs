@@ -1,7 +1,7 @@
 //! [`ShardWriter`]: a shard on its way into its file.
 //!
 //! While its caller makes the next piece, one write and one sync run on threads that may block.
-use super::ShardFiles;
+use super::{ShardFiles, shard_name};
 use crate::drive::disk::{DIRECT_BYTES, Disk};
 use crate::drive::{Error, ShardSink};
 use async_trait::async_trait;
@@ -10,6 +10,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::task::{JoinHandle, spawn_blocking};
+use uuid::Uuid;
 
 /// After how many bytes a write and a sync are started. The syncs leave little for the seal, which has a time limit.
 struct Pace {
@@ -26,7 +27,6 @@ const DIRECT: Pace = Pace { write_bytes: 512 << 10, sync_bytes: 32 << 20 };
 const AHEAD_BYTES: u64 = 4 << 20;
 
 pub struct ShardWriter {
-    files: ShardFiles,
     file: Arc<NewFile>,
     /// Its least length, if it is written past the kernel's cache.
     direct: Option<u64>,
@@ -41,7 +41,8 @@ pub struct ShardWriter {
 
 /// A file that is removed unless it was sealed, once no job can write to it any more.
 struct NewFile {
-    disk: Arc<dyn Disk>,
+    files: ShardFiles,
+    blob: Uuid,
     name: String,
     is_sealed: AtomicBool,
 }
@@ -53,7 +54,7 @@ struct Job(Option<JoinHandle<io::Result<()>>>);
 impl Job {
     fn start(file: &Arc<NewFile>, work: impl FnOnce(&dyn Disk, &str) -> io::Result<()> + Send + 'static) -> Job {
         let file = file.clone();
-        Job(Some(spawn_blocking(move || work(&*file.disk, &file.name))))
+        Job(Some(spawn_blocking(move || work(&*file.files.disk, &file.name))))
     }
 
     async fn end(&mut self, files: &ShardFiles) -> Result<(), Error> {
@@ -65,10 +66,15 @@ impl Job {
 }
 
 impl ShardWriter {
-    pub fn new(files: ShardFiles, name: String) -> ShardWriter {
-        let file = Arc::new(NewFile { disk: files.disk.clone(), name, is_sealed: AtomicBool::new(false) });
+    pub async fn new(files: ShardFiles, blob: Uuid) -> ShardWriter {
+        // Healing may begin a shard again while the jobs of its last try still run, after which that removes the file.
+        let new_shards = &files.state.new_shards;
+        while !new_shards.send_if_modified(|blobs| blobs.insert(blob)) {
+            drop(new_shards.subscribe().wait_for(|blobs| !blobs.contains(&blob)).await);
+        }
+        let file = Arc::new(NewFile { files, blob, name: shard_name(blob), is_sealed: AtomicBool::new(false) });
         let (waiting, writing, syncing) = Default::default();
-        ShardWriter { files, file, direct: None, waiting, allocated: 0, written: 0, synced: 0, writing, syncing }
+        ShardWriter { file, direct: None, waiting, allocated: 0, written: 0, synced: 0, writing, syncing }
     }
 
     fn waiting_bytes(&self) -> usize {
@@ -105,10 +111,10 @@ impl ShardSink for ShardWriter {
         if self.waiting_bytes() < pace.write_bytes {
             return Ok(());
         }
-        self.writing.end(&self.files).await?;
-        self.files.state.check_online()?;
+        self.writing.end(&self.file.files).await?;
+        self.file.files.state.check_online()?;
         if self.written - self.synced >= pace.sync_bytes {
-            self.syncing.end(&self.files).await?;
+            self.syncing.end(&self.file.files).await?;
             self.synced = self.written;
             self.syncing = Job::start(&self.file, |disk, name| disk.sync(name));
         }
@@ -122,16 +128,16 @@ impl ShardSink for ShardWriter {
 
     /// The shard is durable on return, so that the commit of one record does not wait for the shards of others.
     async fn seal(mut self: Box<Self>) -> Result<(), Error> {
-        self.writing.end(&self.files).await?;
-        self.syncing.end(&self.files).await?;
-        self.files.state.check_online()?;
+        self.writing.end(&self.file.files).await?;
+        self.syncing.end(&self.file.files).await?;
+        self.file.files.state.check_online()?;
         let (at, rest) = (self.written, self.waiting.concat());
         let mut sealing = Job::start(&self.file, move |disk, name| {
             disk.write_at(name, at, &rest)?;
             disk.sync(name)?;
             disk.sync_folder(name.rsplit_once('/').map_or("", |(folder, _)| folder))
         });
-        sealing.end(&self.files).await?;
+        sealing.end(&self.file.files).await?;
         self.file.is_sealed.store(true, Ordering::Release);
         Ok(())
     }
@@ -141,8 +147,9 @@ impl Drop for NewFile {
     fn drop(&mut self) {
         if !self.is_sealed.load(Ordering::Acquire) {
             // If this fails the file is an orphan, which the next open removes.
-            drop(self.disk.remove(&self.name));
+            drop(self.files.disk.remove(&self.name));
         }
+        self.files.state.new_shards.send_modify(|blobs| _ = blobs.remove(&self.blob));
     }
 }
 
