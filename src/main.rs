@@ -10,10 +10,11 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Its settings: buffers of 128 KiB and more share one arena, so that not every thread keeps its own peak of them.
+/// Its settings: buffers of 128 KiB and more share one arena, so that not every thread keeps its own peak of them,
+/// and free memory goes back to the system within a second.
 #[allow(unsafe_code)] // only the name is unsafe: jemalloc looks for a pointer to a C string under it
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static ALLOCATOR_SETTINGS: &[u8; 26] = b"oversize_threshold:131072\0";
+static ALLOCATOR_SETTINGS: &[u8; 46] = b"oversize_threshold:131072,dirty_decay_ms:1000\0";
 
 fn main() -> ExitCode {
     rustls::crypto::aws_lc_rs::default_provider()

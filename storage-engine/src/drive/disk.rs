@@ -15,7 +15,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 /// What direct writes are aligned to, in the file and in memory: the largest sector of usual disks.
 pub const DIRECT_BYTES: usize = 4 << 10;
@@ -96,7 +96,7 @@ fn free_and_total(stat: &rustix::fs::StatVfs) -> (u64, u64) {
 const ASKED_WHOLE: usize = 8 << 10;
 
 /// Zeros written at once.
-static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
+static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; 256 << 10]);
 
 /// Writes zeros. The first write into space that is only allocated changes the extents of the file, and every sync
 /// after such a write would wait for the journal of the file system.

@@ -27,10 +27,10 @@ use s3s::post_policy::PostPolicy;
 use s3s::{Body, S3Error, S3Request, S3Result, s3_error};
 use std::fmt::Write;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
-/// The bytes of stand-ins. All of them share it, so none takes memory.
-static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
+/// The bytes of stand-ins. All of them share it, so none takes memory. As a constant it would stand in the binary.
+static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; 1 << 20]);
 /// Most bytes of fields after the file; they mean nothing.
 const REST_BYTES_MAX: usize = 1 << 20;
 /// Boundary of the form that the codec gets.
