@@ -143,7 +143,8 @@ pub trait Drive: Send + Sync + 'static {
 
     /// Begins this drive's shard of a blob that is too large to travel inside a record.
     async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardSink>, Error>;
-    /// Reads bytes of this drive's shard, from the log or from its file.
+    /// Reads bytes of this drive's shard, from the log or from its file. An empty range asks whether there is one: that waits
+    /// for a writer of the file, which may still remove it.
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error>;
 
     /// Writes a damaged part of this drive's shard again, from `offset` on. The bytes are the same as at first.

@@ -399,6 +399,9 @@ impl Drive for LocalDrive {
     }
 
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error> {
+        if range.is_empty() {
+            self.0.files.until_unwritten(blob).await;
+        }
         let place = self.locate(blob, range.clone()).await?;
         match self.read_at(blob, &place).await {
             // Its segment was freed a moment ago, so it is somewhere else.

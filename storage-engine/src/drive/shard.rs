@@ -31,6 +31,11 @@ impl ShardFiles {
         Box::new(ShardWriter::new(self.clone(), blob).await)
     }
 
+    /// Waits until nobody writes the file of this shard.
+    pub async fn until_unwritten(&self, blob: Uuid) {
+        drop(self.state.new_shards.subscribe().wait_for(|blobs| !blobs.contains(&blob)).await);
+    }
+
     /// Reads a range of a shard from the file `name`, which may be a segment of the log.
     pub fn read(&self, blob: Uuid, name: &str, range: Range<u64>) -> Result<Bytes, Error> {
         let slot = self.state.slot;

@@ -99,6 +99,19 @@ async fn a_shard_that_is_begun_again_is_not_removed_by_its_first_try() {
 }
 
 #[tokio::test]
+async fn a_shard_that_is_about_to_be_removed_does_not_count_as_held() {
+    let drive = MemoryDrive::new(0);
+    let DriveOp::Accept { record, .. } = put("k", 9, 700) else { panic!("a put is an accept") };
+    ask(&drive, "k", DriveOp::Accept { record, shards: Vec::new() }).await.unwrap();
+    // It is dropped amid a slow sync.
+    drive.disk().set_delay(std::time::Duration::from_millis(300));
+    let mut sink = drive.create_shard(BLOB).await.unwrap();
+    write(&mut sink, content(20 * PIECE_BYTES), PIECE_BYTES).await.unwrap();
+    drop(sink);
+    assert!(matches!(drive.read_shard(BLOB, 0..0).await, Err(Error::NoShard { .. })));
+}
+
+#[tokio::test]
 async fn large_shards_in_the_log_are_whole_or_absent_after_a_power_cut_at_any_step() {
     let disk = MemoryDisk::recording();
     MemoryDrive::format(&disk, 5);

@@ -68,9 +68,8 @@ impl Job {
 impl ShardWriter {
     pub async fn new(files: ShardFiles, blob: Uuid) -> ShardWriter {
         // Healing may begin a shard again while the jobs of its last try still run, after which that removes the file.
-        let new_shards = &files.state.new_shards;
-        while !new_shards.send_if_modified(|blobs| blobs.insert(blob)) {
-            drop(new_shards.subscribe().wait_for(|blobs| !blobs.contains(&blob)).await);
+        while !files.state.new_shards.send_if_modified(|blobs| blobs.insert(blob)) {
+            files.until_unwritten(blob).await;
         }
         let file = Arc::new(NewFile { files, blob, name: shard_name(blob), is_sealed: AtomicBool::new(false) });
         let (waiting, writing, syncing) = Default::default();
