@@ -6,7 +6,7 @@
 use super::{Blob, BucketId, Record};
 use crate::version::{Birth, Hlc, MadeBy, Order, Origin, Part, Version, VersionId, VersionKind};
 use crate::wire::Fields;
-use crate::wire::plain::{Plain, hex, put_number, put_sized};
+use crate::wire::plain::{Plain, put_number, put_sized};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -24,6 +24,8 @@ const HAS_BALLOT: u64 = 1 << 4;
 const HAS_TESTED: u64 = 1 << 5;
 const HAS_TRACE: u64 = 1 << 6;
 const FLAGS: u64 = (1 << 7) - 1;
+
+const DIGITS: &[u8; 16] = b"0123456789abcdef";
 
 /// The short form; `None`: the record has something that it cannot say.
 pub fn write(record: &Record) -> Option<Vec<u8>> {
@@ -140,7 +142,7 @@ pub fn read(bytes: &[u8]) -> Option<Record> {
     let id = if has(HAS_ID) { VersionId::from_bytes(rest.array()?) } else { VersionId::NULL };
     let mut birth = Birth::blank(Order { hlc: hlc(rest)?, origin, version_id: id }, VersionKind::Object);
     let size_bytes = rest.number()?;
-    (birth.size_bytes, birth.etag) = (size_bytes, hex(&rest.array::<16>()?));
+    (birth.size_bytes, birth.etag) = (size_bytes, etag(rest.array()?));
     birth.crc64nvme = u64::from_le_bytes(rest.array()?);
     let (blob, first, pending) = (Uuid::from_bytes(rest.array()?), rest.narrow()?, rest.number()?);
     if has(HAS_MAPS) {
@@ -175,6 +177,12 @@ pub fn read(bytes: &[u8]) -> Option<Record> {
 fn md5(etag: &str) -> Option<[u8; 16]> {
     let is_md5 = etag.len() == 32 && etag.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
     Some(u128::from_str_radix(etag, 16).ok().filter(|_| is_md5)?.to_be_bytes())
+}
+
+/// Not by `hex`, whose length is open: that costs each key of a list 5 % more.
+fn etag(md5: [u8; 16]) -> String {
+    let digits = md5.map(|byte| [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
+    str::from_utf8(digits.as_flattened()).expect("digits are ASCII").to_owned()
 }
 
 fn put_map(out: &mut Vec<u8>, map: &BTreeMap<String, String>) {
