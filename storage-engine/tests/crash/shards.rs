@@ -119,6 +119,12 @@ async fn large_shards_in_the_log_are_whole_or_absent_after_a_power_cut_at_any_st
     let (begun, sizes) = (drive.disk().steps().len(), [70_000, 10, 65_536, 200_000, 65_535]);
     let puts = (1..).zip(sizes).map(|(n, bytes)| ask(&drive, "k", put("k", n, bytes)));
     futures::future::try_join_all(puts).await.unwrap();
+    for (n, bytes) in (1u8..).zip(sizes) {
+        assert!(
+            drive.read_shard(Uuid::from_u128(n.into()), 0..bytes as u64).await.unwrap() == vec![n; bytes],
+            "shard {n}"
+        );
+    }
     let steps = drive.disk().steps();
     for cut in begun..=steps.len() {
         for loss in [Loss::All, Loss::None, Loss::Torn { sector_bytes: 4_096, seed: cut as u64 }] {
