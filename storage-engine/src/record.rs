@@ -50,10 +50,15 @@ pub struct Blob {
 }
 
 impl Blob {
+    /// Slot of the drive that holds shard `index` in a set of `drives`.
+    pub fn slot(&self, index: usize, drives: usize) -> usize {
+        (usize::from(self.first) + index) % drives
+    }
+
     /// Whether the shard of this drive is parity.
     pub fn has_parity_on(&self, slot: usize) -> bool {
         let (k, n) = (usize::from(self.k), usize::from(self.k) + usize::from(self.m));
-        (k..n).any(|index| (usize::from(self.first) + index) % n == slot)
+        (k..n).any(|index| self.slot(index, n) == slot)
     }
 }
 

@@ -277,12 +277,8 @@ impl Index {
             let locator = Locator::Log { segment: at.0, offset: at.1 + *offset as u64, len: *len as u32 };
             out.push((rows::shard(*blob), Some(rows::write_locator(&locator))));
         }
-        let (records, shards): (Vec<&Coded>, _) = match &entry.effect {
-            Effect::Put { record, shards } => (vec![record], shards),
-            Effect::Restate { state, shards } => (state.records.iter().map(|(record, _)| record).collect(), shards),
-            Effect::Abort { .. } | Effect::Ack { .. } | Effect::Join { .. } => return,
-        };
-        let blobs = records.into_iter().flat_map(|record| &record.blobs);
+        let shards = entry.effect.shards();
+        let blobs = key::as_they_came(&entry.effect).into_iter().flat_map(|record| &record.blobs);
         for blob in blobs.filter(|b| shards.iter().all(|(id, _)| *id != b.id)) {
             // A second attempt with the same bytes names a blob whose shard may be in the log already.
             out.push((rows::shard_file(blob.id), Some(rows::write_locator(&Locator::File))));

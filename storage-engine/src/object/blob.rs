@@ -10,6 +10,7 @@ mod sealed;
 mod tests;
 mod write;
 
+pub(crate) use digest::hex;
 pub(crate) use rebuild::RebuildError;
 pub(crate) use sealed::{Owner, Sealing, read_parts};
 pub(crate) use write::StoredBody;
@@ -79,9 +80,4 @@ fn task_error(err: JoinError) -> Error {
         Ok(panic) => std::panic::resume_unwind(panic),
         Err(_) => Error::Unavailable("the store is stopping".into()),
     }
-}
-
-/// Slot of the drive that holds shard `index` of `blob` in a set of `drives`.
-fn slot(blob: &Blob, index: usize, drives: usize) -> usize {
-    (usize::from(blob.first) + index) % drives
 }

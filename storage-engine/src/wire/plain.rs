@@ -18,12 +18,6 @@ pub fn put_sized(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Bytes in lower-case hexadecimal, as ETags are written.
-pub fn hex(bytes: &[u8]) -> String {
-    let digits = |byte: &u8| [byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]);
-    String::from_utf8(bytes.iter().flat_map(digits).collect()).expect("digits are ASCII")
-}
-
 /// The bytes that are not read yet. Each method returns `None` if they do not begin with what it reads.
 #[derive(Clone, Copy)]
 pub struct Plain<'a>(pub &'a [u8]);

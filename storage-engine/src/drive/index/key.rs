@@ -178,7 +178,7 @@ pub fn read_versions<'a>(
 }
 
 /// The records that an entry brings, without flags that were set later.
-fn as_they_came(effect: &Effect) -> Vec<&Coded> {
+pub(super) fn as_they_came(effect: &Effect) -> Vec<&Coded> {
     match effect {
         Effect::Put { record, .. } => vec![record],
         Effect::Restate { state, .. } => state.records.iter().map(|(record, _)| record).collect(),

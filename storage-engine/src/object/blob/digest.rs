@@ -76,6 +76,11 @@ impl Checksums {
     }
 }
 
+/// Bytes in lower-case hexadecimal, as ETags are written.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().flat_map(|b| [b >> 4, b & 15]).map(|d| char::from(b"0123456789abcdef"[usize::from(d)])).collect()
+}
+
 /// Compares the checksums of the body with those the client stated, in the head and in the trailer.
 ///
 /// # Errors

@@ -3,7 +3,7 @@
 //! Normally only data shards are read. Where one is missing, unreachable or corrupt, the stripe is decoded from any k
 //! shards. One stripe is read ahead. A range that ends within a stripe reads only the blocks it needs, unless the
 //! stripe must be decoded.
-use super::{INLINE_WORK_BYTES, slot};
+use super::INLINE_WORK_BYTES;
 use crate::drive::{self, Drive};
 use crate::erasure::block::ShardId;
 use crate::erasure::code::Code;
@@ -80,7 +80,7 @@ struct ShardLosses {
 impl BlobReader {
     pub(super) fn new(drives: &[Arc<dyn Drive>], blob: &Blob, missing: u32) -> Self {
         let shards = usize::from(blob.k) + usize::from(blob.m);
-        let lacks = |i: &usize| missing.checked_shr(slot(blob, *i, drives.len()) as u32).unwrap_or(0) & 1 == 1;
+        let lacks = |i: &usize| missing.checked_shr(blob.slot(*i, drives.len()) as u32).unwrap_or(0) & 1 == 1;
         let absent = (0..shards.min(32)).filter(lacks).fold(0, |bits, i| bits | 1 << i);
         BlobReader { drives: drives.to_vec(), blob: blob.clone(), absent: AtomicU32::new(absent) }
     }
@@ -115,7 +115,7 @@ impl BlobReader {
         within: Range<usize>,
     ) -> Result<Vec<Bytes>, drive::Error> {
         let place = erasure::place(&self.blob, slice.stripe, slice.data_bytes, within.clone());
-        let slot = slot(&self.blob, shard, self.drives.len());
+        let slot = self.blob.slot(shard, self.drives.len());
         let index = u8::try_from(shard).expect("Code::new allows no more than 32 shards, k counts in a u8");
         let framed = self.drives[slot].read_shard(self.blob.id, place.on_drive.clone()).await;
         let verified = framed.and_then(|framed| {

@@ -1,6 +1,6 @@
 //! Rebuilds the shard of one drive, or damaged parts of it, from the shards of the others.
 use super::read::BlobReader;
-use super::{INLINE_SHARD_BYTES, INLINE_WORK_BYTES, slot, task_error};
+use super::{INLINE_SHARD_BYTES, INLINE_WORK_BYTES, task_error};
 use crate::drive::{self, Drive, ShardSink};
 use crate::erasure::code::Code;
 use crate::erasure::{self, Slice, piece_bytes};
@@ -73,7 +73,7 @@ impl Inner {
     /// that lack theirs, one bit per slot.
     pub(crate) async fn mend(&self, blob: &Blob, missing: u32, target: &dyn Drive) -> Result<u64, RebuildError> {
         let (slots, target_bit) = (self.drives.len(), 1 << target.slot());
-        let Some(shard) = (0..shards(blob)).find(|shard| slot(blob, *shard, slots) == target.slot()) else {
+        let Some(shard) = (0..shards(blob)).find(|shard| blob.slot(*shard, slots) == target.slot()) else {
             return Ok(0);
         };
         let code = coder(blob)?;
@@ -106,7 +106,7 @@ impl Inner {
     ) -> Result<BytesMut, RebuildError> {
         let code = coder(blob)?;
         let n = self.drives.len();
-        let Some(shard) = (0..shards(blob)).find(|shard| slot(blob, *shard, n) == target) else {
+        let Some(shard) = (0..shards(blob)).find(|shard| blob.slot(*shard, n) == target) else {
             return Ok(BytesMut::new());
         };
         let reader = Arc::new(BlobReader::new(&self.drives, blob, missing | 1 << target));
@@ -161,7 +161,7 @@ impl Inner {
         let k = usize::from(blob.k);
         let Some(other) = (k..pieces.len()).find(|shard| *shard != rebuilt) else { return Ok(()) };
         let place = erasure::place(blob, 0, data_bytes, 0..piece_bytes(data_bytes, k));
-        let drive = &self.drives[slot(blob, other, self.drives.len())];
+        let drive = &self.drives[blob.slot(other, self.drives.len())];
         match drive.read_shard(blob.id, place.on_drive).await {
             Ok(held) if held != pieces[other] => {
                 // A bad block there says nothing about the coding.

@@ -259,6 +259,6 @@ async fn etags_agree_with_another_md5_at_every_edge_of_a_block_and_a_stripe() {
     for len in (0..130).chain([65_536, 65_537, (1 << 20) - 1, 1 << 20, (1 << 20) + 55, (2 << 20) + 56]) {
         let body: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
         let (_, stored) = store.write(&body, BodyClaims::default()).await.unwrap();
-        assert_eq!(stored.etag, crate::wire::plain::hex(&md5::Md5::digest(&body)), "{len} bytes");
+        assert_eq!(stored.etag, hex(&md5::Md5::digest(&body)), "{len} bytes");
     }
 }

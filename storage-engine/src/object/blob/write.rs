@@ -6,7 +6,7 @@
 use super::digest::{self, Checksums};
 use super::read::joined;
 use super::sealed::customer_place;
-use super::{BlobSet, INLINE_SHARD_BYTES, INLINE_WORK_BYTES, Sealing, slot, task_error};
+use super::{BlobSet, INLINE_SHARD_BYTES, INLINE_WORK_BYTES, Sealing, task_error};
 use crate::drive::{self, Drive, ShardSink, Space};
 use crate::entropy;
 use crate::erasure::code::Code;
@@ -18,7 +18,6 @@ use crate::seal::DataKey;
 use crate::seal::block::{PLAIN_BYTES, SEALED_BYTES, sealed_bytes};
 use crate::version::PartSeal;
 use crate::wire::Fields;
-use crate::wire::plain::hex;
 use bytes::{Bytes, BytesMut};
 use crc_fast::CrcAlgorithm;
 use fast_md5::Md5;
@@ -111,7 +110,7 @@ impl Inner {
             }
             None => {}
         }
-        let etag = md5.map(|md5| hex(&md5)).unwrap_or_default();
+        let etag = md5.map(|md5| digest::hex(&md5)).unwrap_or_default();
         Ok(StoredBody { data, size_bytes: reader.received, etag, crc64nvme, checksums, seal })
     }
 
@@ -297,7 +296,7 @@ impl<'a> BlobWriter<'a> {
     /// From now on the shards are files; what was collected in memory is written first.
     async fn open_files(&mut self) -> Result<(), Error> {
         let opening = (0..self.drives.len()).map(|i| {
-            let drive = &self.drives[slot(&self.blob, i, self.drives.len())];
+            let drive = &self.drives[self.blob.slot(i, self.drives.len())];
             with_time_limit(drive.slot(), drive.create_shard(self.blob.id))
         });
         let opened = join_all(opening).await;
@@ -315,7 +314,7 @@ impl<'a> BlobWriter<'a> {
         let ShardOutput::Files(sinks) = &mut self.output else { return Ok(()) };
         let writing = std::mem::take(sinks).into_iter().zip(pieces).enumerate().map(async |(i, (sink, piece))| {
             let mut sink = sink?;
-            let slot = slot(&self.blob, i, self.drives.len());
+            let slot = self.blob.slot(i, self.drives.len());
             Some(with_time_limit(slot, sink.write(piece)).await.map(|()| sink))
         });
         let written = join_all(writing).await;
@@ -336,17 +335,17 @@ impl<'a> BlobWriter<'a> {
             ShardOutput::Inline(mut stripes) => {
                 for i in 0..n {
                     let shard = joined(stripes.iter_mut().map(|pieces| std::mem::take(&mut pieces[i])).collect());
-                    shards[slot(&self.blob, i, n)].push((self.blob.id, shard));
+                    shards[self.blob.slot(i, n)].push((self.blob.id, shard));
                 }
             }
             ShardOutput::Files(sinks) => {
                 let sealing = sinks
                     .into_iter()
                     .enumerate()
-                    .map(async |(i, sink)| Some(with_time_limit(slot(&self.blob, i, n), sink?.seal()).await));
+                    .map(async |(i, sink)| Some(with_time_limit(self.blob.slot(i, n), sink?.seal()).await));
                 for (i, sealed) in join_all(sealing).await.into_iter().enumerate() {
                     if sealed.and_then(|sealed| self.working(sealed)).is_none() {
-                        missing |= 1 << slot(&self.blob, i, n);
+                        missing |= 1 << self.blob.slot(i, n);
                     }
                 }
                 self.check_quorum(n - missing.count_ones() as usize)?;

@@ -3,11 +3,11 @@
 //! Source: Amazon S3 API Reference, CompleteMultipartUpload; User Guide, "Checking object integrity"
 //! (a composite checksum is the checksum of the parts' checksums, with `-N`; the CRC of the whole follows from
 //! the CRCs and lengths of the parts, so that no byte is read again).
+use crate::object::blob::hex;
 use crate::object::document::{DocumentContent, SystemDocument};
 use crate::object::{Conditions, Error, PartRef, UploadChecksum};
 use crate::version::{Guards, Order, Part};
 use crate::wire::Fields;
-use crate::wire::plain::hex;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use crc_fast::CrcAlgorithm;

@@ -1,9 +1,9 @@
 //! Moves the finished files of the audit log into a bucket, where nobody can delete them before their time.
 use super::AuditLog;
 use crate::config::AuditBucket;
+use crate::object::blob::hex;
 use crate::object::{BodyClaims, Error, NewObject, Objects, Protection};
 use crate::version::guard::{Retention, RetentionMode};
-use crate::wire::plain::hex;
 use fast_md5::Md5;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
