@@ -12,7 +12,7 @@
 //!   `pins` says is in use.
 //! - Age: `lifecycle` removes what the rules of a bucket say, or moves its bytes to a `tier`.
 //! - Below them: `ballot` and `join` write a record, `resolve` reads and decides a key, `blob` stores and reads bytes,
-//!   `document` keeps the store's own records; `master_keys` knows which keys may encrypt.
+//!   `document` keeps the store's own records, `turns` spares races about them; `master_keys` knows which keys may encrypt.
 pub(crate) mod apply;
 pub(crate) mod backlog;
 mod backpressure;
@@ -53,6 +53,7 @@ pub(crate) mod tag;
 mod tests;
 mod tier;
 mod troubles;
+mod turns;
 
 pub use apply::Applied;
 pub use body::{Body, BodyClaims};

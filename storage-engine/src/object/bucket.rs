@@ -226,11 +226,30 @@ impl Inner {
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub(crate) async fn open_to_others(&self, bucket: &Bucket) -> Result<(), Error> {
-        let open = |bucket: &mut Bucket| {
-            bucket.is_only_here = false;
+        self.change_bucket_once(bucket, |bucket| std::mem::take(&mut bucket.is_only_here)).await
+    }
+
+    /// Makes a change that many requests may need at the same time, unless it is made. `change` says whether it changed anything.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
+    pub(super) async fn change_bucket_once(
+        &self,
+        bucket: &Bucket,
+        change: fn(&mut Bucket) -> bool,
+    ) -> Result<(), Error> {
+        if !change(&mut bucket.clone()) {
+            return Ok(());
+        }
+        let _turn = self.turns.take(&bucket.name).await;
+        if !change(&mut self.bucket_by_name(&bucket.name).await?) {
+            return Ok(());
+        }
+        let write = |bucket: &mut Bucket| {
+            change(bucket);
             Ok(())
         };
-        if bucket.is_only_here { self.change_bucket(&bucket.name, open).await } else { Ok(()) }
+        self.change_bucket(&bucket.name, write).await
     }
 
     async fn stored_bucket(&self, name: &str) -> Result<StoredBucket, Error> {

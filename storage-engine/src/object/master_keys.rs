@@ -58,10 +58,15 @@ impl Inner {
     /// [`Error::Keys`]: there is none, or it is another one than it was. [`Error::Unavailable`].
     pub(super) async fn admit_master_key(&self, name: &str) -> Result<(), Error> {
         self.keys.check_name(name)?;
-        let held = self.keys.held().clone();
-        if held.known.contains_key(name) {
+        let is_known = || self.keys.held().known.contains_key(name);
+        if is_known() {
             return Ok(());
         }
+        let _turn = self.turns.take(name).await;
+        if is_known() {
+            return Ok(());
+        }
+        let held = self.keys.held().clone();
         let key = held.keys.iter().find(|key| key.name == name);
         let key = key.ok_or_else(|| KeyError::Unknown(name.into()))?;
         let known = self.remembered_with(key).await?;

@@ -7,6 +7,7 @@ use super::lifecycle::KnownLifecycles;
 use super::pins::Pins;
 use super::tier::Tiers;
 use super::troubles::Troubles;
+use super::turns::Turns;
 use super::{Fences, Neighbour};
 use crate::clock::{Clock, ClockDoubt, HlcClock};
 use crate::drive::Drive;
@@ -55,6 +56,8 @@ pub(crate) struct Inner {
     pub(super) backpressure: Backpressure,
     /// What uploads and transfers that ended left behind.
     pub(super) leftovers: Mutex<Vec<Leftover>>,
+    /// For changes that the first request of a kind makes to a document.
+    pub(super) turns: Turns,
     /// Buckets already read.
     pub(crate) buckets: BucketCache,
     /// Their lifecycles, for what clients are told.
@@ -79,6 +82,8 @@ pub(crate) struct Inner {
 /// Bytes that answered requests may still keep in memory for slow drives, in KiB: a drive that hangs costs this much
 /// and no more. What does not fit is dropped; readers and healing catch up on it.
 const STRAGGLERS_KIB: usize = 64 * 1024;
+/// What one such request counts besides its shards.
+const STRAGGLER_KIB: usize = 4;
 /// How long a stop waits for slow drives.
 const SETTLE_MAX: Duration = Duration::from_secs(5);
 
@@ -108,6 +113,7 @@ impl Objects {
             pins: Pins::default(),
             backpressure: Backpressure::default(),
             leftovers: Mutex::default(),
+            turns: Turns::default(),
             buckets: BucketCache::default(),
             lifecycles: KnownLifecycles::default(),
             keys: Keyring::default(),
@@ -241,7 +247,7 @@ impl Inner {
     /// Runs `work` after the request is answered: slow drives, lazy flags. `bytes` is what it keeps in memory.
     /// Nothing may depend on its end: a kill cuts it off like a lost message, and a stop waits only for a while.
     pub(crate) fn background(&self, bytes: usize, work: impl Future<Output = ()> + Send + 'static) {
-        let kib = u32::try_from(1 + bytes / 1024).unwrap_or(u32::MAX);
+        let kib = u32::try_from(STRAGGLER_KIB + bytes / 1024).unwrap_or(u32::MAX);
         let Ok(permit) = self.stragglers.clone().try_acquire_many_owned(kib) else { return };
         #[allow(clippy::disallowed_methods)] // the one spawn of the object layer; bounded by the permit
         tokio::spawn(async move {

@@ -121,3 +121,15 @@ async fn a_delete_that_died_halfway_hinders_nobody() {
         }
     }
 }
+
+#[tokio::test]
+async fn requests_that_all_open_a_bucket_to_others_change_it_once() {
+    let objects = Set::new().start();
+    let bucket = objects.create_bucket("abc", ON).await.unwrap();
+    let before = objects.0.buckets.get("abc").unwrap_err();
+    let opened = futures::future::join_all((0..200).map(|_| objects.0.open_to_others(&bucket))).await;
+    assert!(opened.iter().all(Result::is_ok), "{opened:?}");
+    assert!(!objects.bucket("abc").await.unwrap().is_only_here);
+    assert!(objects.0.buckets.get("abc").is_ok(), "it is cached again");
+    assert_eq!(objects.0.buckets.get("another").unwrap_err(), before + 1, "the cache counts the changes");
+}
