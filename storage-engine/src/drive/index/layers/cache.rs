@@ -4,26 +4,58 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// The number of a file, and of a piece in it.
 pub type PieceId = (u64, u64);
 
-pub struct Cache<T>(Box<[Mutex<Option<(PieceId, Arc<T>)>>]>);
+pub struct Cache<T> {
+    slots: Box<[Mutex<Slot<T>>]>,
+}
+
+struct Slot<T> {
+    held: Option<(PieceId, Arc<T>)>,
+    /// The last piece that was read for this slot and not kept.
+    passed: Option<PieceId>,
+}
 
 impl<T> Cache<T> {
     pub fn with_slots(slots: usize) -> Self {
-        Cache((0..slots).map(|_| Mutex::default()).collect())
+        Cache { slots: (0..slots).map(|_| Mutex::new(Slot { held: None, passed: None })).collect() }
     }
 
-    /// The piece; `read` gets it if it is not here.
+    /// The piece; `read` gets it if it is not here. It pushes another one out only if it is read twice in a row. So scans and
+    /// scattered reads leave hot pieces alone, and use the same few buffers again, which the processor has at hand.
     pub fn get<E>(&self, id: PieceId, read: impl FnOnce() -> Result<T, E>) -> Result<Arc<T>, E> {
-        if let Some((_, piece)) = self.slot(id).as_ref().filter(|(held, _)| *held == id) {
+        let mut slot = self.slot(id);
+        if let Some((_, piece)) = slot.held.as_ref().filter(|(held, _)| *held == id) {
             return Ok(piece.clone());
         }
+        let is_kept = slot.passed.replace(id) == Some(id) || slot.held.is_none();
+        drop(slot);
         let piece = Arc::new(read()?);
-        *self.slot(id) = Some((id, piece.clone()));
+        if is_kept {
+            self.slot(id).held = Some((id, piece.clone()));
+        }
         Ok(piece)
     }
 
-    fn slot(&self, (file, piece): PieceId) -> MutexGuard<'_, Option<(PieceId, Arc<T>)>> {
+    fn slot(&self, (file, piece): PieceId) -> MutexGuard<'_, Slot<T>> {
         // The pieces of one file stand side by side, so that they do not push each other out.
         let at = (file.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) + piece;
-        self.0[at as usize % self.0.len()].lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots[at as usize % self.slots.len()].lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_piece_stays_until_another_is_read_twice_in_a_row() {
+        let (cache, mut read) = (Cache::with_slots(1), Vec::new());
+        for piece in [1, 2, 3, 2, 1, 4, 4, 4, 1] {
+            let found = cache.get((0, piece), || {
+                read.push(piece);
+                Ok::<_, ()>(piece)
+            });
+            assert_eq!(found, Ok(piece.into()));
+        }
+        assert_eq!(read, [1, 2, 3, 2, 4, 4, 1]);
     }
 }
