@@ -143,9 +143,12 @@ pub trait Drive: Send + Sync + 'static {
 
     /// Begins this drive's shard of a blob that is too large to travel inside a record.
     async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardSink>, Error>;
-    /// Reads bytes of this drive's shard, from the log or from its file. An empty range asks whether there is one: that waits
-    /// for a writer of the file, which may still remove it.
+    /// Reads bytes of this drive's shard, from the log or from its file.
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error>;
+    /// The length of this drive's shard. Waits for a writer of its file, which may still remove it.
+    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
+        Err(Error::NoShard { slot: self.slot(), blob })
+    }
 
     /// Writes a damaged part of this drive's shard again, from `offset` on. The bytes are the same as at first.
     async fn mend_shard(&self, blob: Uuid, _offset: u64, _bytes: Bytes) -> Result<(), Error> {

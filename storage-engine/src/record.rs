@@ -128,6 +128,11 @@ pub struct Record {
 }
 
 impl Record {
+    /// A version that is made here is dated by its ballot, unless the clock was ahead. One from another site has its date already.
+    pub fn is_likely_a_replica(&self) -> bool {
+        self.version.birth.as_ref().is_some_and(|birth| birth.order.hlc != self.ballot)
+    }
+
     /// A record of a version without bytes, not yet flagged acked.
     pub fn new(bucket: BucketId, version: Version, ballot: Ballot) -> Self {
         Record {

@@ -367,7 +367,7 @@ impl Committer {
             self.log.sync().map_err(|e| offline("sync the log", &e))?;
             self.state.fsync_seconds.observe(started.elapsed().as_secs_f64());
             self.state.group_records.observe(batch.changes.len() as f64);
-            batch.changes.iter().for_each(|change| self.uncache_parity(change, at));
+            batch.changes.iter().for_each(|change| self.uncache(change, at));
         }
         self.unannounced.extend(batch.changes.iter().map(|change| change.entry.bucket));
         // A batch of acks alone is applied before its sync: the flag only says what other logs hold durably.
@@ -386,11 +386,12 @@ impl Committer {
         Ok(())
     }
 
-    /// Parity is read only when a data shard is lost. It would push as many useful bytes out of memory.
-    fn uncache_parity(&self, change: &EncodedChange, (segment, at): (u64, u64)) {
+    /// Drops large shards from the kernel's cache that nobody is about to read: parity, and those of replicas.
+    fn uncache(&self, change: &EncodedChange, (segment, at): (u64, u64)) {
         let Effect::Put { record, .. } = &change.entry.effect else { return };
         for (id, offset, len) in change.placed.shards.iter().filter(|(.., len)| *len >= LARGE_SHARD_BYTES) {
-            if record.blobs.iter().any(|blob| blob.id == *id && blob.has_parity_on(self.state.slot)) {
+            let is_parity = record.blobs.iter().any(|blob| blob.id == *id && blob.has_parity_on(self.state.slot));
+            if is_parity || record.is_likely_a_replica() {
                 self.disk.uncache(&log::name(segment), at + *offset as u64..at + (offset + len) as u64);
             }
         }

@@ -19,6 +19,8 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 /// What direct writes are aligned to, in the file and in memory: the largest sector of usual disks.
 pub const DIRECT_BYTES: usize = 4 << 10;
+/// The longest read for which the kernel is asked whether it has every byte in memory.
+pub const SHORT_READ_BYTES: usize = 64 << 10;
 
 /// The files of one drive. Names are relative, with `/`; a missing folder is made on the first write.
 pub trait Disk: Send + Sync + 'static {
@@ -29,6 +31,7 @@ pub trait Disk: Send + Sync + 'static {
     /// At most `len` bytes from `offset`, fewer only at the end of the file.
     fn read_at(&self, name: &str, offset: u64, len: usize) -> io::Result<Vec<u8>>;
     /// Exactly `len` bytes from `offset`, if that probably needs no waiting for the disk. After `None` [`read_at`](Disk::read_at) knows more.
+    /// Only a [short](SHORT_READ_BYTES) read may be tried again: of a long one the first try fetches just the byte that stands for all.
     fn read_cached(&self, name: &str, offset: u64, len: usize) -> Option<Vec<u8>> {
         self.read_at(name, offset, len).ok().filter(|bytes| bytes.len() == len)
     }
@@ -91,9 +94,9 @@ fn free_and_total(stat: &rustix::fs::StatVfs) -> (u64, u64) {
     (stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize)
 }
 
-/// The longest read for which the kernel is asked whether it has every byte in memory.
+/// The longest read that is made on an async thread although its file system cannot tell whether it will wait.
 #[cfg(target_os = "linux")]
-const ASKED_WHOLE: usize = 8 << 10;
+const BLIND_READ_BYTES: usize = 8 << 10;
 
 /// Zeros written at once.
 static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; 256 << 10]);
@@ -230,13 +233,13 @@ impl Disk for Directory {
     fn read_cached(&self, name: &str, offset: u64, len: usize) -> Option<Vec<u8>> {
         use rustix::io::{ReadWriteFlags, preadv2};
         // This call needs zeroed memory, which is dear for long reads. Their last byte stands for all, as files are read ahead.
-        let asked = if len <= ASKED_WHOLE { len } else { 1 };
+        let asked = if len <= SHORT_READ_BYTES { len } else { 1 };
         let (file, mut bytes, at) = (self.handle(name, false).ok()?, vec![0; asked], offset + (len - asked) as u64);
         match preadv2(&*file, &mut [io::IoSliceMut::new(&mut bytes)], at, ReadWriteFlags::NOWAIT) {
             Ok(read) if read == len => return Some(bytes),
             Ok(read) if read == asked => {}
             // This file system cannot tell. A hop to another thread for every short read costs more than an occasional wait.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) if asked == len => {}
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) if len <= BLIND_READ_BYTES => {}
             _ => return None,
         }
         self.read_at(name, offset, len).ok().filter(|bytes| bytes.len() == len)

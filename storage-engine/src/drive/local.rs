@@ -4,7 +4,7 @@
 //! itself. It decides nothing about records: the committer does, by the rules of `quorum/participant.rs`.
 use super::commit::{CommitJob, CommitMessage, Committer, KeyCache, Promises, weight};
 use super::count::{BucketCounts, Count};
-use super::disk::Disk;
+use super::disk::{Disk, SHORT_READ_BYTES};
 use super::floor::FloorMessage;
 use super::index::table::RowTable;
 use super::index::{self, Index, Locator};
@@ -32,6 +32,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::task::yield_now;
 use uuid::Uuid;
 
 /// Room in the queue to the committer, in units of 4 KiB and one per request: at most 4 MiB of shards wait per drive.
@@ -39,7 +40,10 @@ const QUEUE_ROOM: u32 = 1_024;
 const ROOM_BYTES: usize = 4 << 10;
 /// Reads up to this size run on the async thread if the kernel has the bytes in memory: a piece of a stripe over four data
 /// drives is copied in less time than a hop to another thread takes. Longer ones would hold the thread up.
-const READ_INLINE: u64 = 260 << 10;
+const READ_INLINE: usize = 260 << 10;
+/// How often a short read looks into memory before it moves to another thread. The first look makes the kernel fetch the bytes, and
+/// on a busy store they have often come once the other tasks had their turn.
+const LOOKS_IN_MEMORY: usize = 4;
 /// A reader of the feed that is at most this many log records behind reads on the async thread: such recent changes
 /// are usually in memory, and a hop to another thread for each drive would cost more.
 const TAIL_INLINE: Lsn = 32;
@@ -212,10 +216,13 @@ impl LocalDrive {
         read: impl Fn(&Index) -> Result<T, index::Error> + Send + 'static,
     ) -> Result<T, Error> {
         self.state().check_online()?;
-        match read(&self.0.cached) {
-            Err(index::Error::Uncached) => self.wait_for_index(read).await,
-            found => found.map_err(|e| self.corrupt(&e)),
+        for _ in 0..LOOKS_IN_MEMORY {
+            match read(&self.0.cached) {
+                Err(index::Error::Uncached) => yield_now().await,
+                found => return found.map_err(|e| self.corrupt(&e)),
+            }
         }
+        self.wait_for_index(read).await
     }
 
     /// Reads rows on a thread that may block.
@@ -346,10 +353,13 @@ impl LocalDrive {
     }
 
     async fn read_at(&self, blob: Uuid, (name, range): &(String, Range<u64>)) -> Result<Bytes, Error> {
-        if range.end - range.start <= READ_INLINE
-            && let Some(bytes) = self.0.files.disk.read_cached(name, range.start, (range.end - range.start) as usize)
-        {
-            return Ok(bytes.into());
+        let len = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
+        let looks = if len <= SHORT_READ_BYTES { LOOKS_IN_MEMORY } else { usize::from(len <= READ_INLINE) };
+        for _ in 0..looks {
+            match self.0.files.disk.read_cached(name, range.start, len) {
+                Some(bytes) => return Ok(bytes.into()),
+                None => yield_now().await,
+            }
         }
         let (name, range) = (name.clone(), range.clone());
         self.0.files.blocking(move |files| files.read(blob, &name, range)).await
@@ -399,9 +409,6 @@ impl Drive for LocalDrive {
     }
 
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error> {
-        if range.is_empty() {
-            self.0.files.until_unwritten(blob).await;
-        }
         let place = self.locate(blob, range.clone()).await?;
         match self.read_at(blob, &place).await {
             // Its segment was freed a moment ago, so it is somewhere else.
@@ -409,6 +416,15 @@ impl Drive for LocalDrive {
                 self.read_at(blob, &self.locate(blob, range).await?).await
             }
             read => read,
+        }
+    }
+
+    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
+        self.0.files.until_unwritten(blob).await;
+        match self.look_up(move |index| index.locate(blob)).await? {
+            None => Err(Error::NoShard { slot: self.slot(), blob }),
+            Some(Locator::Log { len, .. }) => Ok(len.into()),
+            Some(Locator::File) => self.0.files.blocking(move |files| files.len(blob)).await,
         }
     }
 
@@ -454,6 +470,10 @@ impl Drive for LocalDrive {
         from: Option<Hlc>,
         limit: usize,
     ) -> Result<OlderVersions, Error> {
+        let view = self.read_newest(bucket, key, &[]).await?;
+        if view.rest.is_none() {
+            return Ok(OlderVersions { view, through: None });
+        }
         let key = key.to_owned();
         let OlderVersions { view, through } =
             self.wait_for_index(move |index| index.load_older(bucket, &key, from, limit)).await?;

@@ -186,6 +186,9 @@ impl Drive for MemoryDrive {
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error> {
         self.reachable()?.read_shard(blob, range).await
     }
+    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
+        self.reachable()?.shard_bytes(blob).await
+    }
     async fn mend_shard(&self, blob: Uuid, offset: u64, bytes: Bytes) -> Result<(), Error> {
         self.reachable()?.mend_shard(blob, offset, bytes).await
     }

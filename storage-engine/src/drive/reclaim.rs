@@ -46,8 +46,7 @@ impl LocalDrive {
         Ok(match held.first().filter(|_| !held.contains(&BlobRow::Owner)) {
             Some(BlobRow::Shard(Locator::Log { len, .. })) => u64::from(*len),
             Some(BlobRow::Shard(Locator::File)) => {
-                let len = self.files().blocking(move |files| files.disk.len(&shard_name(blob))).await;
-                len.ok().flatten().unwrap_or(0)
+                self.files().blocking(move |files| files.len(blob)).await.unwrap_or(0)
             }
             Some(BlobRow::Owner) | None => 0,
         })

@@ -36,6 +36,14 @@ impl ShardFiles {
         drop(self.state.new_shards.subscribe().wait_for(|blobs| !blobs.contains(&blob)).await);
     }
 
+    /// The length of the file of a shard.
+    pub fn len(&self, blob: Uuid) -> Result<u64, Error> {
+        let slot = self.state.slot;
+        let len = self.disk.len(&shard_name(blob));
+        len.map_err(|e| Error::Corrupt { slot, what: format!("shard {blob} ({e})") })?
+            .ok_or(Error::NoShard { slot, blob })
+    }
+
     /// Reads a range of a shard from the file `name`, which may be a segment of the log.
     pub fn read(&self, blob: Uuid, name: &str, range: Range<u64>) -> Result<Bytes, Error> {
         let slot = self.state.slot;
@@ -57,12 +65,15 @@ impl ShardFiles {
         written.and_then(|()| self.disk.sync_folder(folder)).map_err(|e| self.write_failed(&e))
     }
 
-    /// Runs `work` on a thread that may block.
+    /// Runs `work` on a thread that may block, once the drive has one free.
     pub async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&Self) -> T + Send + 'static) -> T {
         let files = self.clone();
-        tokio::task::spawn_blocking(move || work(&files))
-            .await
-            .expect("a panic ends the process, the runtime outlives its drives")
+        let thread = self.state.threads.clone().acquire_owned().await.expect("it is never closed");
+        let work = move || {
+            let _held_until_the_end = thread;
+            work(&files)
+        };
+        tokio::task::spawn_blocking(work).await.expect("a panic ends the process, the runtime outlives its drives")
     }
 
     /// The error for a failed write: a full disk does no harm, anything else takes the drive offline.

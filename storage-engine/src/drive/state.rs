@@ -4,13 +4,16 @@ use super::{Error, Lsn};
 use crate::metrics::{FSYNC_BOUNDS, GROUP_BOUNDS, Histogram};
 use crate::version::Hlc;
 use std::collections::BTreeSet;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use tokio::sync::watch;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{Semaphore, watch};
 use uuid::Uuid;
 
 /// Why a drive that was closed is offline: the one reason that is no fault.
 pub const CLOSED: &str = "closed";
+
+/// Most threads that read for one drive at a time. Each takes about half a MiB, and a drive that hangs must not get all of them.
+const THREADS_MAX: usize = 16;
 
 /// The state of an open drive.
 pub struct DriveState {
@@ -25,6 +28,8 @@ pub struct DriveState {
     pub listeners: Listeners,
     /// Blobs whose shard file is being written.
     pub new_shards: watch::Sender<BTreeSet<Uuid>>,
+    /// One permit for each thread that may wait for the drive, besides those that write its log and its shard files.
+    pub threads: Arc<Semaphore>,
     /// Bits of the persisted ceiling.
     ceiling: AtomicU64,
     /// Bits of the floor of what may be forgotten.
@@ -45,6 +50,7 @@ impl DriveState {
             head: watch::Sender::new(head),
             listeners: Listeners::default(),
             new_shards: watch::Sender::default(),
+            threads: Arc::new(Semaphore::new(THREADS_MAX)),
             ceiling: AtomicU64::new(ceiling.bits()),
             gc_floor: AtomicU64::new(gc_floor.bits()),
             fsync_seconds: Histogram::new(&FSYNC_BOUNDS),

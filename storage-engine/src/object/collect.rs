@@ -213,7 +213,7 @@ impl Collector {
             // The shard goes when its tombstone is packed. Then only this note of it is left.
             Some(bucket) if bucket.keeps_purged() => {
                 bucket.packed_through.is_some()
-                    && matches!(drive.read_shard(blob, 0..0).await, Err(crate::drive::Error::NoShard { .. }))
+                    && matches!(drive.shard_bytes(blob).await, Err(crate::drive::Error::NoShard { .. }))
             }
             Some(_) => {
                 let needs = join_all(self.objects.drives().iter().map(|drive| drive.needs_blob(blob))).await;

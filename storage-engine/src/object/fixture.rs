@@ -134,6 +134,10 @@ impl Drive for Mortal {
         self.spend()?;
         self.drive.read_shard(blob, range).await
     }
+    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, drive::Error> {
+        self.spend()?;
+        self.drive.shard_bytes(blob).await
+    }
     fn health(&self) -> DriveStatus {
         self.drive.health()
     }

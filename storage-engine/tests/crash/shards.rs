@@ -108,7 +108,7 @@ async fn a_shard_that_is_about_to_be_removed_does_not_count_as_held() {
     let mut sink = drive.create_shard(BLOB).await.unwrap();
     write(&mut sink, content(20 * PIECE_BYTES), PIECE_BYTES).await.unwrap();
     drop(sink);
-    assert!(matches!(drive.read_shard(BLOB, 0..0).await, Err(Error::NoShard { .. })));
+    assert!(matches!(drive.shard_bytes(BLOB).await, Err(Error::NoShard { .. })));
 }
 
 #[tokio::test]
@@ -137,4 +137,33 @@ async fn large_shards_in_the_log_are_whole_or_absent_after_a_power_cut_at_any_st
             }
         }
     }
+}
+
+#[tokio::test]
+async fn a_drive_keeps_few_threads_however_many_wait_for_it() {
+    let disk = Arc::new(MemoryDisk::default());
+    disk.write_at("slow", 0, b"bytes").unwrap();
+    disk.set_delay(std::time::Duration::from_millis(5));
+    let (files, busy) = (files(disk), Arc::new(()));
+    let work = (0..100).map(|_| {
+        let busy = Arc::downgrade(&busy);
+        files.blocking(move |files| {
+            let _counted = busy.upgrade();
+            files.disk.sync("slow").unwrap();
+            busy.strong_count() - 1
+        })
+    });
+    assert!(futures::future::join_all(work).await.into_iter().all(|at_once| at_once <= 16));
+}
+
+#[tokio::test]
+async fn the_length_of_a_shard_is_what_the_drive_has_of_it() {
+    let drive = MemoryDrive::new(0);
+    let DriveOp::Accept { record, .. } = put("k", 9, 700) else { panic!("a put is an accept") };
+    ask(&drive, "k", DriveOp::Accept { record, shards: Vec::new() }).await.unwrap();
+    assert!(matches!(drive.shard_bytes(BLOB).await, Err(Error::NoShard { .. })));
+    drive.disk().write_at(&shard_name(BLOB), 0, &[9; 300]).unwrap();
+    ask(&drive, "k", put("k", 10, 700)).await.unwrap();
+    assert_eq!(drive.shard_bytes(BLOB).await.unwrap(), 300);
+    assert_eq!(drive.shard_bytes(Uuid::from_u128(10)).await.unwrap(), 700);
 }

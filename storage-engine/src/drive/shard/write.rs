@@ -7,6 +7,7 @@ use crate::drive::{Error, ShardSink};
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -83,22 +84,30 @@ impl ShardWriter {
     /// Starts to write what waits.
     fn start_write(&mut self) {
         let (at, len, mut parts) = (self.written, self.waiting_bytes(), std::mem::take(&mut self.waiting));
-        let Some(least_bytes) = self.direct else {
+        if self.direct.is_none() {
             self.written += len as u64;
             self.writing = Job::start(&self.file, move |disk, name| {
                 disk.write_parts(name, at, &parts.iter().map(|part| &part[..]).collect::<Vec<_>>())
             });
             return;
-        };
+        }
         self.waiting.push(take_end(&mut parts, len % DIRECT_BYTES));
         self.written += (len - len % DIRECT_BYTES) as u64;
-        let ahead = at..least_bytes.min(at + AHEAD_BYTES);
-        let ahead = (self.allocated < self.written && self.written < ahead.end).then_some(ahead);
-        self.allocated = ahead.as_ref().map_or(self.allocated, |ahead| ahead.end);
+        let ahead = self.allocate_from(at);
         self.writing = Job::start(&self.file, move |disk, name| {
             ahead.into_iter().for_each(|ahead| disk.expect(name, ahead));
             disk.write_direct(name, at, &parts)
         });
+    }
+
+    /// The space to allocate before a direct write that begins here. `None`: it has its space, or nothing follows it.
+    fn allocate_from(&mut self, at: u64) -> Option<Range<u64>> {
+        let end = self.direct?.min(at + AHEAD_BYTES);
+        if self.written <= self.allocated || end <= self.written {
+            return None;
+        }
+        self.allocated = end;
+        Some(at..end)
     }
 }
 
@@ -128,6 +137,11 @@ impl ShardSink for ShardWriter {
     /// The shard is durable on return, so that the commit of one record does not wait for the shards of others.
     async fn seal(mut self: Box<Self>) -> Result<(), Error> {
         self.writing.end(&self.file.files).await?;
+        if self.direct.is_some() && self.waiting_bytes() >= DIRECT_BYTES {
+            self.file.files.state.check_online()?;
+            self.start_write();
+            self.writing.end(&self.file.files).await?;
+        }
         self.syncing.end(&self.file.files).await?;
         self.file.files.state.check_online()?;
         let (at, rest) = (self.written, self.waiting.concat());

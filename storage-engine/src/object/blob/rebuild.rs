@@ -33,11 +33,6 @@ fn coder(blob: &Blob) -> Result<Arc<Code>, RebuildError> {
     code.map(Arc::new).map_err(|e| RebuildError::Source(Error::Corrupt(e.to_string())))
 }
 
-/// Whether a drive has a shard to its end. A process that was killed while it healed leaves the beginning of one.
-async fn holds(drive: &dyn Drive, blob: Uuid, len: u64) -> bool {
-    drive.read_shard(blob, 0..0).await.is_ok() && drive.read_shard(blob, len.saturating_sub(1)..len).await.is_ok()
-}
-
 impl Inner {
     /// Gives a drive its shards of these blobs, where it lacks them. Returns those that are small enough to travel inside
     /// the record; the others are files there. `missing`: drives that lack theirs, one bit per slot.
@@ -50,7 +45,8 @@ impl Inner {
         let (mut inline, mut inline_bytes) = (Vec::new(), 0);
         for blob in blobs {
             let len = erasure::shard_bytes(blob.size_bytes, blob.stripe_bytes, blob.k.max(1).into()) as usize;
-            if holds(target, blob.id, len as u64).await {
+            // A process that was killed while it healed leaves the beginning of a file.
+            if target.shard_bytes(blob.id).await.is_ok_and(|held| held >= len as u64) {
                 continue;
             }
             inline_bytes += len;

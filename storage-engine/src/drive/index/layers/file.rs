@@ -10,7 +10,7 @@ use super::block::{BlockReader, Malformed};
 use super::cache::Cache;
 use super::contents::{Contents, Place};
 use super::filter::{Filter, StemHash};
-use crate::drive::disk::Disk;
+use crate::drive::disk::{Disk, SHORT_READ_BYTES};
 use crate::drive::index::Error;
 use crate::wire::plain::Plain;
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
@@ -33,7 +33,7 @@ pub struct RowFiles {
     pub disk: Arc<dyn Disk>,
     pages: Arc<Cache<Page>>,
     blocks: Arc<Cache<Vec<u8>>>,
-    /// Otherwise what the kernel does not have in memory is [`Error::Uncached`].
+    /// Otherwise what the kernel does not have in memory is [`Error::Uncached`], and so is a long piece.
     pub may_wait: bool,
 }
 
@@ -48,6 +48,7 @@ impl RowFiles {
         let len = place.len as usize;
         let mut bytes = match self.may_wait {
             true => self.disk.read_at(name, place.offset.into(), len + 4).map_err(|e| unreadable(name, e))?,
+            false if len + 4 > SHORT_READ_BYTES => return Err(Error::Uncached),
             false => self.disk.read_cached(name, place.offset.into(), len + 4).ok_or(Error::Uncached)?,
         };
         match bytes.split_at_checked(len) {
