@@ -11,16 +11,18 @@ use super::error::unavailable;
 use super::heal::WriteWatch;
 use super::resolve::{cover, newest};
 use super::{Error, Inner};
+use crate::drive::{self, Drive};
+use crate::entropy;
 use crate::quorum::participant::{DriveOp, DriveReply, DriveRequest, DriveVerdict, KeyView};
 use crate::quorum::reader::{AttemptFate, ReadScope};
 use crate::quorum::writer::{Tally, TallyState};
 use crate::record::{BucketId, Coded, Record};
 use crate::trace::{self, TracedWork};
 use crate::version::{Ballot, Hlc, Order, Version, VersionId};
-use crate::{drive, entropy};
 use futures::future::{BoxFuture, try_join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// Attempts of one write before its client is told to try again. With a pause that doubles up to [`PAUSE_MAX_MILLIS`]
@@ -299,31 +301,19 @@ impl Inner {
     fn finish_in_background(&self, asked: Fanout, record: &Coded, data: &BlobSet, watch: WriteWatch) {
         let acks =
             self.ask_all(record.bucket, record.key(), |_| DriveOp::Ack { version: record.id(), ballot: record.ballot });
-        let (drives, epoch, data, metrics) = (self.drives.clone(), self.epoch(), data.clone(), self.metrics.clone());
-        let record = record.clone();
+        let (drives, epoch, metrics, record) =
+            (self.drives.clone(), self.epoch(), self.metrics.clone(), record.clone());
+        // Only the shards of the drives that have not confirmed stay in memory, and only until those have answered.
+        let data = data.only_for(asked.tally.lacking());
         let bytes: usize = data.shards.iter().flatten().map(|(_, shard)| shard.len()).sum();
         self.background(bytes, async move {
-            let missing = u64::from(record.missing);
-            // It takes the shards along, so that they do not stay in memory until the flags are in.
-            let delivering = async move {
-                let tally = asked.drain_and_count().await;
-                let mut lacking = tally.lacking();
-                for drive in drives.iter().filter(|d| tally.refused(d.slot())) {
-                    let acked = Record { acked: true, ..(*record).clone() };
-                    let op = DriveOp::Insert { record: acked.into(), shards: data.shards_of(drive.slot()) };
-                    let request = DriveRequest { epoch, bucket: record.bucket, key: record.key().to_owned(), op };
-                    match drive.call(request).await {
-                        Ok(reply) => lacking &= !(u64::from(reply.verdict == DriveVerdict::Ok) << drive.slot()),
-                        Err(err) => {
-                            tracing::debug!(drive = drive.slot(), %err, "A drive stays without a decided record until it heals.");
-                        }
-                    }
-                }
-                (tally.lacking(), lacking)
+            let delivering = async {
+                let (tally, data) = (asked.drain_and_count().await, data);
+                let inserted = insert_where_refused(&drives, epoch, &tally, &record, &data).await;
+                (tally.lacking(), tally.lacking() & !inserted)
             };
-            let ((at_first, mut lacking), acks) = futures::join!(delivering, acks.drain_and_count());
-            let unflagged = acks.lacking() & !at_first;
-            lacking |= missing;
+            let ((at_first, lacking), acks) = futures::join!(delivering, acks.drain_and_count());
+            let (lacking, unflagged) = (lacking | u64::from(record.missing), acks.lacking() & !at_first);
             if lacking != 0 {
                 metrics.committed_below_target();
             }
@@ -378,6 +368,27 @@ impl Inner {
         }
         Fanout { calls, epoch, tally, full: 0, refuse_held: false, why: None }
     }
+}
+
+/// Gives a decided record to the drives that refused its attempt. Returns those that took it, one bit per slot.
+async fn insert_where_refused(
+    drives: &[Arc<dyn Drive>],
+    epoch: u64,
+    tally: &Tally,
+    record: &Coded,
+    data: &BlobSet,
+) -> u64 {
+    let mut inserted = 0;
+    for drive in drives.iter().filter(|d| tally.refused(d.slot())) {
+        let op = DriveOp::Insert { record: record.flagged(), shards: data.shards_of(drive.slot()) };
+        match drive.call(DriveRequest { epoch, bucket: record.bucket, key: record.key().to_owned(), op }).await {
+            Ok(reply) => inserted |= u64::from(reply.verdict == DriveVerdict::Ok) << drive.slot(),
+            Err(err) => {
+                tracing::debug!(drive = drive.slot(), %err, "A drive stays without a decided record until it heals.")
+            }
+        }
+    }
+    inserted
 }
 
 enum Prepared {

@@ -1,18 +1,21 @@
 //! Blobs: how a body is stored as shards on the drives and read again.
 //!
 //! `write` hashes and encodes a body and spreads it over the drives; `read` returns it, every block verified; `rebuild`
-//! gives a drive the shard that it lacks; `sealed` opens encrypted blobs; `digest` computes the checksums. A blob means nothing until a record names it: this room commits nothing.
+//! gives a drive the shard that it lacks; `sealed` opens encrypted blobs; `digest` computes the checksums; `unread` decides
+//! what the kernel caches. A blob means nothing until a record names it: this room commits nothing.
 mod digest;
 mod read;
 mod rebuild;
 mod sealed;
 #[cfg(test)]
 mod tests;
+mod unread;
 mod write;
 
 pub(crate) use digest::hex;
 pub(crate) use rebuild::RebuildError;
 pub(crate) use sealed::{Owner, Sealing, read_parts};
+pub(crate) use unread::UnreadBytes;
 pub(crate) use write::StoredBody;
 
 use super::Error;
@@ -30,6 +33,11 @@ const INLINE_WORK_BYTES: usize = 64 << 10;
 /// Shards up to this size are stored inside their record; larger ones get a file of their own
 /// (`storage-engine/README.md`, files).
 const INLINE_SHARD_BYTES: usize = 1 << 20;
+
+/// Whether the shards of so many bytes over `k` data drives are files.
+fn needs_files(size_bytes: u64, k: usize) -> bool {
+    size_bytes > (INLINE_SHARD_BYTES * k) as u64
+}
 
 /// The bytes that a record names: blobs, and the small shards that travel inside the record.
 #[derive(Clone, Debug, Default)]
@@ -67,6 +75,12 @@ impl BlobSet {
     /// quorum of shards: at least k+1 where there are so many drives, one more than a read needs.
     pub(crate) fn can_confirm(&self, slot: usize) -> bool {
         self.fresh.is_none() || self.missing & (1 << slot) == 0
+    }
+    /// The same with the small shards of these drives only, one bit per slot.
+    pub(crate) fn only_for(&self, slots: u64) -> BlobSet {
+        let of = |slot: usize| if slots & (1 << slot) == 0 { Vec::new() } else { self.shards_of(slot) };
+        let shards = (0..self.shards.len()).map(of).collect();
+        BlobSet { blobs: self.blobs.clone(), shards, missing: self.missing, fresh: self.fresh.clone() }
     }
     /// The small shards of one drive.
     pub(crate) fn shards_of(&self, slot: usize) -> Vec<(Uuid, Bytes)> {

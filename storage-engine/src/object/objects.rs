@@ -1,5 +1,6 @@
 //! [`Objects`]: the object layer over one set of drives, and the state its operations share.
 use super::backpressure::Backpressure;
+use super::blob::UnreadBytes;
 use super::bucket::BucketCache;
 use super::collect::Leftover;
 use super::heal::Misses;
@@ -52,6 +53,8 @@ pub(crate) struct Inner {
     pub(super) misses: Misses,
     /// Blobs that are being read or written.
     pub(super) pins: Pins,
+    /// Whether new shard files are worth caching.
+    pub(super) unread: UnreadBytes,
     /// Holds writes back while the collector makes room for them.
     pub(super) backpressure: Backpressure,
     /// What uploads and transfers that ended left behind.
@@ -111,6 +114,7 @@ impl Objects {
             requests: AtomicU64::default(),
             misses,
             pins: Pins::default(),
+            unread: UnreadBytes::default(),
             backpressure: Backpressure::default(),
             leftovers: Mutex::default(),
             turns: Turns::default(),

@@ -3,7 +3,7 @@
 //! Normally only data shards are read. Where one is missing, unreachable or corrupt, the stripe is decoded from any k
 //! shards. One stripe is read ahead. A range that ends within a stripe reads only the blocks it needs, unless the
 //! stripe must be decoded.
-use super::INLINE_WORK_BYTES;
+use super::{INLINE_WORK_BYTES, needs_files};
 use crate::drive::{self, Drive};
 use crate::erasure::block::ShardId;
 use crate::erasure::code::Code;
@@ -40,6 +40,9 @@ impl Inner {
             let within = range.start.saturating_sub(start)..range.end.saturating_sub(start);
             start += blob.size_bytes;
             if within.start < within.end && within.start < blob.size_bytes {
+                if needs_files(blob.size_bytes, blob.k.into()) {
+                    self.unread.note_read(blob.id, self.clock.now_millis());
+                }
                 let source = Arc::new(BlobReader::new(&self.drives, blob, record.missing));
                 slices.push(erasure::slices(blob, within).map(move |slice| (source.clone(), slice)));
             }

@@ -23,6 +23,8 @@ struct Shelf {
     /// Number of bytes after which writing fails. From then on the drive does not answer.
     breaks_after: Option<usize>,
     is_offline: Arc<Mutex<bool>>,
+    /// The last shard was to skip the kernel's cache.
+    skips_cache: Arc<Mutex<bool>>,
 }
 
 struct Sink {
@@ -31,6 +33,7 @@ struct Sink {
     bytes: Vec<u8>,
     breaks_after: Option<usize>,
     held: Arc<Mutex<BTreeMap<Uuid, Vec<u8>>>>,
+    skips_cache: Arc<Mutex<bool>>,
 }
 
 fn offline(slot: usize) -> drive::Error {
@@ -45,6 +48,9 @@ impl ShardSink for Sink {
             true => Err(offline(self.slot)),
             false => Ok(()),
         }
+    }
+    fn skip_cache(&mut self, _: u64) {
+        *self.skips_cache.lock().unwrap() = true;
     }
     async fn seal(self: Box<Self>) -> Result<(), drive::Error> {
         self.held.lock().unwrap().insert(self.blob, self.bytes);
@@ -67,8 +73,9 @@ impl Drive for Shelf {
         Err(offline(self.slot))
     }
     async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardSink>, drive::Error> {
-        let (slot, held) = (self.slot, self.held.clone());
-        Ok(Box::new(Sink { blob, slot, bytes: Vec::new(), breaks_after: self.breaks_after, held }))
+        let (slot, held, skips_cache) = (self.slot, self.held.clone(), self.skips_cache.clone());
+        *skips_cache.lock().unwrap() = false;
+        Ok(Box::new(Sink { blob, slot, bytes: Vec::new(), breaks_after: self.breaks_after, held, skips_cache }))
     }
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, drive::Error> {
         if *self.is_offline.lock().unwrap() {
@@ -100,6 +107,7 @@ impl Drive for Shelf {
 struct Store {
     objects: Objects,
     shelves: Vec<Arc<Shelf>>,
+    clock: Arc<ManualClock>,
 }
 
 fn store(drives: usize, parity: usize, break_at: &[(usize, usize)]) -> Store {
@@ -107,7 +115,8 @@ fn store(drives: usize, parity: usize, break_at: &[(usize, usize)]) -> Store {
     let shelf = |slot| Arc::new(Shelf { slot, breaks_after: breaks_after(slot), ..Shelf::default() });
     let shelves: Vec<_> = (0..drives).map(shelf).collect();
     let drives = shelves.iter().map(|s| s.clone() as Arc<dyn Drive>).collect();
-    Store { objects: Objects::new(drives, parity, Arc::new(ManualClock::at(1)), Origin::new("a")), shelves }
+    let clock = Arc::new(ManualClock::at(1));
+    Store { objects: Objects::new(drives, parity, clock.clone(), Origin::new("a")), shelves, clock }
 }
 
 impl Store {
@@ -261,4 +270,28 @@ async fn etags_agree_with_another_md5_at_every_edge_of_a_block_and_a_stripe() {
         let (_, stored) = store.write(&body, BodyClaims::default()).await.unwrap();
         assert_eq!(stored.etag, hex(&md5::Md5::digest(&body)), "{len} bytes");
     }
+}
+
+#[tokio::test]
+async fn data_shards_are_cached_for_as_long_as_new_ones_are_read() {
+    let (store, large) = (store(3, 1, &[]), vec![7; 3 << 20]);
+    let write = async |body: &[u8], is_replica| {
+        let (record, _) = store.write(body, BodyClaims { is_replica, ..BodyClaims::default() }).await.unwrap();
+        (record, store.shelves.iter().filter(|shelf| !*shelf.skips_cache.lock().unwrap()).count())
+    };
+    store.objects.0.unread.note_write(252 << 20);
+    assert_eq!(write(&large, true).await.1, 0, "a replica");
+    assert_eq!(write(&large, false).await.1, 2);
+    let (old, cached) = write(&large, false).await;
+    assert_eq!((cached, write(&large, false).await.1), (2, 0));
+
+    store.clock.set(300_001);
+    let (small, _) = write(b"small", false).await;
+    for record in [&old, &small] {
+        store.read(record, 0..1).await.unwrap();
+    }
+    let (new, cached) = write(&large, false).await;
+    assert_eq!(cached, 0, "only old and small objects were read");
+    store.read(&new, 0..1).await.unwrap();
+    assert_eq!(write(&large, false).await.1, 2);
 }

@@ -6,7 +6,7 @@
 use super::digest::{self, Checksums};
 use super::read::joined;
 use super::sealed::customer_place;
-use super::{BlobSet, INLINE_SHARD_BYTES, INLINE_WORK_BYTES, Sealing, task_error};
+use super::{BlobSet, INLINE_SHARD_BYTES, INLINE_WORK_BYTES, Sealing, needs_files, task_error};
 use crate::drive::{self, Drive, ShardSink, Space};
 use crate::entropy;
 use crate::erasure::code::Code;
@@ -90,6 +90,9 @@ impl Inner {
         let md5 = hashes.md5.map(Md5::finalize);
         let (crc64nvme, checksums) = hashes.sums.finish();
         let sealed_crc = hashes.sealed.map_or(0, |crc| crc.finalize());
+        if !expect.is_replica && needs_files(reader.received, self.quorum.k) {
+            self.unread.note_write(reader.received);
+        }
         digest::verify(expect, md5, &checksums)?;
         let mut data = writer.finish(reader.received).await?;
         let mut seal = None;
@@ -239,14 +242,13 @@ impl<'a> BlobWriter<'a> {
             blob,
             stripes: 0,
             least_shard_bytes: erasure::shard_bytes(size_hint, STRIPE_BYTES, k),
-            // What a client writes is often read at once, by the replicator if by nobody else. A replica is not, and parity only when
-            // a data shard is lost.
-            cached: if is_replica { 0 } else { k },
+            // Nobody waits for a replica, and parity is read only when a data shard is lost.
+            cached: if !is_replica && inner.unread.expects_reader() { k } else { 0 },
             pin: inner.pins.keep(id),
             output: ShardOutput::Inline(Vec::new()),
             is_full: false,
         };
-        if size_hint > (INLINE_SHARD_BYTES * k) as u64 {
+        if needs_files(size_hint, k) {
             writer.open_files().await?;
         }
         Ok(writer)

@@ -1,0 +1,33 @@
+//! [`UnreadBytes`]: decides whether new shard files pass through the kernel's cache (docs/decisions/kernel-cache.md).
+//!
+//! A replicator reads each new object at once, and some clients do. A backup is not read, and would only push useful bytes out of
+//! memory. So new files are cached for as long as somebody reads new files.
+use std::sync::atomic::{AtomicU64, Ordering};
+use uuid::Uuid;
+
+/// So many bytes are cached in the hope of a reader.
+const UNREAD_BYTES_MAX: u64 = 256 << 20;
+/// A blob counts as new for so long.
+const NEW_SECONDS: u64 = 300;
+
+/// Bytes that clients have written to shard files since a new one was last read.
+#[derive(Default)]
+pub(crate) struct UnreadBytes(AtomicU64);
+
+impl UnreadBytes {
+    /// Whether the next blob is worth caching.
+    pub(super) fn expects_reader(&self) -> bool {
+        self.0.load(Ordering::Relaxed) < UNREAD_BYTES_MAX
+    }
+
+    pub(super) fn note_write(&self, bytes: u64) {
+        self.0.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// The id of a blob says when it was written.
+    pub(super) fn note_read(&self, blob: Uuid, now_millis: u64) {
+        if blob.get_timestamp().is_some_and(|written| written.to_unix().0 + NEW_SECONDS > now_millis / 1000) {
+            self.0.store(0, Ordering::Relaxed);
+        }
+    }
+}
