@@ -31,6 +31,35 @@ async fn a_thousand_small_versions_and_a_large_one_arrive_whole() {
 }
 
 #[tokio::test]
+async fn few_large_bodies_are_stored_at_once_and_small_ones_pass_them() {
+    let (gate, begun) = (Arc::new(Semaphore::new(0)), Arc::new(AtomicUsize::new(0)));
+    let (open, count) = (gate.clone(), begun.clone());
+    let rig = Rig::new(move |incoming: Incoming| {
+        let (open, count) = (open.clone(), count.clone());
+        Box::pin(async move {
+            if incoming.version.key == "large" {
+                count.fetch_add(1, Ordering::Relaxed);
+                drop(open.acquire().await);
+            }
+            drain(incoming).await
+        })
+    })
+    .await;
+    let line = rig.connect().await;
+    let large = join_all((0..12).map(|_| line.push(object("large", 1_000_000))));
+    let small = async {
+        while rig.counters.versions.load(Ordering::Relaxed) < 12 {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(line.push(object("small", 4096)).await.unwrap(), Ack::Applied);
+        assert_eq!(begun.load(Ordering::Relaxed), 8);
+        gate.add_permits(1);
+    };
+    let (acks, ()) = within(async { tokio::join!(large, small) }).await;
+    assert!(acks.into_iter().all(|ack| ack.unwrap() == Ack::Applied));
+}
+
+#[tokio::test]
 async fn versions_without_bytes_and_empty_ones_arrive() {
     let rig = Rig::new(accept_all()).await;
     let line = rig.connect().await;

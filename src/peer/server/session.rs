@@ -36,6 +36,10 @@ const READS_AT_ONCE: usize = 4;
 /// The most reads of one connection that wait or are being answered; a well-behaved peer has a quarter of that under
 /// way.
 const READS_MAX: usize = 64;
+/// The most bytes of whole bodies that the store works on at once, for one connection: each takes three times its size there.
+const STORING_BYTES: usize = 8 << 20;
+/// Smaller bodies do not count, so that they never wait behind large ones.
+const STORING_BYTES_MIN: usize = 64 << 10;
 /// How long sending the last frames may take.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
 /// When to retry a version that came after Goodbye: by then the sender has connected again.
@@ -53,6 +57,7 @@ pub(super) struct Session {
     /// Signals that a stream has ended: a draining connection then checks whether it was the last.
     fewer: Notify,
     receives: Semaphore,
+    storing: Semaphore,
     questions: Semaphore,
     questions_waiting: AtomicUsize,
     /// Separate from questions: a client waits for reads, while comparisons take their time.
@@ -90,6 +95,7 @@ impl Session {
         Arc::new(Session {
             window: Window::new(server.settings.windows.connection_bytes),
             receives: Semaphore::new(server.settings.receives_max),
+            storing: Semaphore::new(STORING_BYTES),
             questions: Semaphore::new(QUESTIONS_AT_ONCE),
             questions_waiting: AtomicUsize::new(0),
             reads: Semaphore::new(READS_AT_ONCE),
@@ -337,6 +343,8 @@ impl Session {
 
     /// Hands one version to the receiver. It runs to its end even if the connection ends: a complete version is kept.
     async fn receive(&self, stream: u32, put: Put, body: Option<Body>, cost: usize) {
+        let bytes = if cost < STORING_BYTES_MIN { 0 } else { cost.min(STORING_BYTES) as u32 };
+        let Ok(_room) = self.storing.acquire_many(bytes).await else { return };
         let Ok(_turn) = self.receives.acquire().await else { return };
         let incoming = Incoming {
             site: self.known.site.clone(),
