@@ -1,6 +1,6 @@
 //! A server that does only what no store can leave out for a large object, to show what the machine allows.
 //!
-//! A PUT is received, hashed with MD5, written twice (as 4+4 does: once through the kernel's cache, once past it) and synced. A GET
+//! A PUT is received, hashed with MD5, written twice (as 4+4 does) past the kernel's cache, and synced. A GET
 //! is read and sent. There are no signatures, coding, checksums or records.
 use bytes::Bytes;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -47,6 +47,7 @@ fn put(name: &str, length: u64, body: &mut impl Read) -> io::Result<u128> {
     let (disk, second, mut md5) = (Directory::new(Path::new(".")), format!("{name}.second"), fast_md5::Md5::new());
     let mut buffer = Bytes::from(vec![0; PUT_BYTES + DIRECT_BYTES]);
     let start = buffer.as_ptr().align_offset(DIRECT_BYTES);
+    disk.expect(name, 0..length);
     disk.expect(&second, 0..length);
     for at in (0..length).step_by(PUT_BYTES) {
         let mut empty = buffer.try_into_mut().expect("the last write has ended");
@@ -54,7 +55,7 @@ fn put(name: &str, length: u64, body: &mut impl Read) -> io::Result<u128> {
         buffer = empty.freeze();
         let piece = buffer.slice(start..start + PUT_BYTES);
         md5.update(&piece);
-        disk.write_at(name, at, &piece)?;
+        disk.write_direct(name, at, std::slice::from_ref(&piece))?;
         disk.write_direct(&second, at, &[piece])?;
     }
     if length > 0 {

@@ -1,4 +1,4 @@
-//! CPU and memory of a process and of the machine, read from /proc. Linux only.
+//! CPU, disk reads and memory of a process and of the machine, read from /proc. Linux only.
 use anyhow::Context;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -14,6 +14,8 @@ pub struct Watch {
     process: f64,
     own: f64,
     machine: f64,
+    /// What the process had read from the disk at the start.
+    read_bytes: f64,
 }
 
 /// CPU time used while a [`Watch`] ran.
@@ -23,6 +25,8 @@ pub struct Used {
     pub cpu_seconds: f64,
     /// CPU used by all other processes (neither this one nor the client), in cores.
     pub others_cores: f64,
+    /// What the process read from the disk, because the kernel did not have it in memory.
+    pub read_bytes: f64,
     /// How long the [`Watch`] ran.
     pub seconds: f64,
 }
@@ -33,14 +37,31 @@ impl Watch {
         // If the reset is not allowed, the peak since the start of the process is shown, which is at least as high.
         pids.iter().for_each(|pid| drop(std::fs::write(format!("/proc/{pid}/clear_refs"), "5")));
         let (process, own) = (cpu_of_all(pids)?, cpu(std::process::id())?);
-        Ok(Watch { pids: pids.into(), at: Instant::now(), process, own, machine: machine()? })
+        Ok(Watch {
+            pids: pids.into(),
+            at: Instant::now(),
+            process,
+            own,
+            machine: machine()?,
+            read_bytes: read_bytes(pids),
+        })
     }
     pub fn stop(&self) -> anyhow::Result<Used> {
         let cpu_seconds = cpu_of_all(&self.pids)? - self.process;
         let others = machine()? - self.machine - cpu_seconds - (cpu(std::process::id())? - self.own);
         let seconds = self.at.elapsed().max(Duration::from_millis(1)).as_secs_f64();
-        Ok(Used { cpu_seconds, others_cores: (others / seconds).max(0.0), seconds })
+        let read_bytes = read_bytes(&self.pids) - self.read_bytes;
+        Ok(Used { cpu_seconds, others_cores: (others / seconds).max(0.0), read_bytes, seconds })
     }
+}
+
+/// Not a number if the kernel does not tell.
+fn read_bytes(pids: &[u32]) -> f64 {
+    let of = |pid: &u32| {
+        let text = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+        text.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse::<f64>().ok())
+    };
+    pids.iter().map(|pid| of(pid).unwrap_or(f64::NAN)).sum()
 }
 
 fn cpu_of_all(pids: &[u32]) -> anyhow::Result<f64> {

@@ -1,7 +1,7 @@
 //! The figures of one store: small and large objects, written, read and listed.
 use crate::Figure;
 use crate::client::{Connection, Server};
-use crate::load::{self, Content, Work};
+use crate::load::{self, Content, Latencies, Work};
 use crate::process::{self, Watch};
 use crate::table::Row;
 use std::cell::Cell;
@@ -24,6 +24,8 @@ pub struct Workload {
 pub enum Verb {
     Put,
     Get,
+    /// Reads each object once, however long that takes. A store that writes past the kernel's cache reads from the disk then.
+    GetEach,
     /// A page of 1,000 keys; keys are counted, not pages.
     List,
     /// HEAD of the bucket: connection, signature and access check, but no drive. No read can be faster.
@@ -34,7 +36,7 @@ pub const SMALL: usize = 4 << 10;
 pub const LARGE: usize = 64 << 20;
 pub const CONNECTIONS: usize = 16;
 /// A prime step reaches all objects, in an order that no cache can predict.
-const STEP: u64 = 2_654_435_761;
+pub const STEP: u64 = 2_654_435_761;
 
 pub const PUT: Workload =
     Workload {
@@ -42,21 +44,18 @@ pub const PUT: Workload =
     };
 pub const GET: Workload = Workload { name: "GET 4 KiB", goal: "≥ 15,000/s, 0.10 ms", verb: Verb::Get, ..PUT };
 pub const LIST: Workload = Workload { name: "LIST, keys", goal: "≥ 400,000/s", verb: Verb::List, ..PUT };
+const PUT_LARGE: Workload =
+    Workload { name: "PUT 64 MiB, 4 connections", goal: "≥ 500 MB/s", bytes: LARGE, connections: 4, ..PUT };
 
-pub const WORKLOADS: [(Figure, Workload); 7] = [
+pub const WORKLOADS: [(Figure, Workload); 8] = [
     (Figure::Put4k, PUT),
     (Figure::Get4k, GET),
     (Figure::Floor, Workload { name: "HEAD of a bucket, asks no drive", goal: "", verb: Verb::Nothing, ..GET }),
     (Figure::GetOne, Workload { name: "GET 4 KiB, 1 connection", goal: "median < 1 ms", connections: 1, ..GET }),
     (Figure::List, LIST),
-    (
-        Figure::Put64m,
-        Workload { name: "PUT 64 MiB, 4 connections", goal: "≥ 500 MB/s", bytes: LARGE, connections: 4, ..PUT },
-    ),
-    (
-        Figure::Get64m,
-        Workload { name: "GET 64 MiB, 4 connections", goal: "≥ 2,500 MB/s", bytes: LARGE, connections: 4, ..GET },
-    ),
+    (Figure::Put64m, PUT_LARGE),
+    (Figure::Get64m, Workload { name: "GET 64 MiB, first time", goal: "", verb: Verb::GetEach, ..PUT_LARGE }),
+    (Figure::Get64m, Workload { name: "GET 64 MiB, again", goal: "≥ 2,500 MB/s", verb: Verb::Get, ..PUT_LARGE }),
 ];
 
 /// How many objects of each size are in the store; they are numbered from 0.
@@ -89,7 +88,7 @@ impl Work for Run {
         let (key, content) = (key(self.bytes, number), self.content.of(number, self.bytes));
         let done = match self.verb {
             Verb::Put => connection.put(&key, content).await.map(|()| 1)?,
-            Verb::Get => connection.get(&key, &content).await.map(|()| 1)?,
+            Verb::Get | Verb::GetEach => connection.get(&key, &content).await.map(|()| 1)?,
             Verb::List => connection.list(&key).await?,
             Verb::Nothing => connection.has("").await?.into(),
         };
@@ -123,7 +122,13 @@ pub async fn measure(
     }
     let run = Run::new(verb, bytes, *known);
     let watch = Watch::start(&server.pids)?;
-    let (mut latencies, took) = load::closed(server, connections, span, run.clone()).await?;
+    let (mut latencies, took) = match verb {
+        Verb::GetEach => {
+            load::counted(server, connections, *known, run.clone()).await?;
+            (Latencies::default(), Duration::from_secs_f64(watch.stop()?.seconds))
+        }
+        _ => load::closed(server, connections, span, run.clone()).await?,
+    };
     let (used, done) = (watch.stop()?, run.done.get());
     if verb == Verb::Put {
         *known += done as u64;

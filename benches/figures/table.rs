@@ -19,6 +19,7 @@ pub struct Row {
     pub p99_ms: Option<f64>,
     /// CPU of the server process, user and system, per operation.
     pub server_cpu_ms_per_operation: Option<f64>,
+    pub disk_read_kib_per_operation: Option<f64>,
     /// Cores that neither the servers nor the client used.
     pub others_cores: Option<f64>,
     pub rss_peak_mib: Option<f64>,
@@ -51,6 +52,7 @@ impl Row {
     }
     pub fn used(mut self, used: Used, operations: usize) -> Row {
         self.server_cpu_ms_per_operation = Some(used.cpu_seconds * 1000.0 / operations.max(1) as f64);
+        self.disk_read_kib_per_operation = Some(used.read_bytes / 1024.0 / operations.max(1) as f64);
         self.others_cores = Some(used.others_cores);
         self
     }
@@ -72,6 +74,7 @@ pub fn text(rows: &[Row]) -> String {
         "p50 ms",
         "p99 ms",
         "CPU ms/op",
+        "disk read KiB/op",
         "RSS peak MiB",
         "RSS MiB",
         "other cores",
@@ -86,6 +89,7 @@ pub fn text(rows: &[Row]) -> String {
             number(row.p50_ms, 2),
             number(row.p99_ms, 2),
             number(row.server_cpu_ms_per_operation, 4),
+            number(row.disk_read_kib_per_operation, 0),
             number(row.rss_peak_mib, 0),
             number(row.rss_mib, 0),
             number(row.others_cores, 2),
