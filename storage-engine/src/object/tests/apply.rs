@@ -92,3 +92,13 @@ async fn what_is_written_here_after_a_replica_sorts_above_it() {
     assert_eq!(next.base, ahead.birth.map(|b| b.order));
     assert_eq!(get(&objects, None).await.expect("the newest"), b"next");
 }
+
+#[tokio::test]
+async fn a_drive_can_tell_a_replica_from_what_a_client_wrote() {
+    let born = born_at_another_site(Versioning::Enabled).await;
+    let (_set, objects) = store(Versioning::Enabled).await;
+    apply(&objects, &born, Some(b"bytes")).await.expect("W");
+    assert!(record(&objects).await.is_likely_a_replica());
+    put(&objects, b"newer").await;
+    assert!(!record(&objects).await.is_likely_a_replica());
+}
