@@ -145,7 +145,7 @@ pub trait Drive: Send + Sync + 'static {
     async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardSink>, Error>;
     /// Reads bytes of this drive's shard, from the log or from its file.
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error>;
-    /// The length of this drive's shard. Waits for a writer of its file, which may still remove it.
+    /// The length of this drive's shard, if its last byte can be read. Waits for a writer of its file, which may still remove it.
     async fn shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
         Err(Error::NoShard { slot: self.slot(), blob })
     }

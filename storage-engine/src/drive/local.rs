@@ -421,11 +421,12 @@ impl Drive for LocalDrive {
 
     async fn shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
         self.0.files.until_unwritten(blob).await;
-        match self.look_up(move |index| index.locate(blob)).await? {
-            None => Err(Error::NoShard { slot: self.slot(), blob }),
-            Some(Locator::Log { len, .. }) => Ok(len.into()),
-            Some(Locator::File) => self.0.files.blocking(move |files| files.len(blob)).await,
-        }
+        let len = match self.look_up(move |index| index.locate(blob)).await? {
+            None => return Err(Error::NoShard { slot: self.slot(), blob }),
+            Some(Locator::Log { len, .. }) => len.into(),
+            Some(Locator::File) => self.0.files.blocking(move |files| files.len(blob)).await?,
+        };
+        self.read_shard(blob, len.saturating_sub(1)..len).await.map(|_| len)
     }
 
     async fn mend_shard(&self, blob: Uuid, offset: u64, bytes: Bytes) -> Result<(), Error> {

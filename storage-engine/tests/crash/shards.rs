@@ -166,4 +166,8 @@ async fn the_length_of_a_shard_is_what_the_drive_has_of_it() {
     ask(&drive, "k", put("k", 10, 700)).await.unwrap();
     assert_eq!(drive.shard_bytes(BLOB).await.unwrap(), 300);
     assert_eq!(drive.shard_bytes(Uuid::from_u128(10)).await.unwrap(), 700);
+    for segment in drive.disk().list("log").unwrap() {
+        drive.disk().remove(&format!("log/{segment}")).unwrap();
+    }
+    assert!(matches!(drive.shard_bytes(Uuid::from_u128(10)).await, Err(Error::NoShard { .. })));
 }

@@ -86,6 +86,10 @@ impl Drive for Shelf {
         let end = shard.len().min(range.end as usize);
         Ok(Bytes::copy_from_slice(&shard[end.min(range.start as usize)..end]))
     }
+    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, drive::Error> {
+        let held = self.held.lock().unwrap().get(&blob).map(|shard| shard.len() as u64);
+        held.ok_or(drive::Error::NoShard { slot: self.slot, blob })
+    }
     async fn read_key(&self, _: BucketId, _: &str) -> Result<KeyView, drive::Error> {
         Err(offline(self.slot))
     }
@@ -294,4 +298,21 @@ async fn data_shards_are_cached_for_as_long_as_new_ones_are_read() {
     assert_eq!(cached, 0, "only old and small objects were read");
     store.read(&new, 0..1).await.unwrap();
     assert_eq!(write(&large, false).await.1, 2);
+}
+
+#[tokio::test]
+async fn a_shard_file_that_was_cut_off_is_rebuilt_and_a_whole_one_is_left_alone() {
+    let store = store(4, 2, &[]);
+    let (record, _) = store.write(&bytes(3_000_000), BodyClaims::default()).await.unwrap();
+    let (target, blob) = (&store.shelves[1], record.blobs[0].id);
+    let rebuilt = async |shard: Vec<u8>| {
+        target.held.lock().unwrap().insert(blob, shard);
+        let inline = store.objects.0.rebuild(&record.blobs, 0, &**target).await.ok();
+        assert_eq!(inline, Some(Vec::new()));
+        target.held.lock().unwrap()[&blob].clone()
+    };
+    let whole = target.held.lock().unwrap()[&blob].clone();
+    assert!(rebuilt(whole[..whole.len() - 1].to_vec()).await == whole);
+    // Only the length is looked at; the scrub finds damage.
+    assert!(rebuilt(vec![0; whole.len()]).await == vec![0; whole.len()]);
 }
