@@ -1,11 +1,29 @@
 //! The only source of randomness: ids, made from random bytes of the operating system.
+use std::cell::RefCell;
 use uuid::Uuid;
+
+/// Random bytes for public ids are fetched this many at a time, which saves a system call for each request.
+const POOL_BYTES: usize = 512;
+
+thread_local! {
+    /// The bytes, and how many of them are not used yet.
+    static POOL: RefCell<([u8; POOL_BYTES], usize)> = const { RefCell::new(([0; POOL_BYTES], 0)) };
+}
+
+/// Random bytes that are no secret. Each is used once.
+fn pooled<const N: usize>() -> [u8; N] {
+    POOL.with_borrow_mut(|(bytes, left)| {
+        if *left < N {
+            (*bytes, *left) = (secret(), POOL_BYTES);
+        }
+        *left -= N;
+        std::array::from_fn(|at| bytes[*left + at])
+    })
+}
 
 /// A UUID of version 7 at `millis`, random below that.
 pub fn id_at(millis: u64) -> Uuid {
-    let mut random = [0u8; 10];
-    getrandom::fill(&mut random).expect("the operating system gives random bytes");
-    uuid::Builder::from_unix_timestamp_millis(millis, &random).into_uuid()
+    uuid::Builder::from_unix_timestamp_millis(millis, &pooled()).into_uuid()
 }
 
 /// The public part of a key: `prefix` and 16 random characters of base 32.
@@ -20,11 +38,14 @@ pub fn secret_key() -> String {
     secret::<32>().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A random UUID, for drives, incarnations and requests.
+/// A random UUID that may be a secret, such as that of a drive or a new key.
 pub fn id() -> Uuid {
-    let mut random = [0u8; 16];
-    getrandom::fill(&mut random).expect("the operating system gives random bytes");
-    uuid::Builder::from_random_bytes(random).into_uuid()
+    uuid::Builder::from_random_bytes(secret()).into_uuid()
+}
+
+/// A random UUID that names a request.
+pub fn request_id() -> Uuid {
+    uuid::Builder::from_random_bytes(pooled()).into_uuid()
 }
 
 /// Random bytes for keys.
@@ -32,4 +53,16 @@ pub fn secret<const N: usize>() -> [u8; N] {
     let mut random = [0u8; N];
     getrandom::fill(&mut random).expect("the operating system gives random bytes");
     random
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn no_id_comes_twice_however_often_the_pool_is_filled() {
+        let ids: BTreeSet<Uuid> = (0..1_000).flat_map(|_| [request_id(), id_at(5)]).collect();
+        assert_eq!(ids.len(), 2_000);
+    }
 }
