@@ -32,8 +32,9 @@ pub struct LogLayout {
 /// stays small. The sync after a step also writes its zeros, which takes some milliseconds.
 const RESERVE_STEP: u64 = 1 << 20;
 
-/// A batch of this size allocates just the space that it needs.
+/// A batch of this size allocates just the pages that it needs. The rest of the last one usually takes its acks.
 const LARGE_BATCH_BYTES: u64 = RESERVE_STEP / 4;
+const PAGE_BYTES: u64 = 4 << 10;
 /// The first step after a large batch. The next large one may come soon, and all its bytes would be written twice.
 const FIRST_STEP: u64 = RESERVE_STEP / 16;
 
@@ -102,7 +103,7 @@ impl CommitLog {
             // Zeros only pay for the many small batches that follow; a large one would overwrite them at once.
             let upto;
             (upto, self.step) = match len >= LARGE_BATCH_BYTES {
-                true => (end, FIRST_STEP),
+                true => (end.next_multiple_of(PAGE_BYTES), FIRST_STEP),
                 false => (end.next_multiple_of(self.step), RESERVE_STEP.min(2 * self.step)),
             };
             self.disk.reserve(&name(self.segment), end..upto).map_err(full)?;
