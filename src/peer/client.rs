@@ -14,7 +14,7 @@ use super::frame::read::ReadAnswer;
 use super::frame::reconcile::Answer;
 use super::frame::{
     FRAME_BYTES_MAX, Frame, Hello, Message, PROTOCOL_VERSION, Put, PutBody, Windows, credit_cost, frame_bytes,
-    on_stream,
+    on_stream, with_room_for,
 };
 use super::{Ack, MaySend, Outgoing, Portion};
 use crate::link::planted::{self, Planted};
@@ -340,12 +340,13 @@ impl Connection {
             version: outgoing.version,
             traceparent: outgoing.traceparent,
             relayed: outgoing.relayed,
-            body: PutBody::None,
+            body: if outgoing.body.is_some() { PutBody::Inline(Bytes::new()) } else { PutBody::None },
             portion: outgoing.portion,
             unknown: Fields::default(),
         };
         let may_send = outgoing.may_send;
-        let head_bytes = credit_cost(&encode(&put)?);
+        let head = encode(&put)?;
+        let head_bytes = credit_cost(&head);
         let half = self.shared.windows.connection_bytes as usize / 2;
         if head_bytes > half {
             return Err(Error::TooLarge { bytes: head_bytes });
@@ -353,10 +354,9 @@ impl Connection {
         match outgoing.body {
             Some(body) if size > INLINE_BYTES_MAX || head_bytes + size as usize > half => {
                 put.body = PutBody::Streamed;
-                self.shared.push_streamed(put, head_bytes, body, slot, &may_send).await
+                Box::pin(self.shared.push_streamed(put, head_bytes, body, slot, &may_send)).await
             }
-            Some(body) => self.shared.push_whole(put, head_bytes, Some((body, size as usize)), slot, &may_send).await,
-            None => self.shared.push_whole(put, head_bytes, None, slot, &may_send).await,
+            body => self.shared.push_whole(head, body.map(|body| (body, size as usize)), slot, &may_send).await,
         }
     }
 
@@ -454,22 +454,25 @@ impl Shared {
         window.clone().acquire_many_owned(cost).await.map_err(|_| self.gone())
     }
 
+    /// `head`: the encoded Put, without the bytes of its body.
     async fn push_whole(
         &self,
-        mut put: Put,
-        head_bytes: usize,
+        head: Bytes,
         body: Option<(Body, usize)>,
         slot: OwnedSemaphorePermit,
         may_send: &MaySend,
     ) -> Result<Ack, Error> {
         // Credit first: a body is only read once it may be sent.
-        let credit = self.spend(&self.credit, head_bytes + body.as_ref().map_or(0, |(_, size)| *size)).await?;
-        let read_ahead = self.spend(&self.read_ahead, body.as_ref().map_or(0, |(_, size)| *size)).await?;
-        if let Some((body, size)) = body {
-            put.body = PutBody::Inline(read_whole(body, size).await.map_err(Error::Body)?);
-        }
-        let frame = encode(&put)?;
-        drop(put);
+        let size = body.as_ref().map_or(0, |(_, size)| *size);
+        let credit = self.spend(&self.credit, credit_cost(&head) + size).await?;
+        let read_ahead = self.spend(&self.read_ahead, size).await?;
+        let frame = match body {
+            Some((body, _)) => {
+                let begun = with_room_for(&head, size).map_err(|_| Error::TooLarge { bytes: FRAME_BYTES_MAX })?;
+                append_whole(begun, body, size).await.map_err(Error::Body)?
+            }
+            None => head,
+        };
         let room = self.outbox.room(&frame).await.map_err(|_| self.gone())?;
         drop(read_ahead);
         check_owned(may_send)?;
@@ -683,16 +686,16 @@ fn check_owned(may_send: &MaySend) -> Result<(), Error> {
     if may_send() { Ok(()) } else { Err(Error::NotOwned) }
 }
 
-/// Reads a body of exactly `size` bytes.
-async fn read_whole(mut body: Body, size: usize) -> Result<Bytes, std::io::Error> {
+/// Completes a frame with a body of exactly `size` bytes.
+async fn append_whole(mut frame: BytesMut, mut body: Body, size: usize) -> Result<Bytes, std::io::Error> {
     let wrong = || std::io::Error::other(format!("the body does not have its {size} bytes"));
-    let mut whole = BytesMut::with_capacity(size);
+    let end = frame.len() + size;
     while let Some(chunk) = body.next().await {
         let chunk = chunk?;
-        if whole.len() + chunk.len() > size {
+        if frame.len() + chunk.len() > end {
             return Err(wrong());
         }
-        whole.extend_from_slice(&chunk);
+        frame.extend_from_slice(&chunk);
     }
-    if whole.len() == size { Ok(whole.freeze()) } else { Err(wrong()) }
+    if frame.len() == end { Ok(frame.freeze()) } else { Err(wrong()) }
 }

@@ -4,7 +4,7 @@
 //! It never decides what a frame means: `peer/client.rs` and `peer/server.rs` do, and only they call it.
 use super::frame::{self, CREDIT_PER_FRAME, Frame, Message, Windows};
 use crate::link::planted::{self, Planted};
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -87,6 +87,8 @@ pub struct Outgoing {
     data: mpsc::UnboundedReceiver<(Bytes, Option<OwnedSemaphorePermit>)>,
     /// Frames taken from the lanes and not yet written; kept if a write is cancelled half way.
     buffer: BytesMut,
+    /// A frame of [`WRITE_BYTES`] or more, which follows the buffer and is not copied into it.
+    large: Bytes,
 }
 
 /// Creates an empty outbox and the writing task's end of it.
@@ -100,6 +102,7 @@ pub fn outbox() -> (Outbox, Outgoing) {
         control_waiting: control_waiting.clone(),
         data: data_rx,
         buffer: BytesMut::with_capacity(2 * WRITE_BYTES),
+        large: Bytes::new(),
     };
     (Outbox { control, control_waiting, data, room }, outgoing)
 }
@@ -157,18 +160,20 @@ impl Outgoing {
     /// [`Ended`]: the connection broke.
     pub async fn write_to<W: AsyncWrite + Unpin>(&mut self, line: &mut W, written: &AtomicU64) -> Result<(), Ended> {
         loop {
-            let first = tokio::select! {
-                biased;
-                Some(bytes) = self.control.recv() => {
-                    self.control_waiting.fetch_sub(1, Ordering::Relaxed);
-                    bytes
-                }
-                Some((bytes, _room)) = self.data.recv() => bytes,
-                else => return Ok(()),
-            };
-            self.buffer.extend_from_slice(&first);
+            if self.unwritten() == 0 {
+                let first = tokio::select! {
+                    biased;
+                    Some(bytes) = self.control.recv() => {
+                        self.control_waiting.fetch_sub(1, Ordering::Relaxed);
+                        bytes
+                    }
+                    Some((bytes, _room)) = self.data.recv() => bytes,
+                    else => return Ok(()),
+                };
+                self.add(first);
+            }
             self.gather();
-            let count = self.buffer.len();
+            let count = self.unwritten();
             self.write_buffer(line).await?;
             written.fetch_add(count as u64, Ordering::Relaxed);
         }
@@ -180,32 +185,41 @@ impl Outgoing {
     /// [`Ended`]: the connection broke.
     pub async fn flush_to<W: AsyncWrite + Unpin>(&mut self, line: &mut W) -> Result<(), Ended> {
         self.gather();
-        while !self.buffer.is_empty() {
+        while self.unwritten() > 0 {
             self.write_buffer(line).await?;
             self.gather();
         }
         Ok(())
     }
 
-    /// Writes and empties the buffer; shrinks it again after a large frame.
+    fn unwritten(&self) -> usize {
+        self.buffer.len() + self.large.len()
+    }
+
+    /// Writes all frames that were taken from the lanes.
     async fn write_buffer<W: AsyncWrite + Unpin>(&mut self, line: &mut W) -> Result<(), Ended> {
-        line.write_all_buf(&mut self.buffer).await?;
+        line.write_all_buf(&mut (&mut self.buffer).chain(&mut self.large)).await?;
         line.flush().await?;
-        self.buffer.clear();
-        if self.buffer.capacity() > 4 * WRITE_BYTES {
-            self.buffer = BytesMut::with_capacity(2 * WRITE_BYTES);
-        }
+        // A consumed `Bytes` keeps its memory until it is dropped.
+        self.large = Bytes::new();
         Ok(())
+    }
+
+    fn add(&mut self, frame: Bytes) {
+        match frame.len() < WRITE_BYTES {
+            true => self.buffer.extend_from_slice(&frame),
+            false => self.large = frame,
+        }
     }
 
     /// Joins waiting frames into the buffer, control frames first, up to [`WRITE_BYTES`] plus one frame.
     fn gather(&mut self) {
-        while self.buffer.len() < WRITE_BYTES {
+        while self.large.is_empty() && self.buffer.len() < WRITE_BYTES {
             if let Ok(bytes) = self.control.try_recv() {
                 self.control_waiting.fetch_sub(1, Ordering::Relaxed);
-                self.buffer.extend_from_slice(&bytes);
+                self.add(bytes);
             } else if let Ok((bytes, _room)) = self.data.try_recv() {
-                self.buffer.extend_from_slice(&bytes);
+                self.add(bytes);
             } else {
                 return;
             }
@@ -239,8 +253,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             if let Some(frame) = Frame::decode(&mut self.buffer)? {
                 return Ok(frame);
             }
+            frame::make_room(&mut self.buffer, READ_BYTES);
             let earlier = planted::has(Planted::HalfReadForgotten).then(|| self.buffer.split());
-            self.buffer.reserve(READ_BYTES);
             let read = tokio::time::timeout_at(self.silent_at, self.line.read_buf(&mut self.buffer));
             let count = read.await.map_err(|_| Ended::Silent)??;
             if let Some(earlier) = earlier {
@@ -257,6 +271,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Reads and drops everything until the other end closes.
     pub async fn discard(&mut self) {
+        self.buffer.reserve(READ_BYTES);
         while self.line.read_buf(&mut self.buffer).await.is_ok_and(|count| count > 0) {
             self.buffer.clear();
         }
@@ -318,4 +333,27 @@ pub fn check(windows: Windows) -> Result<Windows, Ended> {
 /// the next is on its way.
 pub fn data_bytes(windows: Windows) -> usize {
     DATA_BYTES_MAX.min(windows.stream_bytes as usize / 2 - CREDIT_PER_FRAME)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[tokio::test]
+    async fn small_and_large_frames_arrive_in_order_however_often_both_ends_are_interrupted() {
+        let sizes =
+            [3, WRITE_BYTES, 70_000, 1 << 20, 1 << 20, READ_BYTES - 10, READ_BYTES - 11, 0, WRITE_BYTES - 11, 9];
+        let data = |size| Message::Data((0..size).map(|at| (at % 251) as u8).collect());
+        let sent: Vec<Frame> = (1..).zip(sizes).map(|(stream, size)| Frame { stream, message: data(size) }).collect();
+        let ((outbox, mut outgoing), (mut near, far)) = (outbox(), tokio::io::duplex(50_000));
+        sent.iter().for_each(|frame| outbox.data.send((frame.encode().unwrap(), None)).unwrap());
+        let (mut reader, mut arrived) = (FrameReader::new(far, SILENCE_MAX, Arc::default()), Vec::new());
+        for _ in 0..200 {
+            assert_eq!(outgoing.write_to(&mut near, &AtomicU64::new(0)).now_or_never(), None);
+            arrived.extend(reader.next().now_or_never().map(|read| read.unwrap().0));
+            tokio::task::yield_now().await;
+        }
+        assert!(arrived == sent, "{} of {} frames, or other bytes", arrived.len(), sent.len());
+    }
 }

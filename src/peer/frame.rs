@@ -32,10 +32,14 @@ use drill::DrillAsk;
 use minicbor::{Decode, Decoder};
 use read::{ReadAnswer, ReadRequest};
 use reconcile::{Answer, Question};
+use std::ops::Range;
 use storage_engine::wire::{self, Fields};
 
 /// The largest frame, without its length word: it bounds the memory that one frame can take at the receiver.
 pub const FRAME_BYTES_MAX: usize = 8 << 20;
+/// Frames of these sizes get memory of their own, which spares a copy. Longer ones are rare, and their length word alone must
+/// not allocate that much.
+const LARGE_FRAME_BYTES: Range<usize> = (128 << 10)..(2 << 20);
 /// Bytes of the length word.
 const LENGTH_BYTES: usize = 4;
 /// Bytes of type, flags and stream.
@@ -179,23 +183,40 @@ impl Frame {
     /// # Errors
     /// Any [`Error`]: the buffer cannot be used any further.
     pub fn decode(buffer: &mut BytesMut) -> Result<Option<(Frame, usize)>, Error> {
-        let Some((word, rest)) = buffer.split_first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
-        let length = u32::from_be_bytes(*word) as usize;
-        if length > FRAME_BYTES_MAX {
-            return Err(Error::Oversized { bytes: length as u64 });
+        let Some(bytes) = announced(buffer)?.filter(|bytes| *bytes <= buffer.len()) else { return Ok(None) };
+        // A body keeps the memory of its frame, so a frame that shares the buffer with others is copied out.
+        let frame = match LARGE_FRAME_BYTES.contains(&bytes) && bytes == buffer.capacity() {
+            true => std::mem::take(buffer).freeze(),
+            false => Bytes::copy_from_slice(&buffer.split_to(bytes)),
+        };
+        let header = &frame[LENGTH_BYTES..];
+        let (kind, flags) = (header[0], header[1]);
+        let stream = u32::from_be_bytes([header[2], header[3], header[4], header[5]]);
+        let message = Message::parse(kind, flags, &frame.slice(LENGTH_BYTES + HEADER_BYTES..))?;
+        Ok(Some((Frame { stream, message }, credit_cost(&frame))))
+    }
+}
+
+/// The size of the first frame in `buffer`, its length word included; `None`: that word is not complete yet.
+fn announced(buffer: &[u8]) -> Result<Option<usize>, Error> {
+    let Some(word) = buffer.first_chunk() else { return Ok(None) };
+    match u32::from_be_bytes(*word) as usize {
+        length if length > FRAME_BYTES_MAX => Err(Error::Oversized { bytes: length as u64 }),
+        length if length < HEADER_BYTES => Err(Error::Malformed("shorter than a header".into())),
+        length => Ok(Some(LENGTH_BYTES + length)),
+    }
+}
+
+/// Makes room for the next read into a buffer without a complete frame. A large frame gets memory of
+/// exactly its size, which [`Frame::decode`] hands on without a copy.
+pub fn make_room(buffer: &mut BytesMut, read_bytes: usize) {
+    match announced(buffer).ok().flatten().filter(|bytes| LARGE_FRAME_BYTES.contains(bytes)) {
+        None => buffer.reserve(read_bytes),
+        Some(bytes) if bytes == buffer.capacity() => {}
+        Some(bytes) => {
+            let begun = std::mem::replace(buffer, BytesMut::with_capacity(bytes));
+            buffer.extend_from_slice(&begun);
         }
-        if length < HEADER_BYTES {
-            return Err(Error::Malformed("shorter than a header".into()));
-        }
-        if rest.len() < length {
-            return Ok(None);
-        }
-        let frame = buffer.split_to(LENGTH_BYTES + length);
-        let body = &frame[LENGTH_BYTES..];
-        let (kind, flags) = (body[0], body[1]);
-        let stream = u32::from_be_bytes([body[2], body[3], body[4], body[5]]);
-        let message = Message::parse(kind, flags, &body[HEADER_BYTES..])?;
-        Ok(Some((Frame { stream, message }, length - HEADER_BYTES + CREDIT_PER_FRAME)))
     }
 }
 
@@ -203,11 +224,7 @@ impl Frame {
 type Parts<'a> = (u8, u8, Vec<u8>, Option<&'a Bytes>);
 
 fn assemble(stream: u32, (kind, flags, head, raw): Parts<'_>) -> Result<Bytes, Error> {
-    let length = HEADER_BYTES + head.len() + raw.map_or(0, Bytes::len);
-    let word = u32::try_from(length).ok().filter(|_| length <= FRAME_BYTES_MAX);
-    let word = word.ok_or(Error::Oversized { bytes: length as u64 })?;
-    let mut out = BytesMut::with_capacity(LENGTH_BYTES + length);
-    out.put_u32(word);
+    let mut out = begin(HEADER_BYTES + head.len() + raw.map_or(0, Bytes::len))?;
     out.put_u8(kind);
     out.put_u8(flags);
     out.put_u32(stream);
@@ -216,6 +233,25 @@ fn assemble(stream: u32, (kind, flags, head, raw): Parts<'_>) -> Result<Bytes, E
         out.put_slice(raw);
     }
     Ok(out.freeze())
+}
+
+/// The length word of a frame, with room for the rest.
+fn begin(length: usize) -> Result<BytesMut, Error> {
+    let word = u32::try_from(length).ok().filter(|_| length <= FRAME_BYTES_MAX);
+    let word = word.ok_or(Error::Oversized { bytes: length as u64 })?;
+    let mut out = BytesMut::with_capacity(LENGTH_BYTES + length);
+    out.put_u32(word);
+    Ok(out)
+}
+
+/// Copies `encoded`, with its length raised by `raw_bytes`. The caller appends exactly that many.
+///
+/// # Errors
+/// [`Error::Oversized`]: it would be larger than [`FRAME_BYTES_MAX`].
+pub fn with_room_for(encoded: &Bytes, raw_bytes: usize) -> Result<BytesMut, Error> {
+    let mut out = begin(encoded.len() - LENGTH_BYTES + raw_bytes)?;
+    out.put_slice(&encoded[LENGTH_BYTES..]);
+    Ok(out)
 }
 
 /// Moves an encoded frame to another stream: frames are encoded before their stream is known.
@@ -271,11 +307,11 @@ impl Message {
         }
     }
 
-    fn parse(kind: u8, flags: u8, payload: &[u8]) -> Result<Message, Error> {
+    fn parse(kind: u8, flags: u8, payload: &Bytes) -> Result<Message, Error> {
         Ok(match kind {
             kind::HELLO => Message::Hello(Hello::from_fields(Fields::parse(payload)?)?),
             kind::PUT => Message::Put(Box::new(Put::parse(flags, payload)?)),
-            kind::DATA => Message::Data(Bytes::copy_from_slice(payload)),
+            kind::DATA => Message::Data(payload.clone()),
             kind::END => {
                 Fields::parse(payload)?;
                 Message::End { aborted: flags & flag::END_ABORT != 0 }

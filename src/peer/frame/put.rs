@@ -72,10 +72,10 @@ impl Put {
         f
     }
 
-    pub(super) fn parse(flags: u8, payload: &[u8]) -> Result<Self, Error> {
+    pub(super) fn parse(flags: u8, payload: &Bytes) -> Result<Self, Error> {
         let (head, raw) = split_head(payload)?;
         let body = match flags & (flag::PUT_BODY_INLINE | flag::PUT_BODY_STREAMED) {
-            flag::PUT_BODY_INLINE => PutBody::Inline(Bytes::copy_from_slice(raw)),
+            flag::PUT_BODY_INLINE => PutBody::Inline(payload.slice_ref(raw)),
             flag::PUT_BODY_STREAMED if raw.is_empty() => PutBody::Streamed,
             0 if raw.is_empty() => PutBody::None,
             _ => return Err(Error::Malformed("bytes where the flags promise none".into())),

@@ -327,7 +327,8 @@ fn crowded(key: u32, count: usize, value: u8) -> Vec<u8> {
 
 #[test]
 fn a_frame_full_of_empty_values_is_refused_before_they_are_all_read() {
-    let said = |kind, payload: &[u8]| Message::parse(kind, 0, payload).unwrap_err().to_string();
+    let said =
+        |kind, payload: &[u8]| Message::parse(kind, 0, &Bytes::copy_from_slice(payload)).unwrap_err().to_string();
     let millions = FRAME_BYTES_MAX - 64;
     for (kind, key, value) in [(kind::HELLO, 5, 0x60), (kind::HELLO, 4, 0x60)] {
         let why = said(kind, &crowded(key, millions, value));
@@ -387,6 +388,30 @@ fn a_frame_moves_to_another_stream_unchanged() {
 }
 
 #[test]
+fn a_body_may_be_appended_to_the_encoded_put() {
+    let encoded =
+        |body: &'static str| Frame { stream: 7, message: put(PutBody::Inline(body.into())) }.encode().unwrap();
+    let mut frame = with_room_for(&encoded(""), 3).unwrap();
+    frame.extend_from_slice(b"abc");
+    assert_eq!(frame, encoded("abc"));
+    assert!(matches!(with_room_for(&encoded(""), FRAME_BYTES_MAX), Err(Error::Oversized { .. })));
+}
+
+#[test]
+fn only_a_large_body_stays_in_the_memory_that_it_was_read_into() {
+    for (size, stays) in [(100, false), (LARGE_FRAME_BYTES.start, true), (LARGE_FRAME_BYTES.end, false)] {
+        let sent = Frame { stream: 1, message: put(PutBody::Inline(vec![7; size].into())) }.encode().unwrap();
+        let mut line = BytesMut::from(&sent[..20]);
+        make_room(&mut line, 4 << 10);
+        line.extend_from_slice(&sent[20..]);
+        let memory = line.as_ptr_range();
+        let Message::Put(read) = Frame::decode(&mut line).unwrap().unwrap().0.message else { panic!("a Put") };
+        let PutBody::Inline(body) = read.body else { panic!("its body") };
+        assert_eq!((body.len(), memory.contains(&body.as_ptr())), (size, stays));
+    }
+}
+
+#[test]
 fn an_oversized_frame_is_refused_by_its_length_alone() {
     let mut line = BytesMut::from(&(FRAME_BYTES_MAX as u32 + 1).to_be_bytes()[..]);
     assert_eq!(Frame::decode(&mut line), Err(Error::Oversized { bytes: FRAME_BYTES_MAX as u64 + 1 }));
@@ -413,6 +438,7 @@ fn fields_of_a_later_version_survive() {
 fn bytes_where_the_flags_promise_none_are_refused() {
     let mut bytes = BytesMut::from(&put(PutBody::Inline(Bytes::from_static(b"abc"))).parts().2[..]);
     bytes.extend_from_slice(b"abc");
+    let bytes = Bytes::from(bytes);
     assert!(Message::parse(kind::PUT, 0, &bytes).is_err());
     assert!(Message::parse(kind::PUT, flag::PUT_BODY_STREAMED, &bytes).is_err());
     assert!(Message::parse(kind::PUT, 3, &bytes).is_err());
@@ -477,7 +503,7 @@ proptest! {
     fn no_payload_makes_the_parser_panic(
         kind in 0u8..15, flags in any::<u8>(), payload in proptest::collection::vec(any::<u8>(), 0..200),
     ) {
-        let _ = Message::parse(kind, flags, &payload);
+        let _ = Message::parse(kind, flags, &payload.into());
     }
 
     #[test]
