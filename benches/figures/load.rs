@@ -15,6 +15,9 @@ impl Latencies {
     pub fn add(&mut self, took: Duration) {
         self.0.push(u32::try_from(took.as_micros()).unwrap_or(u32::MAX));
     }
+    pub fn append(&mut self, more: Latencies) {
+        self.0.extend(more.0);
+    }
     pub fn count(&self) -> usize {
         self.0.len()
     }

@@ -26,10 +26,12 @@ mod wire;
 
 use anyhow::Context;
 use clap::{Parser, ValueEnum};
+use client::Server;
 use conditions::Conditions;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use store::Verb;
 use table::Row;
 
 /// Which figures can be asked for.
@@ -84,9 +86,12 @@ struct Args {
     /// build's target directory otherwise.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Another program to measure than the one built with this, for comparing two builds in one minute.
+    /// Another program to measure than the one built with this.
     #[arg(long, value_name = "FILE", default_value = env!("CARGO_BIN_EXE_isthmus"), hide_default_value = true)]
     program: PathBuf,
+    /// Another build to measure beside it, as one store and in bursts; may stand several times.
+    #[arg(long, value_name = "FILE")]
+    beside: Vec<PathBuf>,
     /// How to print the result.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
@@ -104,6 +109,10 @@ impl Args {
     }
     fn span(&self, default: u64) -> Duration {
         Duration::from_secs(self.seconds.unwrap_or(default))
+    }
+    /// The other builds by name, each with the same arguments.
+    fn other_builds(&self) -> impl Iterator<Item = (String, Args)> {
+        self.beside.iter().map(|file| (file.display().to_string(), Args { program: file.clone(), ..self.clone() }))
     }
 }
 
@@ -168,22 +177,25 @@ async fn run(args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Each figure of one store: ours, then the others in turn.
+/// Each figure of one store: ours, and the others beside it.
 async fn stores(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
     let wanted: Vec<_> = store::WORKLOADS.into_iter().filter(|(figure, _)| args.wants(*figure)).collect();
     if wanted.is_empty() {
         return Ok(Vec::new());
     }
-    let sites = sites::start(args, dir, &["solo"]).await?;
+    let mut sites = sites::start(args, &dir.join("ours"), &["solo"]).await?;
+    let mut servers = vec![sites[0].server.clone()];
+    for (number, (name, args)) in args.other_builds().enumerate() {
+        sites.extend(sites::start(&args, &dir.join(number.to_string()), &["solo"]).await?);
+        servers.push(Server { name, ..sites[1 + number].server.clone() });
+    }
     let others = others::Others::start(&dir.join("others"), args.ceph.as_deref()).await?;
-    let (mut rows, mut objects) = (Vec::new(), vec![store::Objects::new(); 2 + others.servers.len()]);
+    servers.extend(others.servers.iter().chain(&others.bare).cloned());
+    let (mut rows, mut objects) = (Vec::new(), vec![store::Objects::new(); servers.len()]);
     for (_, workload) in wanted {
-        let ours = store::measure(workload, &sites[0].server, &mut objects[0], args.span(10)).await?;
-        rows.push(ours.clone());
-        let bare = others.bare.iter().filter(|_| workload.bytes == store::LARGE);
-        for (server, objects) in others.servers.iter().chain(bare).zip(&mut objects[1..]) {
-            rows.push(store::measure(workload, server, objects, args.span(10)).await?.beside(&server.name, &ours));
-        }
+        // The bare server is the last.
+        let servers = &servers[..servers.len() - usize::from(matches!(workload.verb, Verb::List | Verb::Nothing))];
+        rows.extend(store::measure_in_turns(workload, servers, &mut objects, args.span(10)).await?);
     }
     drop(others);
     sites::stop(sites).await?;
@@ -191,17 +203,25 @@ async fn stores(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Bursts from one site to another, by a rule and by rclone; and the lag between quiet sites.
+/// Bursts from one site to another, by a rule, by other builds and by rclone; and the lag between quiet sites.
 async fn bursts(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
     let (sites, mut rows) = (sites::start(args, dir, &["a", "b"]).await?, Vec::new());
+    let mut of_builds = Vec::new();
+    for (number, (name, args)) in args.other_builds().enumerate() {
+        of_builds.push((name, sites::start(&args, &dir.join(number.to_string()), &["a", "b"]).await?));
+    }
     for (objects, goal) in [((store::SMALL, 20_000), "≥ 2,000/s, 0.8 ms"), ((1 << 20, 1_000), "≥ 200 MB/s, 300 MB")]
     {
         let ours = replication::burst(&sites[0], &sites[1], objects, goal).await?;
         rows.push(ours.clone());
+        for (name, sites) in &of_builds {
+            rows.push(replication::burst(&sites[0], &sites[1], objects, goal).await?.beside(name, &ours));
+        }
         if others::is_installed("rclone") {
             rows.push(foreign::burst(args, &dir.join("rclone"), objects).await?.beside("a loop of rclone sync", &ours));
         }
     }
+    sites::stop(of_builds.into_iter().flat_map(|(_, sites)| sites).collect()).await?;
     let lag = ("two sites: lag at 20 PUT/s", "p99 17 ms");
     rows.push(replication::quiet_lag(&sites[0], &sites[1], lag, args.span(10)).await?);
     sites::stop(sites).await?;

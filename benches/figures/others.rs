@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub struct Others {
     pub servers: Vec<Server>,
-    /// It takes only large objects.
+    /// It only writes and reads objects.
     pub bare: Option<Server>,
     children: Vec<Child>,
     ceph: Option<PathBuf>,

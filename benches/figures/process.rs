@@ -19,7 +19,7 @@ pub struct Watch {
 }
 
 /// CPU time used while a [`Watch`] ran.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Used {
     /// CPU seconds of the process.
     pub cpu_seconds: f64,
@@ -29,6 +29,19 @@ pub struct Used {
     pub read_bytes: f64,
     /// How long the [`Watch`] ran.
     pub seconds: f64,
+}
+
+impl Used {
+    /// Both together.
+    pub fn and(self, more: Used) -> Used {
+        let seconds = self.seconds + more.seconds;
+        Used {
+            cpu_seconds: self.cpu_seconds + more.cpu_seconds,
+            others_cores: (self.others_cores * self.seconds + more.others_cores * more.seconds) / seconds,
+            read_bytes: self.read_bytes + more.read_bytes,
+            seconds,
+        }
+    }
 }
 
 impl Watch {
@@ -87,7 +100,7 @@ fn machine() -> anyhow::Result<f64> {
 }
 
 /// Resident memory of a process in MiB.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Memory {
     pub peak: f64,
     pub now: f64,

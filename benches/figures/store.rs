@@ -2,8 +2,9 @@
 use crate::Figure;
 use crate::client::{Connection, Server};
 use crate::load::{self, Content, Latencies, Work};
-use crate::process::{self, Watch};
+use crate::process::{self, Memory, Used, Watch};
 use crate::table::Row;
+use anyhow::Context;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -72,19 +73,22 @@ struct Run {
     content: Content,
     /// Number of objects in the store before the run.
     known: u64,
+    /// Requests of earlier turns; reads go on where those ended.
+    earlier: u64,
     /// Objects that were written, read or listed.
     done: Cell<usize>,
 }
 
 impl Run {
-    fn new(verb: Verb, bytes: usize, known: u64) -> Rc<Run> {
-        Rc::new(Run { verb, bytes, content: Content::new(bytes), known, done: Cell::new(0) })
+    fn new(verb: Verb, bytes: usize, known: u64, earlier: u64) -> Rc<Run> {
+        Rc::new(Run { verb, bytes, content: Content::new(bytes), known, earlier, done: Cell::new(0) })
     }
 }
 
 impl Work for Run {
     async fn work(&self, connection: &mut Connection, number: u64) -> anyhow::Result<()> {
-        let number = if self.verb == Verb::Put { self.known + number } else { number * STEP % self.known };
+        let number =
+            if self.verb == Verb::Put { self.known + number } else { (self.earlier + number) * STEP % self.known };
         let (key, content) = (key(self.bytes, number), self.content.of(number, self.bytes));
         let done = match self.verb {
             Verb::Put => connection.put(&key, content).await.map(|()| 1)?,
@@ -102,7 +106,29 @@ pub async fn fill(server: &Server, bytes: usize, numbers: Range<u64>) -> anyhow:
     let count = numbers.end.saturating_sub(numbers.start);
     // Long fills only prepare a measurement, and more connections share more syncs.
     let connections = if count >= 100_000 { 128 } else { CONNECTIONS };
-    load::counted(server, connections, count, Run::new(Verb::Put, bytes, numbers.start)).await
+    load::counted(server, connections, count, Run::new(Verb::Put, bytes, numbers.start, 0)).await
+}
+
+/// Measures one workload on each server for `span`; the first is ours. With small objects they take turns of a second, so
+/// that all meet the same load of the host.
+pub async fn measure_in_turns(
+    workload: Workload,
+    servers: &[Server],
+    objects: &mut [Objects],
+    span: Duration,
+) -> anyhow::Result<Vec<Row>> {
+    eprintln!("Measuring {}.", workload.name);
+    let turns = if workload.bytes == SMALL { span.as_secs() as u32 } else { 1 };
+    let mut totals: Vec<Total> = servers.iter().map(|_| Total::default()).collect();
+    for _ in 0..turns {
+        for ((server, objects), total) in servers.iter().zip(&mut *objects).zip(&mut totals) {
+            total.add_turn(workload, server, objects, span / turns).await?;
+        }
+    }
+    let mut rows = totals.into_iter().map(|total| total.row(workload));
+    let ours = rows.next().context("our server is measured")?;
+    let others = rows.zip(&servers[1..]).map(|(row, server)| row.beside(&server.name, &ours));
+    Ok([ours.clone()].into_iter().chain(others).collect())
 }
 
 /// Measures one workload for `span`.
@@ -112,27 +138,59 @@ pub async fn measure(
     objects: &mut Objects,
     span: Duration,
 ) -> anyhow::Result<Row> {
-    let Workload { name, goal, verb, bytes, connections } = workload;
-    eprintln!("Measuring {name} of {}.", server.name);
-    let known = objects.entry(bytes).or_default();
-    let needed = if bytes == LARGE { 4 } else { 5_000 };
-    if verb != Verb::Put && *known < needed {
-        fill(server, bytes, *known..needed).await?;
-        *known = needed;
-    }
-    let run = Run::new(verb, bytes, *known);
-    let watch = Watch::start(&server.pids)?;
-    let (mut latencies, took) = match verb {
-        Verb::GetEach => {
-            load::counted(server, connections, *known, run.clone()).await?;
-            (Latencies::default(), Duration::from_secs_f64(watch.stop()?.seconds))
+    eprintln!("Measuring {} of {}.", workload.name, server.name);
+    let mut total = Total::default();
+    total.add_turn(workload, server, objects, span).await?;
+    Ok(total.row(workload))
+}
+
+/// All turns of one server together.
+#[derive(Default)]
+struct Total {
+    latencies: Latencies,
+    took: Duration,
+    used: Used,
+    done: usize,
+    memory: Memory,
+}
+
+impl Total {
+    async fn add_turn(
+        &mut self,
+        Workload { verb, bytes, connections, .. }: Workload,
+        server: &Server,
+        objects: &mut Objects,
+        span: Duration,
+    ) -> anyhow::Result<()> {
+        let known = objects.entry(bytes).or_default();
+        let needed = if bytes == LARGE { 4 } else { 5_000 };
+        if verb != Verb::Put && *known < needed {
+            fill(server, bytes, *known..needed).await?;
+            *known = needed;
         }
-        _ => load::closed(server, connections, span, run.clone()).await?,
-    };
-    let (used, done) = (watch.stop()?, run.done.get());
-    if verb == Verb::Put {
-        *known += done as u64;
+        let run = Run::new(verb, bytes, *known, self.latencies.count() as u64);
+        let watch = Watch::start(&server.pids)?;
+        let (latencies, took) = match verb {
+            Verb::GetEach => {
+                load::counted(server, connections, *known, run.clone()).await?;
+                (Latencies::default(), Duration::from_secs_f64(watch.stop()?.seconds))
+            }
+            _ => load::closed(server, connections, span, run.clone()).await?,
+        };
+        self.used = self.used.and(watch.stop()?);
+        if verb == Verb::Put {
+            *known += run.done.get() as u64;
+        }
+        let memory = process::memory(&server.pids)?;
+        self.memory = Memory { peak: memory.peak.max(self.memory.peak), ..memory };
+        self.latencies.append(latencies);
+        self.took += took;
+        self.done += run.done.get();
+        Ok(())
     }
-    let row = Row::rate(name, goal, done as f64 / took.as_secs_f64(), bytes);
-    Ok(row.latencies(&mut latencies).used(used, done).memory(process::memory(&server.pids)?))
+
+    fn row(mut self, Workload { name, goal, bytes, .. }: Workload) -> Row {
+        let row = Row::rate(name, goal, self.done as f64 / self.took.as_secs_f64(), bytes);
+        row.latencies(&mut self.latencies).used(self.used, self.done).memory(self.memory)
+    }
 }
