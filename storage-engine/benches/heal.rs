@@ -68,7 +68,7 @@ impl Bench {
 
     async fn get(&self, key: usize) {
         let opened = self.objects.open(BUCKET, &format!("{key:06}"), None).await.expect("it was written");
-        let size = opened.version.birth.as_ref().expect("it is an object").size_bytes.min(1 << 20);
+        let size = opened.version().birth.as_ref().expect("it is an object").size_bytes.min(1 << 20);
         let read: Vec<_> = opened.read(0..size).try_collect().await.expect("enough shards");
         assert_eq!(read.iter().map(|chunk| chunk.len() as u64).sum::<u64>(), size);
     }

@@ -11,8 +11,9 @@
 //! - Drives: `heal` fills new ones and gives the others what they missed; `collect` frees what nobody needs, except what
 //!   `pins` says is in use.
 //! - Age: `lifecycle` removes what the rules of a bucket say, or moves its bytes to a `tier`.
-//! - Below them: `ballot` and `join` write a record, `resolve` reads and decides a key, `blob` stores and reads bytes,
-//!   `document` keeps the store's own records, `turns` spares races about them; `master_keys` knows which keys may encrypt.
+//! - Below them: `ballot` and `join` write a record, `resolve` reads and decides a key, `flags` tells it what was just
+//!   written, `blob` stores and reads bytes, `document` keeps the store's own records, `turns` spares races about them;
+//!   `master_keys` knows which keys may encrypt.
 pub(crate) mod apply;
 pub(crate) mod backlog;
 mod backpressure;
@@ -31,6 +32,7 @@ pub(crate) mod error;
 pub(crate) mod fence;
 #[cfg(test)]
 pub(crate) mod fixture;
+mod flags;
 pub(crate) mod get;
 pub(crate) mod heal;
 pub(crate) mod join;

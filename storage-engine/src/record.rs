@@ -4,7 +4,7 @@ mod short;
 #[cfg(test)]
 mod tests;
 
-pub use recent::Recent;
+pub use recent::{Decoded, Recent};
 
 use crate::version::{Ballot, Hlc, Version, VersionId};
 use crate::wire::{self, Borrowed, Fields};
@@ -251,6 +251,10 @@ impl Coded {
         }
         let flag = || Record { acked: true, ..self.0.record.clone() }.into();
         self.0.flagged.get_or_init(flag).clone()
+    }
+    /// The record itself; a copy if others hold it too.
+    pub fn into_record(self) -> Record {
+        Arc::try_unwrap(self.0).map_or_else(|shared| shared.record.clone(), |own| own.record)
     }
     /// The record for changing it; other holders keep the old one.
     pub fn to_mut(&mut self) -> &mut Record {

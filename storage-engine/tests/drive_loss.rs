@@ -243,7 +243,7 @@ async fn full_drives_refuse_writes_with_one_code_and_keep_what_was_acked() {
         .call(Call::new("PUT", "/box/copy").header("x-amz-copy-source", "/box/medium"))
         .await
         .error(503, STORAGE_FULL);
-    let mut elsewhere = set.objects.open("box", "medium", None).await.unwrap().version;
+    let mut elsewhere = set.objects.open("box", "medium", None).await.unwrap().version().clone();
     elsewhere.id = storage_engine::version::VersionId::from_bytes([5; 16]);
     elsewhere.birth.as_mut().unwrap().order.version_id = elsewhere.id;
     let body = Box::pin(futures::stream::iter([Ok(set.acked["medium"].clone().into())]));

@@ -220,7 +220,7 @@ async fn a_write_that_failed_before_the_loss_of_drives_was_noticed_leaves_nothin
         }
     };
     timeout(DEADLINE, healed).await.expect("the new drives are filled");
-    assert_eq!(store.objects.open("box", "key", None).await.unwrap().version.id, acked);
+    assert_eq!(store.objects.open("box", "key", None).await.unwrap().version().id, acked);
 }
 
 #[tokio::test]
@@ -300,7 +300,7 @@ async fn a_replicated_bucket_with_object_lock_frees_bytes_only_after_the_days_th
     assert_eq!(objects.stat("vault", "key", id).await.unwrap().unwrap().birth, None);
     assert_eq!(objects.apply("vault", held.clone(), None, None).await.unwrap(), Applied::NeedsBody);
     objects.apply("vault", held, Some(body(3_000_000)), None).await.unwrap();
-    assert_eq!(objects.open("vault", "key", None).await.unwrap().version.id, id);
+    assert_eq!(objects.open("vault", "key", None).await.unwrap().version().id, id);
 }
 
 #[tokio::test]
@@ -340,7 +340,7 @@ async fn what_is_in_a_tier_takes_no_space_and_is_missed_neither_by_healing_nor_b
     }
     assert_eq!(objects.metrics().snapshot().shards_lost, 0);
 
-    store.purge("vault", "key", objects.open("vault", "key", None).await.unwrap().version.id).await;
+    store.purge("vault", "key", objects.open("vault", "key", None).await.unwrap().version().id).await;
     for day in [3, 4] {
         store.clock.0.store(day, Relaxed);
         TierKeeper::new(objects.clone()).sweep().await.unwrap();

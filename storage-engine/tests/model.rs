@@ -220,8 +220,8 @@ impl World {
             }
             Some(latest) => {
                 let opened = opened.expect("an object");
-                assert_eq!((opened.version.id, opened.is_latest), (latest.id, true));
-                let size_bytes = opened.version.birth.as_ref().expect("born").size_bytes;
+                assert_eq!((opened.version().id, opened.is_latest), (latest.id, true));
+                let size_bytes = opened.version().birth.as_ref().expect("born").size_bytes;
                 let read: Vec<Bytes> = opened.read(0..size_bytes).try_collect().await.expect("k shards");
                 assert_eq!(read.concat(), latest.body);
             }

@@ -288,7 +288,7 @@ impl World {
             Err(Error::Unavailable(why)) => return Err(why),
             Err(err) => panic!("GET {key}: {err}"),
         };
-        let size = opened.version.birth.as_ref().expect("it was written").size_bytes;
+        let size = opened.version().birth.as_ref().expect("it was written").size_bytes;
         let read: Result<Vec<_>, _> = opened.read(0..size).try_collect().await;
         read.map(|chunks| Some(chunks.concat())).map_err(|err| err.to_string())
     }

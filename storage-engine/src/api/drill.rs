@@ -156,7 +156,7 @@ impl Objects {
 
     async fn read_whole(&self, bucket: &str, key: &str) -> Result<Bytes, Error> {
         let opened = self.open(bucket, key, None).await?;
-        let size = opened.version.birth.as_ref().map_or(0, |birth| birth.size_bytes);
+        let size = opened.version().birth.as_ref().map_or(0, |birth| birth.size_bytes);
         if size > OBJECT_BYTES_MAX as u64 {
             return Err(Error::Invalid(format!("an object of {size} bytes is not read whole")));
         }

@@ -213,7 +213,7 @@ impl Index {
         let attempts = rows::records_of(&prefix, version);
         let found = self.table.range(&attempts, &rows::after_prefix(&attempts), usize::MAX)?;
         let Some((_, last)) = found.last() else { return Ok(None) };
-        let record = self.recent.read(last).map_err(|_| damaged())?;
+        let record = self.recent.read(last, false).map_err(|_| damaged())?.record;
         let acked = self.table.get(&rows::name(&prefix, IndexRow::Ack(version, record.ballot)))?.is_some();
         // Checked last: a move deletes this row in the commit that changes the record.
         let stands = self.table.get(&rows::feed(bucket, lsn))?.is_some();
@@ -278,7 +278,7 @@ impl Index {
             out.push((rows::shard(*blob), Some(rows::write_locator(&locator))));
         }
         let shards = entry.effect.shards();
-        let blobs = key::as_they_came(&entry.effect).into_iter().flat_map(|record| &record.blobs);
+        let blobs = key::as_they_came(&entry.effect).flat_map(|record| &record.blobs);
         for blob in blobs.filter(|b| shards.iter().all(|(id, _)| *id != b.id)) {
             // A second attempt with the same bytes names a blob whose shard may be in the log already.
             out.push((rows::shard_file(blob.id), Some(rows::write_locator(&Locator::File))));

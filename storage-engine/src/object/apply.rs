@@ -91,7 +91,8 @@ impl Inner {
         traceparent: Option<String>,
     ) -> Result<Applied, Error> {
         let found = self.read_one(bucket.id, &version.key, version.id).await?;
-        let mut held = found.map_or_else(|| Version::blank(&version.key, version.id), |(record, _)| record.version);
+        let mut held =
+            found.map_or_else(|| Version::blank(&version.key, version.id), |(record, _)| record.into_record().version);
         let born = version.birth.as_ref().map(|birth| birth.order.hlc);
         if held.birth.is_none()
             && let Some(packed) = self.packed(bucket, &version.key, version.id, born).await?

@@ -109,7 +109,7 @@ impl Inner {
                     }
                     (ballot, ballot, base.map(|(order, _)| order), None)
                 }
-                Some(test) => match self.prepare(draft, id, floor, epoch).await? {
+                Some(test) => match Box::pin(self.prepare(draft, id, floor, epoch)).await? {
                     Prepared::Promised { ballot, records } => {
                         test(&records)?;
                         let tested = newest(&records).map_or(Ballot::ZERO, |r| r.ballot);
@@ -306,6 +306,7 @@ impl Inner {
         // Only the shards of the drives that have not confirmed stay in memory, and only until those have answered.
         let data = data.only_for(asked.tally.lacking());
         let bytes: usize = data.shards.iter().flatten().map(|(_, shard)| shard.len()).sum();
+        let pending = self.pending_flags.add(&record);
         self.background(bytes, async move {
             let delivering = async {
                 let (tally, data) = (asked.drain_and_count().await, data);
@@ -313,6 +314,7 @@ impl Inner {
                 (tally.lacking(), tally.lacking() & !inserted)
             };
             let ((at_first, lacking), acks) = futures::join!(delivering, acks.drain_and_count());
+            drop(pending);
             let (lacking, unflagged) = (lacking | u64::from(record.missing), acks.lacking() & !at_first);
             if lacking != 0 {
                 metrics.committed_below_target();

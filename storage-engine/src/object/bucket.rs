@@ -226,23 +226,24 @@ impl Inner {
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub(crate) async fn open_to_others(&self, bucket: &Bucket) -> Result<(), Error> {
-        self.change_bucket_once(bucket, |bucket| std::mem::take(&mut bucket.is_only_here)).await
+        self.change_bucket_once(bucket, |bucket| !bucket.is_only_here, |bucket| bucket.is_only_here = false).await
     }
 
-    /// Makes a change that many requests may need at the same time, unless it is made. `change` says whether it changed anything.
+    /// Makes a change that many requests may need at the same time, unless it is made.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub(super) async fn change_bucket_once(
         &self,
         bucket: &Bucket,
-        change: fn(&mut Bucket) -> bool,
+        is_made: fn(&Bucket) -> bool,
+        change: fn(&mut Bucket),
     ) -> Result<(), Error> {
-        if !change(&mut bucket.clone()) {
+        if is_made(bucket) {
             return Ok(());
         }
         let _turn = self.turns.take(&bucket.name).await;
-        if !change(&mut self.bucket_by_name(&bucket.name).await?) {
+        if is_made(&self.bucket_by_name(&bucket.name).await?) {
             return Ok(());
         }
         let write = |bucket: &mut Bucket| {
@@ -253,10 +254,14 @@ impl Inner {
     }
 
     async fn stored_bucket(&self, name: &str) -> Result<StoredBucket, Error> {
-        let generation = match self.buckets.get(name) {
-            Ok(held) => return Ok(held),
-            Err(generation) => generation,
-        };
+        match self.buckets.get(name) {
+            Ok(held) => Ok(held),
+            Err(generation) => Box::pin(self.read_bucket(name, generation)).await,
+        }
+    }
+
+    /// From the drives, into the cache.
+    async fn read_bucket(&self, name: &str, generation: u64) -> Result<StoredBucket, Error> {
         let absent = || Error::NoSuchBucket(name.to_owned());
         // An invalid name must not become a key.
         name::check(name).map_err(|_| absent())?;
@@ -274,7 +279,7 @@ impl Inner {
         content: Option<&DocumentContent>,
     ) -> Result<Order, Error> {
         let change = self.buckets.change(name);
-        let swapped = self.swap_document(&document_key(name), seen, content).await;
+        let swapped = Box::pin(self.swap_document(&document_key(name), seen, content)).await;
         if swapped.as_ref().map_or_else(is_race, |_| true) {
             change.end();
         }

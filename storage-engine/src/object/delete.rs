@@ -96,7 +96,7 @@ impl Inner {
         options: &DeleteOptions,
     ) -> Result<Deleted, Error> {
         let found = self.read_one(bucket.id, key, id).await?.map(|(record, _)| record);
-        check(found.as_ref(), &options.conditions)?;
+        check(found.as_deref(), &options.conditions)?;
         let is_marker = found.as_ref().is_some_and(|r| r.version.is_delete_marker());
         if let Some(found) = found.filter(|r| r.version.purged().is_none()) {
             let (later_guards, seen) = guards_for_purge(&found.version, options.bypass, self.clock.present())?;
@@ -158,7 +158,7 @@ impl Inner {
             if sent.is_some() && sent != order {
                 return Ok(deleted);
             }
-            check(null.as_ref(), &options.conditions)?;
+            check(null.as_deref(), &options.conditions)?;
             let Some(null) = null else { return Ok(deleted) };
             let is_guarded = named && !null.version.guards().is_empty();
             if is_guarded && !self.lift_null_retention(bucket, &null, options).await? {

@@ -5,7 +5,7 @@
 use super::blob::read_parts;
 use super::tier::ColdId;
 use super::{Body, Bucket, ColdCopy, Error, Objects, ReadRange, RemoteVersion, Versioning, packed};
-use crate::record::Record;
+use crate::record::{Coded, Record};
 use crate::seal::CustomerKey;
 use crate::version::{EncryptionMethod, Version, VersionId, VersionKind};
 use futures::future::ready;
@@ -16,15 +16,14 @@ use std::sync::Arc;
 /// A version that was found; its bytes can be read while this exists.
 #[derive(Clone)]
 pub struct OpenedVersion {
-    pub version: Version,
     pub is_latest: bool,
     pub versioned: bool,
-    pub(crate) record: crate::record::Record,
+    pub(crate) record: Coded,
     pub(crate) objects: Objects,
     /// The key of the client that reads it, for bytes that only this key opens.
     pub customer_key: Option<CustomerKey>,
     /// Set if another store holds it.
-    pub elsewhere: Option<RemoteVersion>,
+    pub elsewhere: Option<Arc<RemoteVersion>>,
     /// Set if a tier holds its bytes.
     pub cold: Option<Arc<ColdCopy>>,
 }
@@ -68,6 +67,17 @@ impl Objects {
             Err(deleted @ Error::DeleteMarker { .. }) if version.is_none() && self.is_incomplete() => deleted,
             opened => return opened,
         };
+        Box::pin(self.open_at_neighbour(bucket, key, version, missing)).await
+    }
+
+    /// `missing`: what this store would answer.
+    async fn open_at_neighbour(
+        &self,
+        bucket: &str,
+        key: &str,
+        version: Option<VersionId>,
+        missing: Error,
+    ) -> Result<OpenedVersion, Error> {
         let Some(neighbour) = self.0.neighbour.get() else { return Err(missing) };
         let Some(found) = neighbour.find(bucket, key, version).await? else { return Err(missing) };
         let is_asked_for = found.version.key == key && version.is_none_or(|id| id == found.version.id);
@@ -89,13 +99,12 @@ impl Objects {
         }
         let bucket = self.0.bucket_by_name(bucket).await?;
         Ok(OpenedVersion {
-            version: found.version.clone(),
             is_latest: version.is_none(),
             versioned: true,
-            record: Record::new(bucket.id, found.version.clone(), Default::default()),
+            record: Record::new(bucket.id, found.version.clone(), Default::default()).into(),
             objects: self.clone(),
             customer_key: None,
-            elsewhere: Some(found),
+            elsewhere: Some(Arc::new(found)),
             cold: None,
         })
     }
@@ -105,10 +114,12 @@ impl Objects {
         self.0.neighbour.get().is_some_and(|neighbour| neighbour.is_incomplete())
     }
 
-    async fn opened(&self, bucket: &Bucket, record: Record, is_latest: bool) -> Result<OpenedVersion, Error> {
-        let cold = self.0.cold_copy(ColdId::of(&record).filter(|_| bucket.uses_tiers)).await?.map(Arc::new);
+    async fn opened(&self, bucket: &Bucket, record: Coded, is_latest: bool) -> Result<OpenedVersion, Error> {
+        let cold = match bucket.uses_tiers {
+            true => Box::pin(self.0.cold_copy(ColdId::of(&record))).await?.map(Arc::new),
+            false => None,
+        };
         Ok(OpenedVersion {
-            version: record.version.clone(),
             is_latest,
             versioned: bucket.versioning != Versioning::Unversioned,
             record,
@@ -125,7 +136,7 @@ impl Objects {
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn stat(&self, bucket: &str, key: &str, version: VersionId) -> Result<Option<Version>, Error> {
         let bucket = self.0.bucket_by_name(bucket).await?;
-        match self.0.read_one(bucket.id, key, version).await?.map(|(record, _)| record.version) {
+        match self.0.read_one(bucket.id, key, version).await?.map(|(record, _)| record.into_record().version) {
             Some(held) if held.birth.is_some() => Ok(Some(held)),
             held => Ok(packed::joined(held, self.0.packed(&bucket, key, version, None).await?)),
         }
@@ -164,7 +175,7 @@ impl Objects {
         range: Range<u64>,
     ) -> Result<Body, Error> {
         let opened = self.read_version(bucket, key, id).await?;
-        let size = opened.version.birth.as_ref().map_or(0, |b| b.sent_bytes());
+        let size = opened.version().birth.as_ref().map_or(0, |b| b.sent_bytes());
         if range.start > range.end || range.end > size {
             return Err(Error::Invalid(format!("bytes {} to {} of a version of {size}", range.start, range.end)));
         }
@@ -200,17 +211,21 @@ impl Objects {
     /// As [`Objects::read_version`].
     pub async fn version_bytes(&self, bucket: &str, key: &str, id: VersionId) -> Result<(u64, Body), Error> {
         let opened = self.read_version(bucket, key, id).await?;
-        let size = opened.version.birth.as_ref().map_or(0, |b| b.sent_bytes());
+        let size = opened.version().birth.as_ref().map_or(0, |b| b.sent_bytes());
         Ok((size, opened.read_sent(0..size)))
     }
 }
 
 impl OpenedVersion {
+    pub fn version(&self) -> &Version {
+        &self.record.version
+    }
+
     /// The bytes of the range, every block verified; `range` lies within the object. What a client's key sealed needs
     /// [`OpenedVersion::customer_key`].
     pub fn read(&self, range: Range<u64>) -> Body {
         debug_assert!(
-            self.version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::Object || range.is_empty()),
+            self.version().birth.as_ref().is_some_and(|b| b.kind == VersionKind::Object || range.is_empty()),
             "a marker has no bytes"
         );
         if self.customer_check().is_none() {
@@ -228,12 +243,12 @@ impl OpenedVersion {
                 Arc::new(move |range| objects.read_record(&record, cold.clone(), range))
             }
         };
-        read_parts(&self.version, range, sent, key)
+        read_parts(self.version(), range, sent, key)
     }
 
     /// What the key of a client must fit; `None`: none is needed.
     pub fn customer_check(&self) -> Option<&[u8]> {
-        match &self.version.birth.as_ref()?.encryption.as_ref()?.method {
+        match &self.version().birth.as_ref()?.encryption.as_ref()?.method {
             EncryptionMethod::Customer(check) => Some(check),
             EncryptionMethod::Store | EncryptionMethod::Named(_) | EncryptionMethod::Later(_) => None,
         }

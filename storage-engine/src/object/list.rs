@@ -112,10 +112,10 @@ impl Inner {
             return Ok(ListPage::default());
         }
         if let Some(ListMarker { key, version: Some(version) }) = resumed {
-            match self.read_one(bucket, &key, version).await? {
+            match self.read_one(bucket, &key, version).await?.map(|(record, _)| record.into_record()) {
                 // If the version no longer exists, its key is repeated rather than partly skipped.
                 None => self.take_versions(bucket, &key, None, &mut walk).await?,
-                Some((Record { version: Version { birth: Some(birth), .. }, .. }, _)) => {
+                Some(Record { version: Version { birth: Some(birth), .. }, .. }) => {
                     self.take_versions(bucket, &key, Some(birth.order), &mut walk).await?;
                 }
                 // What was never born comes after all that was.

@@ -84,8 +84,8 @@ impl Objects {
             let opened = self.open(&bucket.name, key, version).await?;
             // The guard voids a delete that overtakes it, and then the bytes are needed.
             let _pin = self.0.pins.keep_all(&opened.record.blobs);
-            let (id, guards) = (opened.version.id, opened.version.guards());
-            let stamp = self.0.stamp(self.0.clock.stamp(opened.version.max_hlc()));
+            let (id, guards) = (opened.version().id, opened.version().guards());
+            let stamp = self.0.stamp(self.0.clock.stamp(opened.version().max_hlc()));
             // What is allowed depends on the time it is now, even if the version is dated later.
             change(&guards, &self.0.stamp(self.0.clock.present()))?;
             let later_guards = change(&guards, &stamp)?;
@@ -94,7 +94,7 @@ impl Objects {
                 self.0.rewrite_null(&bucket, &opened.record, &join, traceparent.clone()).await?
             } else {
                 let change = Version { later_guards, ..Version::blank(key, id) };
-                self.0.join(bucket.id, change, &opened.version, traceparent.clone()).await?;
+                self.0.join(bucket.id, change, opened.version(), traceparent.clone()).await?;
                 true
             };
             if done {

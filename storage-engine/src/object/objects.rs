@@ -3,6 +3,7 @@ use super::backpressure::Backpressure;
 use super::blob::UnreadBytes;
 use super::bucket::BucketCache;
 use super::collect::Leftover;
+use super::flags::PendingFlags;
 use super::heal::Misses;
 use super::lifecycle::KnownLifecycles;
 use super::pins::Pins;
@@ -19,6 +20,7 @@ use crate::metrics::Metrics;
 use crate::quorum::Quorum;
 use crate::seal::Keyring;
 use crate::version::{Hlc, Origin, Stamp};
+use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -51,6 +53,8 @@ pub(crate) struct Inner {
     pub(super) requests: AtomicU64,
     /// The writes under way.
     pub(super) misses: Misses,
+    /// Writes that are committed, which not all drives know yet.
+    pub(super) pending_flags: PendingFlags,
     /// Blobs that are being read or written.
     pub(super) pins: Pins,
     /// Whether new shard files are worth caching.
@@ -113,6 +117,7 @@ impl Objects {
             metrics: Arc::default(),
             requests: AtomicU64::default(),
             misses,
+            pending_flags: PendingFlags::default(),
             pins: Pins::default(),
             unread: UnreadBytes::default(),
             backpressure: Backpressure::default(),
@@ -254,9 +259,6 @@ impl Inner {
         let kib = u32::try_from(STRAGGLER_KIB + bytes / 1024).unwrap_or(u32::MAX);
         let Ok(permit) = self.stragglers.clone().try_acquire_many_owned(kib) else { return };
         #[allow(clippy::disallowed_methods)] // the one spawn of the object layer; bounded by the permit
-        tokio::spawn(async move {
-            work.await;
-            drop(permit);
-        });
+        tokio::spawn(work.map(move |()| drop(permit)));
     }
 }

@@ -305,7 +305,7 @@ mod tests {
         assert_eq!(apply().await.unwrap(), Applied::Applied);
         assert_eq!(apply().await.unwrap(), Applied::AlreadyPresent);
         let opened = there.read_version("logs", "key", version.id).await.unwrap();
-        assert_eq!(opened.version, version, "ETag, parts and order are those of the origin");
+        assert_eq!(*opened.version(), version, "ETag, parts and order are those of the origin");
         let read: Vec<_> = opened.read(0..whole.len() as u64).try_collect().await.unwrap();
         assert!(read.concat() == whole);
         let far = SystemClock.now_millis() + 1_000_000;

@@ -151,7 +151,7 @@ impl Inner {
                 Ok(Some(Sealing::ByStore(owner, None)))
             }
             Some(EncryptionMethod::Named(name)) => {
-                self.admit_master_key(name).await?;
+                Box::pin(self.admit_master_key(name)).await?;
                 Ok(Some(Sealing::ByStore(owner, Some(name.clone()))))
             }
             Some(EncryptionMethod::Later(_)) => {

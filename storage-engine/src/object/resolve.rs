@@ -8,7 +8,9 @@
 use super::{Error, Inner};
 use crate::drive::{self, Drive};
 use crate::quorum::participant::{DriveOp, KeyView};
-use crate::quorum::reader::{AttemptFate, AttemptResolver, Challenge, KeyReader, LossVerdict, ReadScope, ReadStep};
+use crate::quorum::reader::{
+    AttemptFate, AttemptResolver, Challenge, KeyReader, LossVerdict, ReadScope, ReadStep, agreed,
+};
 use crate::quorum::writer::TallyState;
 use crate::record::{BucketId, Coded, Record};
 use crate::version::VersionId;
@@ -47,14 +49,14 @@ impl Inner {
     /// # Errors
     /// [`Error::Unavailable`]: fewer than R drives answered, or an attempt cannot be decided now.
     pub(crate) async fn read_key(&self, bucket: BucketId, key: &str) -> Result<Vec<Record>, Error> {
-        self.read_for(ReadScope::All, bucket, key).await
+        Ok(self.read_for(ReadScope::All, bucket, key).await?.into_iter().map(Coded::into_record).collect())
     }
 
     /// The newest version that S3 may show, delete markers included; `None`: there is none.
     ///
     /// # Errors
     /// As [`Inner::read_key`], but older attempts that cannot be decided do not matter.
-    pub(crate) async fn read_latest(&self, bucket: BucketId, key: &str) -> Result<Option<Record>, Error> {
+    pub(crate) async fn read_latest(&self, bucket: BucketId, key: &str) -> Result<Option<Coded>, Error> {
         let records = self.read_for(ReadScope::Latest, bucket, key).await?;
         Ok(records.into_iter().find(|r| r.version.is_live()))
     }
@@ -68,9 +70,9 @@ impl Inner {
         bucket: BucketId,
         key: &str,
         id: VersionId,
-    ) -> Result<Option<(Record, bool)>, Error> {
+    ) -> Result<Option<(Coded, bool)>, Error> {
         let records = self.read_for(ReadScope::Version(id), bucket, key).await?;
-        let latest = newest(&records).is_some_and(|r| r.id() == id);
+        let latest = records.iter().find(|r| r.version.is_live()).is_some_and(|r| r.id() == id);
         Ok(records.into_iter().find(|r| r.id() == id).map(|r| (r, latest)))
     }
 
@@ -99,23 +101,35 @@ impl Inner {
         Ok(records.into_iter().find(|record| record.id() == id))
     }
 
-    async fn read_for(&self, scope: ReadScope, bucket: BucketId, key: &str) -> Result<Vec<Record>, Error> {
+    async fn read_for(&self, scope: ReadScope, bucket: BucketId, key: &str) -> Result<Vec<Coded>, Error> {
         // The store reads its own documents without any client, too.
         self.requests.fetch_add(u64::from(bucket != BucketId::SYSTEM), Ordering::Relaxed);
-        let wanted = self.quorum.read();
-        let also = match scope {
-            ReadScope::All => {
-                let views = self.views(bucket, key, wanted, &Extent::All).await?;
-                return self.decide_views_for(scope, bucket, key, views).await;
-            }
-            ReadScope::Latest => Vec::new(),
-            ReadScope::Version(id) => vec![id],
+        let extent = match scope {
+            ReadScope::All => Extent::All,
+            ReadScope::Latest => Extent::Newest(Vec::new()),
+            ReadScope::Version(id) => Extent::Newest(vec![id]),
         };
-        let mut views = self.views(bucket, key, wanted, &Extent::Newest(also)).await?;
+        let mut views = self.views(bucket, key, self.quorum.read(), &extent).await?;
+        views.iter_mut().for_each(|(_, view)| self.pending_flags.set_in(view));
+        let is_whole = views.iter().all(|(_, view)| view.rest.is_none());
+        if let Some(records) = agreed(views.iter().map(|(_, view)| view)).filter(|_| is_whole) {
+            return Ok(records.to_vec());
+        }
+        let records = Box::pin(self.decide_first_views(scope, bucket, key, views)).await?;
+        Ok(records.into_iter().map(Coded::from).collect())
+    }
+
+    async fn decide_first_views(
+        &self,
+        scope: ReadScope,
+        bucket: BucketId,
+        key: &str,
+        mut views: Vec<(usize, KeyView)>,
+    ) -> Result<Vec<Record>, Error> {
         let shown = versions_in(&views);
         if views.iter().any(|(_, view)| view.rest.is_some() && view.versions() != shown) {
             // The drives differ about the newest version: each says what it has of the others' as well.
-            views = self.views(bucket, key, wanted, &Extent::Newest(shown.into_iter().collect())).await?;
+            views = self.views(bucket, key, self.quorum.read(), &Extent::Newest(shown.into_iter().collect())).await?;
         }
         self.decide_newest(scope, bucket, key, views).await
     }
@@ -158,7 +172,9 @@ impl Inner {
             true => Extent::Newest(versions_in(&views).into_iter().collect()),
             false => Extent::All,
         };
-        let mut reader = KeyReader::new(scope, views.into_iter().map(|(_, view)| view).collect());
+        let mut views: Vec<KeyView> = views.into_iter().map(|(_, view)| view).collect();
+        views.iter_mut().for_each(|view| self.pending_flags.set_in(view));
+        let mut reader = KeyReader::new(scope, views);
         let mut rounds = 0;
         while rounds < ROUNDS_MAX {
             match reader.step() {
@@ -166,7 +182,7 @@ impl Inner {
                 ReadStep::Forward(versions) => {
                     rounds += 1;
                     for version in &versions {
-                        match self.join_components(bucket, version.clone(), |_| 0).await {
+                        match Box::pin(self.join_components(bucket, version.clone(), |_| 0)).await {
                             // A write quorum has it already, so the read can go on although it could not be written
                             // forward.
                             Err(Error::Unavailable(_)) if reader.is_settled(version) => {}
@@ -236,7 +252,7 @@ impl Inner {
     /// # Errors
     /// [`Error::Unavailable`]: too few drives to know.
     pub(crate) async fn resolve(&self, record: &Record) -> Result<AttemptFate, Error> {
-        let fate = self.resolve_uncounted(record).await;
+        let fate = Box::pin(self.resolve_uncounted(record)).await;
         if matches!(fate, Err(Error::Unavailable(_))) {
             self.metrics.attempt_unresolved();
         }

@@ -52,7 +52,7 @@ impl Objects {
         let order = |version: &Version| version.birth.as_ref().map(|birth| birth.order.clone());
         if seen.id.is_null() {
             let now = self.open(bucket, &seen.key, Some(seen.id)).await?;
-            if order(&now.version) != order(seen) {
+            if order(now.version()) != order(seen) {
                 return Err(Error::Conflict(format!("the object {} was written anew meanwhile", seen.key)));
             }
         }
@@ -81,8 +81,8 @@ impl Objects {
                 self.0.rewrite_null(&bucket, &opened.record, &change, traceparent.clone()).await?
             } else {
                 let mut version = Version::blank(key, id);
-                set(self.0.stamp(self.0.clock.stamp(opened.version.max_hlc())), &mut version);
-                self.0.join(bucket.id, version, &opened.version, traceparent.clone()).await?;
+                set(self.0.stamp(self.0.clock.stamp(opened.version().max_hlc())), &mut version);
+                self.0.join(bucket.id, version, opened.version(), traceparent.clone()).await?;
                 true
             };
             if done {

@@ -5,6 +5,7 @@ mod conditions;
 mod debt;
 mod delete;
 mod encryption;
+mod flags;
 mod history;
 mod lag;
 mod lifecycle;
@@ -36,7 +37,7 @@ async fn put(objects: &Objects, bytes: &[u8]) -> Version {
 /// The bytes of the latest version, or of one by id.
 async fn get(objects: &Objects, id: Option<VersionId>) -> Result<Vec<u8>, Error> {
     let opened = objects.open("bucket", "k", id).await?;
-    let size_bytes = opened.version.birth.as_ref().expect("it is live").size_bytes;
+    let size_bytes = opened.version().birth.as_ref().expect("it is live").size_bytes;
     let read: Result<Vec<Bytes>, _> = opened.read(0..size_bytes).try_collect().await;
     match read {
         Ok(chunks) => Ok(chunks.concat()),
@@ -46,7 +47,7 @@ async fn get(objects: &Objects, id: Option<VersionId>) -> Result<Vec<u8>, Error>
 
 async fn record(objects: &Objects) -> Record {
     let bucket = objects.bucket("bucket").await.expect("it was made");
-    objects.0.read_latest(bucket.id, "k").await.expect("a read quorum").expect("it was written")
+    objects.0.read_latest(bucket.id, "k").await.expect("a read quorum").expect("it was written").into_record()
 }
 /// Waits until every drive holds the latest version of the key.
 async fn until_all_hold_it(set: &Set, objects: &Objects) {

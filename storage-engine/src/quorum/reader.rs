@@ -90,8 +90,9 @@ impl KeyReader {
     /// Where R is below W, all R replies may hold components that no write quorum holds, and the next read could miss
     /// them. So they are written forward, unless a reply says that a write quorum has them.
     pub fn step(&self) -> ReadStep {
-        if let Some(record) = self.only_record().filter(|record| is_decided(record)) {
-            return ReadStep::Done(vec![(**record).clone()]);
+        let is_untouched = self.fates.is_empty() && self.written_forward.is_empty();
+        if let Some(records) = agreed(&self.views).filter(|_| is_untouched) {
+            return ReadStep::Done(records.iter().map(|record| (**record).clone()).collect());
         }
         let later = self.components();
         let counts = |joined: &Version| self.all_hold(joined) && self.is_settled(joined);
@@ -104,14 +105,6 @@ impl KeyReader {
             return ReadStep::Forward(forward);
         }
         self.decide(later)
-    }
-
-    /// The record, if every reply has the same one and nothing else is known of the key, as of most keys.
-    fn only_record(&self) -> Option<&Coded> {
-        let records = &self.views.first()?.records;
-        let is_untouched = records.len() == 1 && self.fates.is_empty() && self.written_forward.is_empty();
-        let agrees = |view: &KeyView| view.aborts.is_empty() && view.records == *records;
-        records.first().filter(|_| is_untouched && self.views.iter().all(agrees))
     }
 
     /// By version, the components that joined it after its birth, from all replies. Null versions have none.
@@ -205,6 +198,16 @@ impl KeyReader {
         let acked = |v: &KeyView| v.held(attempt.0, attempt.1).is_some_and(|r| r.acked);
         self.views.iter().any(acked) && !self.views.iter().any(forgotten)
     }
+}
+
+/// The answer to a read that has nothing to decide, which is the usual case: every reply is empty, or has the same
+/// decided record and nothing else.
+pub fn agreed<'a>(views: impl IntoIterator<Item = &'a KeyView>) -> Option<&'a [Coded]> {
+    let mut views = views.into_iter().peekable();
+    let first: &KeyView = views.peek().copied()?;
+    let records = &first.records[..];
+    let is_plain = records.len() <= 1 && records.iter().all(|record| is_decided(record));
+    (is_plain && views.all(|view| view.aborts.is_empty() && view.records == records)).then_some(records)
 }
 
 /// Whether a read of any scope answers with this record alone, if every reply has it and nothing else.

@@ -3,12 +3,13 @@
 //! All drives hold the same bytes of a record, so a read quorum and the feed read each record many times. Equal bytes
 //! are decoded once and share the result. The cache is keyed by the bytes and not by drive, so it can never show a
 //! state that a drive does not hold.
-use super::Coded;
+use super::{Coded, Record};
 use crate::wire;
+use bytes::Bytes;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Records remembered: a few pages of the feed with 256 changes each. A usual record takes some 4 KiB here, with its
-/// flagged copy, so 4 MiB in all.
+/// Records remembered: a few pages of the feed with 256 changes each. A usual record takes some 2 KiB here, and twice
+/// that with a flagged copy.
 const PLACES: usize = 1_024;
 /// Longer records are decoded every time. This bounds the memory, and keeps each lock for tens of microseconds at
 /// most.
@@ -16,7 +17,32 @@ const BYTES_MAX: usize = 4 << 10;
 
 /// Decoded records, each in the slot given by the hash of its bytes.
 #[derive(Clone)]
-pub struct Recent(Arc<[Mutex<Option<Coded>>]>);
+pub struct Recent(Arc<[Mutex<Option<Decoded>>]>);
+
+/// A record, and the bytes that it came from.
+#[derive(Clone)]
+pub struct Decoded {
+    pub record: Coded,
+    pub bytes: Bytes,
+    /// The record was flagged acked after it was decoded.
+    is_flagged: bool,
+}
+
+impl Decoded {
+    /// Decodes a record, and flags it if it is `acked`. That spares the copy which [`Coded::flagged`] makes.
+    ///
+    /// # Errors
+    /// [`wire::Error`] when the bytes are no record.
+    pub fn new(bytes: &[u8], acked: bool) -> Result<Decoded, wire::Error> {
+        if !acked {
+            let record = Coded::from_bytes(bytes)?;
+            return Ok(Decoded { bytes: record.bytes().clone(), record, is_flagged: false });
+        }
+        let mut record = Record::from_bytes(bytes)?;
+        record.acked = true;
+        Ok(Decoded { record: record.into(), bytes: Bytes::copy_from_slice(bytes), is_flagged: true })
+    }
+}
 
 impl Default for Recent {
     fn default() -> Self {
@@ -29,31 +55,32 @@ impl Recent {
         Recent((0..places).map(|_| Mutex::default()).collect())
     }
 
-    /// A record from its bytes, which are kept unchanged.
+    /// As [`Decoded::new`].
     ///
     /// # Errors
     /// [`wire::Error`] when the bytes are no record.
-    pub fn read(&self, bytes: &[u8]) -> Result<Coded, wire::Error> {
+    pub fn read(&self, bytes: &[u8], acked: bool) -> Result<Decoded, wire::Error> {
         if bytes.len() > BYTES_MAX {
-            return Coded::from_bytes(bytes);
+            return Decoded::new(bytes, acked);
         }
         let place = crc_fast::crc32_iscsi(bytes) as usize % self.0.len();
         // The lock is held while decoding: drives read the same pages side by side, and the second one should wait for
         // the first.
         let mut place = self.0[place].lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = place.as_ref().filter(|known| known.bytes() == bytes) {
-            return Ok(known.clone());
+        match place.as_ref().filter(|known| known.bytes == bytes) {
+            Some(known) if known.is_flagged == acked => Ok(known.clone()),
+            Some(known) if acked => {
+                Ok(Decoded { record: known.record.flagged(), bytes: known.bytes.clone(), is_flagged: true })
+            }
+            _ => Ok(place.insert(Decoded::new(bytes, acked)?).clone()),
         }
-        let record = Coded::from_bytes(bytes)?;
-        *place = Some(record.clone());
-        Ok(record)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{BucketId, Record};
+    use crate::record::BucketId;
     use crate::version::{Ballot, Version, VersionId};
 
     fn bytes(key: &str) -> Vec<u8> {
@@ -64,7 +91,8 @@ mod tests {
     #[test]
     fn equal_bytes_are_decoded_once_and_flagged_once() {
         let recent = Recent::default();
-        let (first, again) = (recent.read(&bytes("a")).unwrap(), recent.read(&bytes("a")).unwrap());
+        let (first, again) =
+            (recent.read(&bytes("a"), false).unwrap().record, recent.read(&bytes("a"), false).unwrap().record);
         assert!(first.is_shared_with(&again));
         assert!(first.flagged().is_shared_with(&again.flagged()));
         assert!(!first.acked && first.flagged().acked);
@@ -72,23 +100,36 @@ mod tests {
     }
 
     #[test]
+    fn each_drive_gets_the_flag_that_it_has_and_the_bytes_as_they_came() {
+        let (recent, came) = (Recent::default(), bytes("a"));
+        for acked in [true, true, false, true, false] {
+            let read = recent.read(&came, acked).unwrap();
+            assert_eq!((read.record.acked, &read.bytes[..]), (acked, &came[..]));
+            assert_eq!(Record::from_bytes(read.record.bytes()).unwrap().acked, acked);
+        }
+    }
+
+    #[test]
     fn who_changes_a_shared_record_changes_only_its_own() {
         let recent = Recent::default();
-        let (kept, mut changed) = (recent.read(&bytes("a")).unwrap(), recent.read(&bytes("a")).unwrap().flagged());
+        let (kept, mut changed) = (
+            recent.read(&bytes("a"), false).unwrap().record,
+            recent.read(&bytes("a"), false).unwrap().record.flagged(),
+        );
         changed.to_mut().missing = 5;
         assert_eq!((kept.missing, kept.flagged().missing), (0, 0));
         assert_eq!(Record::from_bytes(changed.bytes()).unwrap().missing, 5, "coded anew");
-        assert_eq!(recent.read(&bytes("a")).unwrap().bytes(), &bytes("a")[..]);
+        assert_eq!(recent.read(&bytes("a"), false).unwrap().record.bytes(), &bytes("a")[..]);
     }
 
     #[test]
     fn records_that_meet_in_a_place_stay_themselves() {
         let recent = Recent::with_places(1);
         for key in ["a", "b", "a"] {
-            assert_eq!(recent.read(&bytes(key)).unwrap().key(), key);
+            assert_eq!(recent.read(&bytes(key), false).unwrap().record.key(), key);
         }
-        assert!(recent.read(&bytes("a")[1..]).is_err());
+        assert!(recent.read(&bytes("a")[1..], false).is_err());
         let long = "k".repeat(BYTES_MAX);
-        assert_eq!(recent.read(&bytes(&long)).unwrap().key(), long);
+        assert_eq!(recent.read(&bytes(&long), false).unwrap().record.key(), long);
     }
 }

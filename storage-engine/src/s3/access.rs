@@ -388,9 +388,9 @@ impl Guard {
             }
             Err(error) => return Err(error::from_object(error, id.is_some())),
         };
-        let list = acl::of_version(&opened.version);
+        let list = acl::of_version(opened.version());
         let mut facts = case.facts.clone();
-        if let Some(tags) = opened.version.tags.as_ref().filter(|_| reads_tags) {
+        if let Some(tags) = opened.version().tags.as_ref().filter(|_| reads_tags) {
             facts.extend(tags.set.iter().map(|(key, value)| tag_fact(access::EXISTING_TAG, key, value)));
         }
         let request = AccessRequest { facts: &facts, ..request };

@@ -287,8 +287,8 @@ pub async fn object(
     let S3Request { input, extensions, .. } = request;
     let opened = door.open_seen(&extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
     let rules = door.rules(&input.bucket).await?;
-    let (bucket_owner, whose) = (door.owner_of(&rules), door.owner_of_version(&rules, &opened.version));
-    let list = match &opened.version.access {
+    let (bucket_owner, whose) = (door.owner_of(&rules), door.owner_of_version(&rules, opened.version()));
+    let list = match &opened.version().access {
         Some(list) if rules.has_lists() => Acl::of_text(&list.text),
         _ => private(),
     };
@@ -304,7 +304,7 @@ pub async fn set_object(
     let traced = traced("PutObjectAcl", &input.bucket, &input.key, &headers, &extensions);
     let opened = door.open_seen(&extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
     let rules = door.rules(&input.bucket).await?;
-    let (bucket_owner, whose) = (door.owner_of(&rules), door.owner_of_version(&rules, &opened.version));
+    let (bucket_owner, whose) = (door.owner_of(&rules), door.owner_of_version(&rules, opened.version()));
     let list = asked(&headers, input.access_control_policy, &whose, &door.accounts.now().users)?;
     if !rules.has_lists() {
         let is_public = sender(&extensions)?.is_open_to_all(&input.bucket, &input.key);
@@ -312,9 +312,9 @@ pub async fn set_object(
         return Ok(S3Response::new(PutObjectAclOutput::default()));
     }
     check_block(&list, &rules)?;
-    let text = Acl { owner: of_version(&opened.version).owner.clone(), ..list }.to_text();
+    let text = Acl { owner: of_version(opened.version()).owner.clone(), ..list }.to_text();
     let by_id = version_id(input.version_id.as_deref())?.is_some();
-    let setting = door.objects.set_access(&input.bucket, &opened.version, text, traced.traceparent());
+    let setting = door.objects.set_access(&input.bucket, opened.version(), text, traced.traceparent());
     traced.follow(setting, |id| Some(*id)).await.map_err(|e| door.fail_by_id(e, by_id))?;
     Ok(S3Response::new(PutObjectAclOutput::default()))
 }

@@ -60,7 +60,7 @@ impl RequestGate {
         let (body, end) = PacedBody::new(body, PACE_LIMIT);
         if parts.method == Method::OPTIONS {
             // Browsers send it without a signature, before the signed request.
-            let response = self.preflight(&parts, &path).await?;
+            let response = Box::pin(self.preflight(&parts, &path)).await?;
             return Ok(self.sent(("Preflight", None), response, end.was_seen(), start));
         }
         let _writing = is_write(&parts.method).then(|| self.objects.fences().write(&bucket_of(&path)));
@@ -68,7 +68,7 @@ impl RequestGate {
         let for_pages = preflight::of_answer(&self.objects, &parts, &path).await;
         let is_form = is_form(&parts.method, &parts.headers);
         let admitted = match self.admit(&parts, &path, body).await {
-            Ok(body) if is_form => html_form::without_file(&mut parts, body).await,
+            Ok(body) if is_form => Box::pin(html_form::without_file(&mut parts, body)).await,
             admitted => admitted,
         };
         let mut response = match admitted {
@@ -236,7 +236,7 @@ async fn whole(body: PacedBody<Incoming>) -> S3Result<bytes::Bytes> {
 
 /// Corrects answers where the codec differs from S3.
 fn dress(operation: &str, region: &str, response: &mut HttpResponse) {
-    let id = entropy::id().as_simple().to_string();
+    let id = entropy::request_id().as_simple().to_string();
     if response.status().as_u16() >= 400 {
         rewrite(response, |document| complete(document, region, &id));
     }

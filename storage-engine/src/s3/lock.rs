@@ -154,7 +154,7 @@ pub async fn retention(
 ) -> S3Result<S3Response<GetObjectRetentionOutput>> {
     let input = request.input;
     let opened = open_locked(door, &input.bucket, &input.key, input.version_id.as_deref()).await?;
-    let retention = opened.version.guards().retention().ok_or_else(unguarded)?;
+    let retention = opened.version().guards().retention().ok_or_else(unguarded)?;
     Ok(S3Response::new(GetObjectRetentionOutput {
         retention: Some(ObjectLockRetention {
             mode: Some(ObjectLockRetentionMode::from_static(retention.mode.name())),
@@ -194,7 +194,7 @@ pub async fn hold(
 ) -> S3Result<S3Response<GetObjectLegalHoldOutput>> {
     let input = request.input;
     let opened = open_locked(door, &input.bucket, &input.key, input.version_id.as_deref()).await?;
-    let guards = opened.version.guards();
+    let guards = opened.version().guards();
     if !guards.was_held() {
         return Err(unguarded());
     }

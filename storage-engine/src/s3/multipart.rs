@@ -158,7 +158,7 @@ pub async fn upload_part_copy(
     show_checksums!(result, part.checksums);
     let mut output = UploadPartCopyOutput {
         copy_part_result: Some(result),
-        copy_source_version_id: opened.versioned.then(|| opened.version.id.to_string()),
+        copy_source_version_id: opened.versioned.then(|| opened.version().id.to_string()),
         server_side_encryption: encryption::shown(part.encryption.as_ref()),
         ssekms_key_id: encryption::shown_key(part.encryption.as_ref()),
         ..Default::default()

@@ -54,7 +54,7 @@ pub async fn answer(objects: &Objects, parts: &Parts, path: &str) -> S3Result<Ht
 /// be read.
 pub async fn of_answer(objects: &Objects, parts: &Parts, path: &str) -> HeaderMap {
     let Some(origin) = text(&parts.headers, "origin") else { return HeaderMap::new() };
-    match rules(objects, path).await {
+    match Box::pin(rules(objects, path)).await {
         Ok(Some(rules)) => {
             let asked = CorsRequest { origin, method: parts.method.as_str(), headers: Vec::new() };
             matching(&rules, &asked).map(|(rule, allowed)| allowed_headers(rule, allowed, &asked)).unwrap_or_default()

@@ -170,10 +170,10 @@ macro_rules! describe {
         $out.metadata = (!$birth.metadata.is_empty()).then(|| $birth.metadata.clone().into_iter().collect());
         $out.server_side_encryption = encryption::shown($birth.encryption.as_ref());
         $out.ssekms_key_id = encryption::shown_key($birth.encryption.as_ref());
-        lock::show!($out, $opened.version.guards());
+        lock::show!($out, $opened.version().guards());
         $out.storage_class = storage_class::said($birth, $opened.cold.as_deref());
         $out.restore = $opened.cold.as_deref().and_then(restore::header);
-        $out.version_id = $opened.versioned.then(|| $opened.version.id.to_string());
+        $out.version_id = $opened.versioned.then(|| $opened.version().id.to_string());
         // Checksums cover the whole object and would be misleading with a range.
         if $checksums && $span.content_range.is_none() {
             show_checksums!($out, checksum::shown($birth));
@@ -257,7 +257,7 @@ pub async fn attributes(
     let wants = |name: &str| asked().any(|a| a.trim() == name);
     let mut output = GetObjectAttributesOutput {
         last_modified: Some(timestamp(birth.order.hlc.millis())),
-        version_id: opened.versioned.then(|| opened.version.id.to_string()),
+        version_id: opened.versioned.then(|| opened.version().id.to_string()),
         ..Default::default()
     };
     output.e_tag = wants(ObjectAttributes::ETAG).then(|| ETag::Strong(birth.etag.clone()));
@@ -318,7 +318,7 @@ async fn open_anywhere(
 
 /// When an object expires, if it is the latest version of its key.
 async fn expiration(door: &FrontDoor, bucket: &str, opened: &OpenedVersion) -> Option<String> {
-    if opened.is_latest { lifecycle::expiration(door, bucket, &opened.version).await } else { None }
+    if opened.is_latest { lifecycle::expiration(door, bucket, opened.version()).await } else { None }
 }
 
 /// The header that says which other store a version was read from.
@@ -334,11 +334,11 @@ fn expires(birth: &Birth) -> Option<(HeaderName, HeaderValue)> {
 
 /// The birth of an opened version; only versions with a birth can be opened.
 pub fn birth(opened: &OpenedVersion) -> S3Result<&Birth> {
-    opened.version.birth.as_ref().ok_or_else(|| s3_error!(NoSuchKey, "The specified key does not exist."))
+    opened.version().birth.as_ref().ok_or_else(|| s3_error!(NoSuchKey, "The specified key does not exist."))
 }
 
 fn tag_count(opened: &OpenedVersion) -> usize {
-    opened.version.tags.as_ref().map_or(0, |t| t.set.len())
+    opened.version().tags.as_ref().map_or(0, |t| t.set.len())
 }
 
 fn wants_checksums(mode: Option<&ChecksumMode>) -> bool {
@@ -365,7 +365,7 @@ fn hold(conditions: &ReadConditions, opened: &OpenedVersion, birth: &Birth) -> S
             let mut headers =
                 vec![(header("etag"), format!("\"{}\"", birth.etag)), (header("last-modified"), http_date(millis)?)];
             if opened.versioned {
-                headers.push((header("x-amz-version-id"), opened.version.id.to_string()));
+                headers.push((header("x-amz-version-id"), opened.version().id.to_string()));
             }
             Err(with_headers(s3_error!(NotModified), headers))
         }

@@ -96,7 +96,7 @@ impl KnownRules {
             }
             known.generation
         };
-        let text = async |kind| objects.bucket_document(name, kind).await;
+        let text = |kind| Box::pin(objects.bucket_document(name, kind));
         let block = text(DocumentKind::PublicAccess).await?.and_then(|text| from_xml(&text).ok());
         let policy = match text(DocumentKind::Policy).await?.map(|text| read_policy(&text, name)) {
             None => HeldPolicy::None,

@@ -132,8 +132,8 @@ pub async fn object(
 ) -> S3Result<S3Response<GetObjectTaggingOutput>> {
     let S3Request { input, extensions, .. } = request;
     let opened = door.open_seen(&extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
-    let version_id = opened.versioned.then(|| opened.version.id.to_string());
-    let tags = opened.version.tags.as_ref().map(|t| t.set.clone()).unwrap_or_default();
+    let version_id = opened.versioned.then(|| opened.version().id.to_string());
+    let tags = opened.version().tags.as_ref().map(|t| t.set.clone()).unwrap_or_default();
     Ok(S3Response::new(GetObjectTaggingOutput { tag_set: to_document(tags), version_id }))
 }
 

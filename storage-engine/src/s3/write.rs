@@ -79,7 +79,7 @@ pub async fn put(door: &FrontDoor, mut request: S3Request<PutObjectInput>) -> S3
         traceparent: traced.traceparent(),
         ..NewObject::default()
     };
-    let writing = door.objects.put(&input.bucket, &input.key, put, body);
+    let writing = std::pin::pin!(door.objects.put(&input.bucket, &input.key, put, body));
     let written = traced.follow(writing, |w| Some(w.version.id)).await.map_err(|e| door.fail(e))?;
     let birth = written.version.birth.as_ref().ok_or_else(|| s3_error!(InternalError))?;
     let mut output = PutObjectOutput {
@@ -134,7 +134,7 @@ pub async fn copy(door: &FrontDoor, request: S3Request<CopyObjectInput>) -> S3Re
     put.tags = if replace_tags {
         tag::from_header(input.tagging.as_deref())?
     } else {
-        opened.version.tags.as_ref().map(|t| t.set.clone()).unwrap_or_default()
+        opened.version().tags.as_ref().map(|t| t.set.clone()).unwrap_or_default()
     };
     // As in S3 a copy does not have the list of its source.
     put.access = acl::of_new_object(door, &extensions, &headers, (&input.bucket, &input.key))?;
@@ -160,7 +160,7 @@ pub async fn copy(door: &FrontDoor, request: S3Request<CopyObjectInput>) -> S3Re
     show_checksums!(result, checksum::shown(made));
     let mut output = CopyObjectOutput {
         copy_object_result: Some(result),
-        copy_source_version_id: opened.versioned.then(|| opened.version.id.to_string()),
+        copy_source_version_id: opened.versioned.then(|| opened.version().id.to_string()),
         server_side_encryption: encryption::shown(made.encryption.as_ref()),
         ssekms_key_id: encryption::shown_key(made.encryption.as_ref()),
         version_id: written.versioned.then(|| written.version.id.to_string()),

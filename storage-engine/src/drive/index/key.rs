@@ -8,7 +8,7 @@ use super::table::RowChanges;
 use crate::drive::Lsn;
 use crate::drive::log::segment::LogEntry;
 use crate::quorum::participant::{Effect, KeyView, RestOfKey, VersionState};
-use crate::record::{Coded, Recent, Record};
+use crate::record::{Coded, Decoded, Recent, Record};
 use crate::version::{Ballot, Hlc, VersionId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,14 +77,13 @@ impl IndexedKey {
 
     /// Updates the encoded records after a change.
     fn keep(&mut self, id: VersionId, effect: &Effect) {
-        let as_they_came = as_they_came(effect);
         let is_replaced = |k: &RecordBytes| {
             let is_rewritten = matches!(effect, Effect::Join { .. } | Effect::Restate { .. });
-            k.id == id && (is_rewritten || as_they_came.iter().any(|record| record.ballot == k.ballot))
+            k.id == id && (is_rewritten || as_they_came(effect).any(|record| record.ballot == k.ballot))
         };
         let view = &self.view;
         self.encoded.retain(|k| view.held(k.id, k.ballot).is_some() && !is_replaced(k));
-        for record in as_they_came {
+        for record in as_they_came(effect) {
             self.encoded.push(RecordBytes { id, ballot: record.ballot, bytes: record.bytes().clone() });
         }
         for record in &view.records {
@@ -167,7 +166,9 @@ pub fn read_versions<'a>(
         }
         let version = versions.last_mut()?;
         match row {
-            IndexRow::Record(_, ballot) => version.records.push((recent.read(value).ok()?, acked.contains(&ballot))),
+            IndexRow::Record(_, ballot) => {
+                version.records.push((recent.read(value, false).ok()?.record, acked.contains(&ballot)))
+            }
             IndexRow::Ack(_, ballot) => drop(acked.insert(ballot)),
             IndexRow::Abort(_, ballot) => version.aborts.push(ballot),
             IndexRow::Feed(_) => version.place = Some(rows::number(value)?),
@@ -178,12 +179,13 @@ pub fn read_versions<'a>(
 }
 
 /// The records that an entry brings, without flags that were set later.
-pub(super) fn as_they_came(effect: &Effect) -> Vec<&Coded> {
-    match effect {
-        Effect::Put { record, .. } => vec![record],
-        Effect::Restate { state, .. } => state.records.iter().map(|(record, _)| record).collect(),
-        Effect::Abort { .. } | Effect::Ack { .. } | Effect::Join { .. } => Vec::new(),
-    }
+pub(super) fn as_they_came(effect: &Effect) -> impl Iterator<Item = &Coded> {
+    let (put, restated) = match effect {
+        Effect::Put { record, .. } => (Some(record), &[][..]),
+        Effect::Restate { state, .. } => (None, &state.records[..]),
+        Effect::Abort { .. } | Effect::Ack { .. } | Effect::Join { .. } => (None, &[][..]),
+    };
+    put.into_iter().chain(restated.iter().map(|(record, _)| record))
 }
 
 /// Attempts of one version, before a change.
@@ -212,7 +214,7 @@ impl AttemptsBefore {
         }
         for record in now.records.iter().filter(|r| r.id() == id) {
             let was = self.records.iter().find(|(b, _)| *b == record.ballot);
-            let came = as_they_came(effect).into_iter().find(|came| came.ballot == record.ballot);
+            let came = as_they_came(effect).find(|came| came.ballot == record.ballot);
             let bytes = match effect {
                 _ if came.is_some() => came.map(|came| came.bytes().to_vec()),
                 Effect::Join { .. } => Some(record.bytes().to_vec()),
@@ -299,7 +301,7 @@ fn write_attempts<'a>(
 
 /// Reads a head; `None`: it is damaged. Of a spread key it has the newest version and the null version.
 pub fn read_head(mut value: &[u8], recent: &Recent) -> Option<IndexedKey> {
-    let mut held = read_attempts(&mut value, |bytes| recent.read(bytes).ok())?;
+    let mut held = read_attempts(&mut value, |bytes, acked| recent.read(bytes, acked).ok())?;
     for _ in 0..count(&mut value)? {
         let (id, lsn) = pair(&mut value)?;
         held.feed.insert(id, lsn);
@@ -346,7 +348,7 @@ pub fn without_feed(value: &[u8]) -> Option<&[u8]> {
 
 /// Reads what [`without_feed`] leaves.
 pub fn read_view(mut value: &[u8]) -> Option<KeyView> {
-    Some(read_attempts(&mut value, |bytes| Coded::from_bytes(bytes).ok())?.view)
+    Some(read_attempts(&mut value, |bytes, acked| Decoded::new(bytes, acked).ok())?.view)
 }
 
 /// The record of a key that has one attempt and no other.
@@ -360,16 +362,16 @@ pub fn read_only_record(mut value: &[u8]) -> Option<Record> {
     Some(record)
 }
 
-fn read_attempts(rest: &mut &[u8], decode: impl Fn(&[u8]) -> Option<Coded>) -> Option<IndexedKey> {
+fn read_attempts(rest: &mut &[u8], decode: impl Fn(&[u8], bool) -> Option<Decoded>) -> Option<IndexedKey> {
     let highest = highest(rest)?;
     let mut held = IndexedKey { is_spread: highest.is_some(), ..IndexedKey::default() };
     for _ in 0..count(rest)? {
         let (acked, bytes) = attempt(rest)?;
-        let record = decode(bytes)?;
+        let Decoded { record, bytes, .. } = decode(bytes, acked)?;
         if !held.is_spread {
-            held.encoded.push(RecordBytes { id: record.id(), ballot: record.ballot, bytes: record.bytes().clone() });
+            held.encoded.push(RecordBytes { id: record.id(), ballot: record.ballot, bytes });
         }
-        held.view.records.push(if acked { record.flagged() } else { record });
+        held.view.records.push(record);
     }
     for _ in 0..count(rest)? {
         let (id, ballot) = pair(rest)?;

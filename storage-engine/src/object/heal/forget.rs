@@ -262,7 +262,7 @@ impl Healer {
         // The tombstone of the null version orders the next write of its key.
         for deleted in deleted.into_iter().filter(|deleted| !deleted.id.is_null()) {
             let Some((record, _)) = self.inner().read_one(bucket.id, &deleted.key, deleted.id).await? else { continue };
-            let version = record.version;
+            let version = record.into_record().version;
             if version.purged().is_some()
                 && version.max_hlc() <= floor
                 && !self.guides_lifecycle(bucket.id, &version).await?

@@ -51,7 +51,7 @@ impl Objects {
             }
             known.generation
         };
-        let set = self.0.lifecycle_of(&bucket).await;
+        let set = Box::pin(self.0.lifecycle_of(&bucket)).await;
         // Rules that cannot be read take nothing.
         let rules = match set {
             Ok(set) => set.map(|SetRules { rules, .. }| rules).unwrap_or_default(),

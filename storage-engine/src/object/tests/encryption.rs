@@ -185,7 +185,7 @@ async fn sealed_bytes_in_the_place_of_others_are_no_answer() {
     let bucket = objects.bucket("bucket").await.expect("it was made");
     let other = objects.0.read_latest(bucket.id, "other").await.expect("a read quorum").expect("it was written");
     let mut forged = record(&objects).await;
-    forged.blobs = other.blobs;
+    forged.blobs = other.blobs.clone();
     let read: Result<Vec<Bytes>, _> = objects.read_record(&forged, None, 0..200).try_collect().await;
     assert!(read.expect_err("they belong to another key").to_string().contains("does not open"));
     // One byte less than was written.

@@ -181,7 +181,7 @@ async fn a_newer_version_that_arrives_after_the_marker_is_read_again() {
     fra.send_all(&ams).await;
     ams.on_day(5).await;
     let read = ams.objects.open("bucket", "logs/a", None).await.expect("the marker was not made for it");
-    assert_eq!(read.version.id, newer.id);
+    assert_eq!(read.version().id, newer.id);
     assert_eq!(ams.on_day(6).await.expired, 1, "now it is due itself");
 }
 
@@ -256,7 +256,7 @@ async fn a_version_that_is_changed_on_the_way_stays() {
     let read = site.objects.open("bucket", "d", Some(purged.id)).await.expect("it lives again");
     let bytes: Vec<Bytes> = read.read(0..1).try_collect().await.expect("its bytes are there");
     assert_eq!(bytes.concat(), b"d");
-    assert!(!read.version.guards().is_held());
+    assert!(!read.version().guards().is_held());
 }
 
 #[tokio::test]

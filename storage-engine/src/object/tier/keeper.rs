@@ -122,7 +122,7 @@ impl TierKeeper {
             copy = inner.swap_copy(ColdCopy { restore_until: None, restored: BlobSet::default(), ..copy }).await?;
         }
         let record = inner.read_one(copy.bucket, &copy.key, copy.version).await?.map(|(record, _)| record);
-        let is_same = record.as_ref().and_then(ColdId::of) == Some(copy.id);
+        let is_same = record.as_deref().and_then(ColdId::of) == Some(copy.id);
         let is_overwritten = copy.version.is_null() && !is_same;
         let needed = record.filter(|r| !is_overwritten && (r.version.is_live() || keep_purged.contains(&r.bucket)));
         match (needed, copy.deleted_at) {

@@ -26,7 +26,7 @@ impl Inner {
         if begun.as_ref().is_some_and(|copy| copy.is_whole) {
             return Ok(());
         }
-        self.change_bucket_once(bucket, |bucket| !std::mem::replace(&mut bucket.uses_tiers, true)).await?;
+        self.change_bucket_once(bucket, |bucket| bucket.uses_tiers, |bucket| bucket.uses_tiers = true).await?;
         let seen = begun.as_ref().and_then(|copy| copy.seen.clone());
         let copy = self.swap_copy(ColdCopy { seen, ..ColdCopy::new(id, record, class) }).await?;
         if let Some(former) = begun.filter(|former| former.class != class && self.tiers.has(&former.class)) {

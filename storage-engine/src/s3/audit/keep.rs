@@ -69,7 +69,7 @@ impl AuditKeeper {
         let (md5, size_bytes) = digest(path).await.map_err(Error::Body)?;
         // A process that died between the copy and the deletion left both.
         if let Ok(held) = self.objects.open(&self.bucket.name, name, None).await
-            && held.version.birth.is_some_and(|birth| birth.etag == hex(&md5))
+            && held.version().birth.as_ref().is_some_and(|birth| birth.etag == hex(&md5))
         {
             return Ok(());
         }

@@ -1,0 +1,73 @@
+//! [`PendingFlags`]: attempts that this process has committed, while their flags are on the way to the drives.
+//!
+//! A read right after a write finds the record without its flag. It would count the holders on all drives and send the flag
+//! a second time. Here it learns what the flag will say.
+use crate::quorum::participant::KeyView;
+use crate::record::Coded;
+use crate::version::Ballot;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The records by ballot, as a process never uses one twice; cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct PendingFlags(Arc<Mutex<BTreeMap<Ballot, Coded>>>);
+
+/// Keeps one attempt known while it exists.
+pub(super) struct PendingFlag {
+    all: PendingFlags,
+    ballot: Ballot,
+}
+
+impl PendingFlags {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Ballot, Coded>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A write quorum holds this record.
+    pub(super) fn add(&self, record: &Coded) -> PendingFlag {
+        self.lock().insert(record.ballot, record.clone());
+        PendingFlag { all: self.clone(), ballot: record.ballot }
+    }
+
+    /// Flags the records of a view as its drive is about to.
+    pub(super) fn set_in(&self, view: &mut KeyView) {
+        for record in view.records.iter_mut().filter(|record| !record.acked) {
+            let committed = self.lock().get(&record.ballot).filter(|committed| *committed == record).cloned();
+            if let Some(committed) = committed {
+                *record = committed.flagged();
+            }
+        }
+    }
+}
+
+impl Drop for PendingFlag {
+    fn drop(&mut self) {
+        self.all.lock().remove(&self.ballot);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::{BucketId, Record};
+    use crate::version::{Version, VersionId};
+
+    fn attempt(key: &str, millis: u64) -> Coded {
+        Record::new(BucketId::SYSTEM, Version::blank(key, VersionId::NULL), Ballot::from_millis(millis)).into()
+    }
+
+    #[test]
+    fn only_the_committed_attempt_is_flagged_and_only_while_it_is_pending() {
+        let flags = PendingFlags::default();
+        let flagged = || {
+            let records = vec![attempt("k", 5), attempt("k", 6), attempt("other", 5)];
+            let mut view = KeyView { records, ..KeyView::default() };
+            flags.set_in(&mut view);
+            view.records.iter().map(|record| record.acked).collect::<Vec<_>>()
+        };
+        let pending = flags.add(&attempt("k", 5));
+        assert_eq!(flagged(), [true, false, false]);
+        drop(pending);
+        assert_eq!(flagged(), [false; 3]);
+    }
+}

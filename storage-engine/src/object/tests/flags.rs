@@ -1,0 +1,16 @@
+//! A read right after a write, while no drive has the flag yet.
+use super::*;
+use futures::FutureExt;
+
+#[tokio::test]
+async fn the_writer_reads_its_version_from_a_read_quorum_without_waiting_for_the_flags() {
+    let (set, objects) = store(Versioning::Enabled).await;
+    objects.settle().await;
+    set.drives[3].set_offline(true);
+    let written = put(&objects, b"bytes").await;
+    // The flags are sent by a task of this thread, which has not run. Two holders prove nothing to anybody else.
+    set.drives[2].set_offline(true);
+    let opened = objects.open("bucket", "k", None).now_or_never().expect("it does not wait");
+    let opened = opened.expect("this process knows that three drives took it");
+    assert_eq!(opened.version(), &written);
+}
