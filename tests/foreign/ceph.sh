@@ -15,6 +15,7 @@ stop() {
   ! mountpoint -q "$root/proc" || umount -l "$root/proc"
 }
 if [ "$verb" = stop ]; then stop; exit; fi
+trap 'echo "Ceph did not start (line $LINENO of $0); see $dir/*.log" >&2' ERR
 
 if [ ! -e "$root/usr/bin/radosgw" ]; then
   mkdir -p "$dir"
@@ -45,6 +46,9 @@ mon allow pool size one = true
 mon data = /data/mon
 mgr data = /data/mgr
 osd data = /data/osd
+# This script places the OSD. If it did so itself, it could ask before it knows the cluster's id, and would end.
+osd crush update on start = false
+osd class update on start = false
 osd objectstore = bluestore
 bluestore block size = 34359738368
 bluestore cache size = 134217728
