@@ -29,7 +29,7 @@ pub const OBJECT_BYTES_MAX: u32 = drill::OBJECT_BYTES_MAX as u32;
 /// A write may be this much older than the reported lag allows: the lag is measured twice a second, and a write takes
 /// time.
 pub const RPO_SLACK_MILLIS: u64 = 1_000;
-/// The default objective for the time without service (docs/drills.md).
+/// The default objective for the time without service (docs/guides/drills.md).
 pub const RTO_MILLIS: u64 = 60_000;
 /// The most rules in one live drill. Source: the FailoverDrill kind (`spec.ruleRefs`).
 pub const RULES_MAX: usize = 32;

@@ -342,15 +342,16 @@ fn what_the_documentation_shows_is_right() {
         found
     };
     let documents = |b: &str| b.starts_with("apiVersion: replication.isthmus.dev");
-    let more = [page("docs/foreign-targets.md", documents), page("docs/drills.md", documents)].concat();
+    let more =
+        [page("docs/guides/external-s3-targets.md", documents), page("docs/guides/drills.md", documents)].concat();
     more.iter().enumerate().for_each(|(place, text)| site.write(&format!("shown/{place}.yaml"), text));
     let (code, report) = json(site.dir(), &["rules", "shown"]);
     assert_eq!((code, said(&report)), (0, vec![]));
     assert_eq!(report["documents"].as_array().map(Vec::len), Some(3 + 2 + 1));
     let configs = [
-        page("docs/first-site.md", |b| b.contains("drives:")),
-        page("docs/roles.md", |_| true),
-        page("docs/journal.md", |b| b.starts_with("journal:")),
+        page("docs/getting-started/one-site.md", |b| b.contains("drives:")),
+        page("docs/operations/separate-processes.md", |_| true),
+        page("docs/operations/journal.md", |b| b.starts_with("journal:")),
     ];
     for (place, text) in configs.concat().iter().enumerate() {
         let file = format!("shown-{place}.yaml");
@@ -385,7 +386,8 @@ fn the_output_in_the_manual_is_what_is_printed() {
     site.replace("rules/orders.yaml", "prefix: eu/", "prefx: eu/");
     let photos = RULE.replace("bucket: orders", "bucket: photos").replace("peer: ams", "peer: ams}, {peer: wav");
     site.write("rules/photos.yaml", &document("ReplicationRule", "photos", &photos));
-    let manual = fs::read_to_string(root().join("docs/checking.md")).expect("read the manual");
+    let manual =
+        fs::read_to_string(root().join("docs/operations/validating-configuration.md")).expect("read the manual");
     let shown = manual.split("$ isthmus check rules/\n").nth(1).expect("the manual shows it");
     let (code, out, _) = run(site.dir(), &["rules/"]);
     assert_eq!((code, out.as_str()), (1, shown.split("```").next().unwrap_or_default()));

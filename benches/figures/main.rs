@@ -1,4 +1,4 @@
-//! Measures `docs/figures.md` on real processes, beside other stores: `just bench`, or `cargo bench --bench figures`.
+//! Measures `docs/reference/benchmarks.md` on real processes, beside other stores: `just bench`, or `cargo bench --bench figures`.
 //!
 //! Starts `isthmus site` (8 drives, 4+4, in one directory on disk, fsync on) and sends it S3 requests. The client uses
 //! little CPU, because it shares the cores with the server. Prints the figures with their goals and conditions, and

@@ -2,7 +2,7 @@
 use super::{Board, Chart, Choice, Colour, Panel, Unit};
 use crate::drill::machine::Step;
 
-const PAGE: &str = "drills.md";
+const PAGE: &str = "guides/drills.md";
 const PEER: &str = r#"peer=~"$peer""#;
 const NONE: &str = "no drill since the process began";
 

@@ -88,7 +88,7 @@ fn flow() -> Vec<Panel> {
             Chart::Lines,
             "How many versions get there?",
             Unit::VersionsPerSecond,
-            "figures.md",
+            "reference/benchmarks.md",
             "already_present in numbers: the same is sent twice, as after a lost place in the feed. None at all with a backlog: stuck.",
         )
         .asks(
@@ -110,7 +110,7 @@ fn flow() -> Vec<Panel> {
             Chart::Lines,
             "How many bytes get there?",
             Unit::BytesPerSecond,
-            "links.md",
+            "guides/replication-rules.md",
             "Flat at one height: a limit of bandwidth, or the line is full. Compare with the panel of limits.",
         )
         .asks(
@@ -156,7 +156,7 @@ fn trouble() -> Vec<Panel> {
             Chart::Lines,
             "Do limits hold versions up?",
             Unit::Plain,
-            "links.md",
+            "guides/replication-rules.md",
             "Seconds waited a second, added up over versions. If lag grows with it: raise `bandwidth` or `maxConcurrentTransfers`.",
         )
         .asks(
@@ -211,7 +211,7 @@ fn proof() -> Vec<Panel> {
             Chart::Number,
             "How old is the proof that the peers hold everything?",
             Unit::Seconds,
-            "comparing.md",
+            "operations/verifying-replication.md",
             "The slow comparison goes on by itself; `isthmus verify RULE` proves it now.",
         )
         .asks("oldest", format!("time() - min(isthmus_link_verified_timestamp_seconds{{{CHOSEN}}})"))

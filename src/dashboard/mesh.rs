@@ -73,7 +73,7 @@ fn verdicts() -> Vec<Panel> {
             Chart::Number,
             "How many conflicts in 24 h?",
             Unit::Versions,
-            "concepts.md",
+            "getting-started/concepts.md",
             "Both versions of each are kept: nothing is lost. `isthmus conflicts` shows which reads as newer, and why.",
         )
         .asks("{{kind}}", "sum by (kind) (increase(isthmus_conflicts_total[24h]))")
@@ -91,7 +91,7 @@ fn verdicts() -> Vec<Panel> {
             Chart::Number,
             "How long ago was the last drill?",
             Unit::Days,
-            "drills.md",
+            "guides/drills.md",
             "Rehearse: `isthmus drill run --peer P`. A drill touches its own bucket only.",
         )
         .asks("days", "(time() - max(isthmus_drill_last_timestamp_seconds)) / 86400")
@@ -177,7 +177,7 @@ fn peers() -> Vec<Panel> {
             Chart::Lines,
             "How far away are the peers?",
             Unit::Seconds,
-            "figures.md",
+            "reference/benchmarks.md",
             "Distance costs little by itself (figures). A jump is another route or a line that is full.",
         )
         .asks("{{site}} to {{peer}}", "max by (site, peer) (isthmus_peer_rtt_seconds)")
@@ -209,7 +209,7 @@ fn peers() -> Vec<Panel> {
             Chart::Lines,
             "Who is refused?",
             Unit::RequestsPerSecond,
-            "links.md",
+            "guides/replication-rules.md",
             "What a proven peer sent and may not: its rules and the `inbound` of its Peer document here do not fit.",
         )
         .asks(

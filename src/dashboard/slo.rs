@@ -48,7 +48,7 @@ fn standing() -> Vec<Panel> {
             Chart::Number,
             "How many alerts fire?",
             Unit::Plain,
-            "operating.md",
+            "operations/troubleshooting.md",
             "Each has its page under docs/runbooks.",
         )
         .asks("firing", r#"count(ALERTS{alertname=~"Isthmus.+", alertstate="firing"}) or vector(0)"#)
@@ -57,7 +57,7 @@ fn standing() -> Vec<Panel> {
             Chart::Table,
             "Which alerts fire or are about to?",
             Unit::Plain,
-            "operating.md",
+            "operations/troubleshooting.md",
             "Its page under docs/runbooks says what to look at, the usual cause, and what to do.",
         )
         .asks("how many", r#"sum by (alertname, severity, alertstate) (ALERTS{alertname=~"Isthmus.+"})"#)

@@ -107,7 +107,7 @@ fn requests() -> Vec<Panel> {
             Chart::Lines,
             "Which requests are refused or fail?",
             Unit::RequestsPerSecond,
-            "operating.md",
+            "operations/troubleshooting.md",
             "403: credentials or a lock. 404 in numbers: readers ask before versions are here. 503: too few drives.",
         )
         .asks("{{operation}}: {{code}}", format!("sum by (operation, code) ({})", rate("{code=~\"[45]..\"}")))
@@ -125,7 +125,7 @@ fn requests() -> Vec<Panel> {
             Chart::Lines,
             "How long does an answer take?",
             Unit::Seconds,
-            "figures.md",
+            "reference/benchmarks.md",
             "To the head of the answer. p99 of writes follows the sync of the commit log below.",
         )
         .asks("p50 {{operation}}", quantile(0.5, "store_request_seconds", "", "operation"))
@@ -143,7 +143,7 @@ fn drives() -> Vec<Panel> {
             Chart::Lines,
             "How long does a sync of the commit log take?",
             Unit::Seconds,
-            "figures.md",
+            "reference/benchmarks.md",
             "One drive above the others is failing or shared; all of them: the load, or one controller.",
         )
         .asks("p99 {{site}} drive {{drive}}", quantile(0.99, "store_log_fsync_seconds", "", "site, drive"))
@@ -153,7 +153,7 @@ fn drives() -> Vec<Panel> {
             Chart::Lines,
             "How many records share a sync?",
             Unit::Plain,
-            "figures.md",
+            "reference/benchmarks.md",
             "More under load is right: it is what keeps writes fast on slow drives.",
         )
         .asks(
@@ -234,7 +234,7 @@ fn drives() -> Vec<Panel> {
             Chart::Lines,
             "Whom does the private API turn away?",
             Unit::RequestsPerSecond,
-            "roles.md",
+            "operations/separate-processes.md",
             "Where store and replicator are processes apart: the caller's certificate or name does not fit.",
         )
         .asks(

@@ -6,7 +6,7 @@
 use crate::report::lateness::{IN_TIME_MS, Judged};
 use serde::{Deserialize, Serialize};
 
-/// One version in this many may be late: the objective is 99.9 % over 30 days (docs/dashboards.md).
+/// One version in this many may be late: the objective is 99.9 % over 30 days (docs/operations/monitoring.md).
 const LATE_ONE_IN: u64 = 1_000;
 
 /// Versions that the drill's links sent in one direction.

@@ -280,7 +280,8 @@ mod tests {
 
     #[test]
     fn the_manual_has_a_next_step_for_every_reason() {
-        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operating.md")).unwrap();
+        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operations/troubleshooting.md"))
+            .unwrap();
         for word in situations().iter().flat_map(|(words, _)| words.split(' ')) {
             assert!(page.contains(&format!("`{word}`")), "{word}");
         }

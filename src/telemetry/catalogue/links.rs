@@ -85,7 +85,7 @@ pub(super) const TRANSFERS: Section = Section {
             &["link_commit_to_ack_seconds"],
             &[],
             "commit here to durable ack there; a sampled version leaves its `trace_id` as the exemplar of its \
-             bucket ([tracing.md](tracing.md))",
+             bucket ([tracing.md](operations/tracing.md))",
         ),
         counter(
             &["link_slo_versions"],

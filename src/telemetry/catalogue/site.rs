@@ -10,7 +10,7 @@ pub(super) const SITE: Section = Section {
             &["site_degraded"],
             &["reason"],
             "why `isthmus status` says DEGRADED: how many drives, peers, links, versions or documents each \
-             [reason](operating.md) counts; a healthy site has none",
+             [reason](operations/troubleshooting.md) counts; a healthy site has none",
         ),
         gauge(&["rules"], &["state"], "`accepted`: rules with links; `rejected`: documents that are not in force"),
         counter(
@@ -96,7 +96,7 @@ pub(super) const SITE: Section = Section {
             &["trace_spans"],
             &["result"],
             "spans that were `exported`, and `dropped`: the collector did not take them, or not as fast as they \
-             came. Of the process, only where [traces](tracing.md) are exported; at role `store` too",
+             came. Of the process, only where [traces](operations/tracing.md) are exported; at role `store` too",
         ),
         gauge(&["kube_up"], &[], "1 while the API server can be watched; only where documents come from one"),
         gauge(&["drill_rpo_seconds", "drill_rto_seconds"], &["peer", "type"], "figures of the last drill"),

@@ -37,7 +37,7 @@ pub(super) const STORE: Section = Section {
         counter(
             &["store_bucket_requests"],
             &["bucket", "filter", "operation", "code"],
-            "requests under the prefixes for which a bucket asks for [request metrics](reports.md#request-metrics)",
+            "requests under the prefixes for which a bucket asks for [request metrics](guides/inventory.md#request-metrics)",
         ),
         counter(
             &["store_bucket_transferred_bytes"],
