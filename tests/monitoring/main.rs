@@ -87,7 +87,7 @@ fn every_alert_is_tested_both_ways_and_has_a_page_on_what_to_do() {
         }
         assert_eq!(alert["annotations"]["runbook"], format!("docs/runbooks/{name}.md"));
         let page = read(&format!("docs/runbooks/{name}.md"));
-        for heading in ["**Look at**", "**Usual cause**", "**Do**"] {
+        for heading in ["## Meaning", "## Impact", "## Diagnose", "## Fix"] {
             assert!(page.contains(heading), "docs/runbooks/{name}.md lacks {heading}");
         }
     }
