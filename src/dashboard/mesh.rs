@@ -73,7 +73,7 @@ fn verdicts() -> Vec<Panel> {
             Chart::Number,
             "How many conflicts in 24 h?",
             Unit::Versions,
-            "getting-started/concepts.md",
+            "guides/consistency.md",
             "Both versions of each are kept: nothing is lost. `isthmus conflicts` shows which reads as newer, and why.",
         )
         .asks("{{kind}}", "sum by (kind) (increase(isthmus_conflicts_total[24h]))")
