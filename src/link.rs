@@ -163,8 +163,10 @@ pub struct Settings {
     pub peer_origin: storage_engine::version::Origin,
     /// Whether delete markers are replicated.
     pub delete_markers: bool,
-    /// Whether purges are replicated.
+    /// Whether permanent deletes of data are replicated. The removal of a delete marker follows `delete_markers`.
     pub version_deletes: bool,
+    /// Whether object tags are replicated.
+    pub object_tags: bool,
     /// Whether retention and legal hold are replicated.
     pub object_lock: bool,
     /// What rules of a higher priority send to the same peer: this link skips it.

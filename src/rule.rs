@@ -374,6 +374,7 @@ pub fn link_settings(rule: &Rule, destination: &Destination, site: &SiteDoc, far
         peer_origin: Origin::new(&far.site_id()),
         delete_markers: rule.replicate.delete_markers,
         version_deletes: rule.replicate.version_deletes,
+        object_tags: rule.replicate.tags,
         object_lock: rule.replicate.object_lock,
         yields_to: Vec::new(),
         existing_objects: rule.replicate.existing_objects,

@@ -11,6 +11,7 @@ mod client;
 pub(crate) mod dice;
 pub mod fault;
 mod network;
+mod nulls;
 mod operation;
 mod options;
 pub(crate) mod oracle;

@@ -37,6 +37,9 @@ found! {
     sim_finds_prefix_of_grant_ignored: Bug::Real(Planted::PrefixOfGrantIgnored);
     sim_finds_clock_forgotten: Bug::Real(Planted::ClockForgotten);
     sim_finds_early_purge_forgotten: Bug::Real(Planted::EarlyPurgeForgotten);
+    sim_finds_held_null_overwritten: Bug::Real(Planted::HeldNullOverwritten);
+    sim_finds_older_null_dropped: Bug::Real(Planted::OlderNullDropped);
+    sim_finds_null_leaves_no_tombstone: Bug::Real(Planted::NullLeavesNoTombstone);
     sim_finds_ack_before_commit: Bug::AckBeforeCommit;
     sim_finds_order_by_arrival: Bug::OrderByArrival;
     sim_finds_checkpoint_without_rows: Bug::CheckpointWithoutRows;

@@ -109,6 +109,18 @@ fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
             format!("{verdict}  {place}: {} versions.{next}\n{cost}\n", link.differences())
         }
     };
+    match link.excluded {
+        Some(0) => {}
+        Some(count) => {
+            let (versions, them) = if count == 1 { ("version differs", "it") } else { ("versions differ", "them") };
+            out += &format!(
+                "{count} {versions} because the rule excludes {them}: see filter and replicate in rule {}. Permanent deletes are excluded unless versionDeletes is Enabled.\n",
+                report.rule
+            );
+        }
+        None if link.error.is_none() => out += "Versions that the rule excludes were not counted.\n",
+        None => {}
+    }
     if let Some(held) = &link.held {
         out += &format!("nothing is sent on this link: {held}\n");
     }

@@ -1,7 +1,7 @@
 //! Which parts of a version a link sends to its peer. Pure; the shell calls it for every push.
 use super::Settings;
 use super::planted::{self, Planted};
-use storage_engine::version::{Guards, Origin, Purges, Version};
+use storage_engine::version::{Guards, Origin, Version};
 
 /// The parts of `version` to send. A relay sends all of it, other links only what this site made. Parts that the rule
 /// does not replicate are removed; `None`: nothing is left.
@@ -13,9 +13,14 @@ pub fn to_send(settings: &Settings, version: &Version) -> Option<Version> {
         part.later_guards = Guards::default();
         part.birth.iter_mut().for_each(|birth| birth.guards = Guards::default());
     }
+    if !settings.object_tags {
+        part.tags = None;
+    }
     // Void purges too: the peer does not need what has no effect.
-    if !settings.version_deletes {
-        part.purges = Purges::default();
+    part.purges.retain(|purge| settings.sends_purge(purge));
+    // Without its birth, `null` would not say which write of the null version is meant.
+    if part.birth.is_none() {
+        part.id = version.displaced_id().unwrap_or(part.id);
     }
     let is_empty = part == Version { unknown: part.unknown.clone(), ..Version::blank(&part.key, part.id) };
     (!is_empty).then_some(part)

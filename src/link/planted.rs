@@ -42,6 +42,12 @@ pub enum Planted {
     ClockForgotten,
     /// A store does not keep a purge of a version it does not have.
     EarlyPurgeForgotten,
+    /// A newer null version of another site overwrites the one that is held.
+    HeldNullOverwritten,
+    /// An older null version of another site is dropped.
+    OlderNullDropped,
+    /// A client that overwrites or deletes a null version leaves no tombstone for its displaced form.
+    NullLeavesNoTombstone,
     /// An eighth of the credit that is due is never given back.
     CreditLeaked,
     /// A read that is cancelled half way forgets the bytes it had of a frame.

@@ -5,11 +5,11 @@
 //! debt) and the bucket's uuid are not part of a [`Version`] and so in no hash. `replicator/compare/reconcile.rs`
 //! uses it on both ends.
 use super::reconcile::{Beside, Core, Item};
-use super::scope::has_tags;
+use super::scope::{has_tags, sends_purge};
 use super::{Filter, Settings};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
-use storage_engine::version::{Guards, Origin, Purges, Version, VersionKind};
+use storage_engine::version::{Guards, Origin, Purges, Stamp, Version, VersionKind};
 
 /// How a rule sees a version.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub struct Projection {
     pub forward_all: bool,
     pub delete_markers: bool,
     pub version_deletes: bool,
+    /// Object tags are compared.
+    pub object_tags: bool,
     /// Retention and legal hold are compared.
     pub object_lock: bool,
     /// Unix milliseconds. Versions not changed since are not compared, because the rule does not copy them.
@@ -45,6 +47,7 @@ impl Projection {
             forward_all: settings.forward_all,
             delete_markers: settings.delete_markers,
             version_deletes: settings.version_deletes,
+            object_tags: settings.object_tags,
             object_lock: settings.object_lock,
             since: None,
         }
@@ -55,21 +58,48 @@ impl Projection {
     pub fn of_own(settings: &Settings) -> Self {
         Projection {
             prefix: settings.prefix.clone(),
+            forward_all: false,
+            ..Projection::of(settings).without_exclusions()
+        }
+    }
+
+    /// The same link, as if its rule replicated every version of the bucket and every change of them.
+    pub fn without_exclusions(&self) -> Self {
+        Projection {
+            prefix: String::new(),
             tags: BTreeMap::new(),
             yields_to: Vec::new(),
-            source: settings.own_origin.clone(),
-            target: settings.peer_origin.clone(),
-            forward_all: false,
             delete_markers: true,
             version_deletes: true,
+            object_tags: true,
             object_lock: true,
             since: None,
+            ..self.clone()
         }
     }
 
     /// The version as the rule compares it: the parts that the link sends. `None`: the rule does not cover it.
     pub fn item(&self, version: &Version) -> Option<Item> {
-        Some(self.projected(version)?.1)
+        let item = self.projected(version)?.1;
+        let twin = version.twin().and_then(|twin| self.projected(&twin)).map(|(_, twin)| Box::new(twin));
+        Some(Item { twin, ..item })
+    }
+
+    /// The item of a version of which this projection compares more than `rule` does; `None` for all others.
+    ///
+    /// A version that is deleted here matches one that is deleted at the peer, whoever deleted it there.
+    pub fn excluded_by(&self, rule: &Projection, version: &Version) -> Option<Item> {
+        let item = self.item(version).filter(|item| item.hash.is_some())?;
+        if rule.projected(version).is_some_and(|(_, sent)| sent.hash == item.hash) {
+            return None;
+        }
+        let any_delete = || Beside::with(Core::State(0), Guards::default(), Purges::default());
+        Some(if version.purged().is_some() { Item { beside: Some(any_delete()), ..item } } else { item })
+    }
+
+    /// Whether the link sends this permanent delete, if it was made at a site that the link speaks for.
+    pub fn sends_purge(&self, purge: &Stamp) -> bool {
+        sends_purge(self.delete_markers, self.version_deletes, purge)
     }
 
     /// The same for the side that answers. It lists all guards and purges it holds, so that the asking side can see
@@ -83,7 +113,14 @@ impl Projection {
             let has_extras = version.key.starts_with(&self.prefix) && !(guards.is_empty() && purges.is_empty());
             let (key, version_id, beside) =
                 (version.key.clone(), version.id, Beside::with(Core::Absent, guards, purges));
-            return has_extras.then_some(Item { key, version_id, hash: None, beside: Some(beside), purged_at: None });
+            return has_extras.then_some(Item {
+                key,
+                version_id,
+                hash: None,
+                beside: Some(beside),
+                purged_at: None,
+                twin: None,
+            });
         };
         let core = if item.hash.is_some() { item.core() } else { core };
         let is_unsent = item.hash.is_none() && core != Core::Settled;
@@ -100,7 +137,7 @@ impl Projection {
         let hash = sent_part.as_ref().map(hash);
         let beside = sent_part.and_then(|part| Beside::of(core, part.later_guards, part.purges));
         let purged_at = version.purged().map(|purge| purge.hlc.millis());
-        Some((core, Item { key: version.key.clone(), version_id: version.id, hash, beside, purged_at }))
+        Some((core, Item { key: version.key.clone(), version_id: version.id, hash, beside, purged_at, twin: None }))
     }
 
     /// Whether the birth of a version held here and its tags or access list were made by sites that the source does not
@@ -171,6 +208,7 @@ impl Projection {
     fn whole(&self, version: &Version) -> Version {
         let mut whole = Version { later_guards: Guards::default(), purges: Purges::default(), ..version.clone() };
         whole.birth.iter_mut().for_each(|birth| birth.guards = Guards::default());
+        whole.tags = whole.tags.filter(|_| self.object_tags);
         let is_of = |origin: &Origin| self.sends_from(origin);
         let (is_birth, is_tags, is_access) = (
             whole.birth.as_ref().is_some_and(|b| is_of(&b.order.origin)),
@@ -210,8 +248,8 @@ impl Projection {
 
     /// The purges the link sends, void ones included.
     fn purges(&self, version: &Version) -> Purges {
-        let mut purges = if self.version_deletes { version.purges.clone() } else { Purges::default() };
-        purges.retain(|stamp| self.sends_from(&stamp.origin));
+        let mut purges = version.purges.clone();
+        purges.retain(|stamp| self.sends_purge(stamp) && self.sends_from(&stamp.origin));
         purges
     }
 }

@@ -11,6 +11,7 @@
 //! "Incremental Multiset Hash Functions" (2003), so that a range's digest is the sum of its parts'.
 use super::planted::{self, Planted};
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use storage_engine::version::{Guards, Purges, Version, VersionId};
 
 /// A range of at most this many items is exchanged item by item: it costs about as many bytes as one more round of
@@ -34,6 +35,9 @@ pub struct Item {
     /// Time of the purge that counts, Unix milliseconds. For counting tombstones only: it is neither compared nor
     /// sent.
     pub purged_at: Option<u64>,
+    /// The same write in the other form in which the peer may hold it ([`Version::twin`]). Only the asking side has it, and
+    /// it is not sent.
+    pub twin: Option<Box<Item>>,
 }
 
 /// The part of a version that is compared as a whole. Guards and purges are compared separately, see [`Beside`].
@@ -136,6 +140,15 @@ impl Item {
             _ => true,
         };
         is_core_there && self.has_gathered_within(there)
+    }
+
+    /// The ID under which `there`, ascending by key and ID, holds this write in its other form, with everything it has here.
+    pub fn twin_in(&self, there: &[Item]) -> Option<VersionId> {
+        let twin = self.twin.as_deref()?;
+        let at = there.binary_search_by(|item| (&item.key, item.version_id).cmp(&(&twin.key, twin.version_id))).ok()?;
+        // A deleted null version does not say which write it was.
+        let is_unknown = twin.version_id.is_null() && there[at].core() == Core::Settled;
+        (!is_unknown && twin.is_within(&there[at])).then_some(twin.version_id)
     }
 
     fn has_gathered_within(&self, there: &Item) -> bool {
@@ -314,6 +327,16 @@ pub fn between(here: &[Item], there: &[Item]) -> Vec<Difference> {
 }
 
 fn compare(here: &[Item], there: &[Item], differences: &mut Vec<Difference>) {
+    // A null version that is displaced on one side only has another ID there, and neither ID is a difference.
+    let ids = |item: &Item| Some([item.version_id, item.twin_in(there)?]);
+    let twins: BTreeSet<(&str, VersionId)> =
+        here.iter().flat_map(|item| ids(item).into_iter().flatten().map(|id| (item.key.as_str(), id))).collect();
+    let mut by_id = Vec::new();
+    compare_by_id(here, there, &mut by_id);
+    differences.extend(by_id.into_iter().filter(|difference| !twins.contains(&difference.place())));
+}
+
+fn compare_by_id(here: &[Item], there: &[Item], differences: &mut Vec<Difference>) {
     let (mut ours, mut theirs) = (here.iter().peekable(), there.iter().peekable());
     loop {
         let order = match (ours.peek(), theirs.peek()) {
@@ -363,6 +386,7 @@ mod tests {
             hash: *hash,
             beside: None,
             purged_at: None,
+            twin: None,
         };
         set.iter().map(item).filter(|item| range.contains(&item.key)).collect()
     }
@@ -462,7 +486,7 @@ mod tests {
     #[test]
     fn an_item_counts_for_its_key_and_all_that_gathered_beside_it() {
         let item = |key: &str, beside: Option<Box<Beside>>| {
-            Item { key: key.into(), version_id: id(1), hash: Some(1), beside, purged_at: None }.bytes()
+            Item { key: key.into(), version_id: id(1), hash: Some(1), beside, purged_at: None, twin: None }.bytes()
         };
         let gathered = vec![0; 500].into_boxed_slice();
         let beside = Box::new(Beside { core: Core::Absent, gathered });
@@ -476,8 +500,14 @@ mod tests {
         assert!(descent.digests(&[]).is_err());
         descent.digests(&[Digest { count: 1, sum: 1 }]).unwrap();
         assert!(descent.items(Vec::new(), false).is_err(), "no progress");
-        let item =
-            |key: &str| Item { key: key.into(), version_id: id(1), hash: Some(1), beside: None, purged_at: None };
+        let item = |key: &str| Item {
+            key: key.into(),
+            version_id: id(1),
+            hash: Some(1),
+            beside: None,
+            purged_at: None,
+            twin: None,
+        };
         assert!(descent.items(vec![item("b"), item("a")], true).is_err(), "descending");
     }
 }

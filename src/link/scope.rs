@@ -6,7 +6,7 @@ use super::{Change, Settings};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_engine::feed::Interest;
-use storage_engine::version::{Version, VersionId, VersionKind};
+use storage_engine::version::{Stamp, Version, VersionId, VersionKind};
 
 /// What a version counts for besides its body, in window and bandwidth, so that deletes are not free.
 const HEAD_BYTES: u64 = 256;
@@ -51,6 +51,9 @@ pub struct Scope {
     pub yields_to: Vec<Filter>,
     pub delete_markers: bool,
     pub version_deletes: bool,
+    /// Journals of older builds lack this field: those builds sent tags.
+    #[serde(default = "default_true")]
+    pub object_tags: bool,
     /// Journals of older builds lack this field: those builds sent guards.
     #[serde(default = "default_true")]
     pub object_lock: bool,
@@ -64,6 +67,10 @@ impl Settings {
         let peer = self.forward_all.then(|| self.peer_origin.clone());
         Interest { prefix: self.prefix.clone(), made_at: own, not_only_at: peer }
     }
+    /// Whether the link sends this permanent delete.
+    pub fn sends_purge(&self, purge: &Stamp) -> bool {
+        sends_purge(self.delete_markers, self.version_deletes, purge)
+    }
     /// What a link with these settings sends.
     pub fn scope(&self) -> Scope {
         Scope {
@@ -71,6 +78,7 @@ impl Settings {
             yields_to: self.yields_to.clone(),
             delete_markers: self.delete_markers,
             version_deletes: self.version_deletes,
+            object_tags: self.object_tags,
             object_lock: self.object_lock,
             forward_all: self.forward_all,
         }
@@ -88,6 +96,7 @@ impl Scope {
         self.filter.is_within(&outer.filter)
             && (outer.delete_markers || !self.delete_markers)
             && (outer.version_deletes || !self.version_deletes)
+            && (outer.object_tags || !self.object_tags)
             && (outer.object_lock || !self.object_lock)
             && (outer.forward_all || !self.forward_all)
             && outer.yields_to.iter().all(|left| !left.meets(&self.filter) || is_left_out(left))
@@ -103,7 +112,9 @@ impl Scope {
 
     /// The same, and no part of `version` is left out that the link could send.
     pub(super) fn sends_whole(&self, settings: &Settings, version: &Version) -> bool {
-        self.includes(settings, version) && (self.object_lock || version.guards().is_empty())
+        self.includes(settings, version)
+            && (self.object_tags || version.tags.is_none())
+            && (self.object_lock || version.guards().is_empty())
     }
 }
 
@@ -122,7 +133,9 @@ pub(super) fn why_not(settings: &Settings, version: &Version) -> Option<&'static
         () if !scope.filter.covers(version) => "it does not carry the rule's tags",
         () if scope.yields_to.iter().any(|higher| higher.covers(version)) => "a rule of higher priority sends it",
         () if !settings.delete_markers && is_marker => "the rule sends no delete markers",
-        () if !settings.version_deletes && version.purged().is_some() => "the rule sends no version deletes",
+        () if !sends_kind(settings.delete_markers, settings.version_deletes, version) => {
+            "the rule sends no version deletes"
+        }
         () if version.is_by_lifecycle() => "a lifecycle made it, and each site carries out its own",
         () if !is_ours_to_send(settings, settings.forward_all, version) && settings.forward_all => {
             "it came from the peer"
@@ -143,7 +156,14 @@ fn is_ours_to_send(settings: &Settings, forward_all: bool, version: &Version) ->
 
 fn sends_kind(delete_markers: bool, version_deletes: bool, version: &Version) -> bool {
     let is_marker = version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::DeleteMarker);
-    (version_deletes || version.purged().is_none()) && (delete_markers || !is_marker)
+    version.purged().is_none_or(|purge| sends_purge(delete_markers, version_deletes, purge))
+        && (delete_markers || !is_marker)
+}
+
+/// Whether a rule with these switches sends a permanent delete. Removing a delete marker deletes no data, so it is sent
+/// wherever delete markers are.
+pub(super) fn sends_purge(delete_markers: bool, version_deletes: bool, purge: &Stamp) -> bool {
+    version_deletes || delete_markers && purge.removes_marker()
 }
 
 /// Size of the body to send: 0 for markers and purged versions.

@@ -20,6 +20,7 @@ pub(crate) fn settings() -> Settings {
         peer_origin: Origin::new("there"),
         delete_markers: true,
         version_deletes: true,
+        object_tags: true,
         object_lock: true,
         yields_to: Vec::new(),
         existing_objects: true,

@@ -317,6 +317,11 @@ impl Connection {
         self.shared.abilities.encrypts
     }
 
+    /// Whether the peer accepts the removal of a delete marker without a grant for permanent deletes.
+    pub fn undeletes(&self) -> bool {
+        self.shared.abilities.undeletes
+    }
+
     /// Waits for a permit to send a piece. Few are given out, because each piece is in memory. Fails with
     /// [`Error::PeerGone`].
     pub async fn piece_turn(&self) -> Result<tokio::sync::SemaphorePermit<'_>, Error> {

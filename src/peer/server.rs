@@ -7,8 +7,8 @@ mod session;
 use super::Receiver;
 use super::connection::{self, Ended, FrameReader, HANDSHAKE_MAX, SENDER_SILENCE_MAX};
 use super::frame::{
-    self, BUCKETS, CONTENTS, DRILLS, ENCRYPTS, Frame, Hello, LIVE_DRILLS, Message, ONE_WAY_DRILLS, PIECES,
-    PROTOCOL_VERSION, READS, RECONCILES, RETURNS, Windows,
+    self, BUCKETS, CONTENTS, DRILLS, ENCRYPTS, Frame, Hello, LIVE_DRILLS, Message, ONE_WAY_DRILLS, PIECES, PROTECTS,
+    PROTOCOL_VERSION, READS, RECONCILES, RETURNS, UNDELETES, Windows,
 };
 use super::visit::{self, Reception};
 use session::Session;
@@ -388,9 +388,21 @@ impl Server {
             versions: (PROTOCOL_VERSION, PROTOCOL_VERSION),
             site: self.site.clone(),
             windows: Some(self.settings.windows),
-            features: [RECONCILES, BUCKETS, READS, RETURNS, DRILLS, ONE_WAY_DRILLS, LIVE_DRILLS, CONTENTS, ENCRYPTS]
-                .map(String::from)
-                .to_vec(),
+            features: [
+                RECONCILES,
+                BUCKETS,
+                READS,
+                RETURNS,
+                DRILLS,
+                ONE_WAY_DRILLS,
+                LIVE_DRILLS,
+                CONTENTS,
+                ENCRYPTS,
+                UNDELETES,
+                PROTECTS,
+            ]
+            .map(String::from)
+            .to_vec(),
             ..Hello::default()
         };
         if self.receiver.takes_pieces() {

@@ -16,7 +16,7 @@ use crate::peer::frame::drill::DrillAsk;
 use crate::peer::frame::read::{ReadAnswer, ReadRequest};
 use crate::peer::frame::reconcile::{Answer, Question};
 use crate::peer::{Ack, Incoming, Portion, Receiver};
-use crate::rule::allow::{Facts, may};
+use crate::rule::allow::{Permission, Refusal, may_apply};
 use crate::rule::watch_folder::Snapshot;
 use crate::store::{Applied, Body, Error, PieceLayout, Pieces, Store};
 use crate::telemetry::metrics::{CONFLICTS, ConflictLabels, Metrics, RefusedLabels};
@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use storage_engine::clock::{Clock, DATE_AHEAD_MAX_MILLIS, SKEW_MAX_MILLIS};
 use storage_engine::version::guard::GuardRefusal;
-use storage_engine::version::{Guards, Stamp, Version, VersionKind, merge};
+use storage_engine::version::{Guards, Stamp, Version, VersionId, VersionKind, merge};
 use tokio::sync::watch;
 use tracing::Instrument;
 
@@ -110,7 +110,10 @@ impl SiteReceiver {
     /// Checks a version and applies it.
     async fn receive_version(&self, incoming: Incoming) -> Ack {
         let Incoming { site, peer, link, epoch, bucket, version, body, portion, traceparent, relayed } = incoming;
-        let mut checked = self.check(&peer, &link, &bucket, &version, relayed);
+        let mut checked = match self.check(&peer, &link, &bucket, &version, relayed) {
+            Ok(Permission::IfMarker) => self.check_is_marker(&bucket, &version).await,
+            checked => checked.map(drop),
+        };
         if checked.is_ok() {
             checked = self.check_epoch(format!("{site}/{link}"), epoch).await;
         }
@@ -215,34 +218,36 @@ impl SiteReceiver {
         tracing::warn!(peer, bucket, reason = why, detail, "A version was refused.");
     }
 
-    fn check(&self, peer: &str, link: &str, bucket: &str, version: &Version, relayed: bool) -> Result<(), Ack> {
-        let origins = origins(version);
-        let facts = facts(bucket, version, &origins, relayed);
+    fn check(&self, peer: &str, link: &str, bucket: &str, version: &Version, relayed: bool) -> Result<Permission, Ack> {
         let may = {
             let snapshot = self.rules.borrow();
             match snapshot.rules.peers.get(peer) {
-                Some(peer) if is_canary(bucket) => may(&self.drills.granting(peer.clone(), bucket), &facts),
-                Some(peer) => may(peer, &facts),
+                Some(peer) if is_canary(bucket) => {
+                    may_apply(&self.drills.granting(peer.clone(), bucket), bucket, version, relayed)
+                }
+                Some(peer) => may_apply(peer, bucket, version, relayed),
                 None => {
                     let message = format!("there is no Peer {peer} here any more");
                     return Err(Ack::Refused(Why::new(Reason::Grant, message)));
                 }
             }
         };
-        if let Err(refusal) = may {
-            let why = Why::new(Reason::Grant, refusal.to_string());
-            return Err(match refusal.is_retryable() {
-                true => retry(why),
-                false => Ack::Refused(why),
-            });
-        }
+        let permission = may.map_err(refused)?;
         if self.drills.is_refused(peer, link, bucket) {
             return Err(retry(Why::new(Reason::Drill, "cut by a drill")));
         }
         match too_early_ms(version, self.clock.now_millis()) {
             Some(after_ms) => Err(Ack::ClockAhead { after_ms }),
-            None => Ok(()),
+            None => Ok(permission),
         }
+    }
+
+    /// Checks a peer's claim that it removes a delete marker.
+    async fn check_is_marker(&self, bucket: &str, version: &Version) -> Result<(), Ack> {
+        if deletes_data(&*self.store, bucket, version).await.map_err(ack_error)? {
+            return Err(refused(Refusal::VersionDeletes { bucket: bucket.into() }));
+        }
+        Ok(())
     }
 
     pub(super) async fn check_epoch(&self, link: String, epoch: u64) -> Result<(), Ack> {
@@ -265,21 +270,13 @@ impl SiteReceiver {
     /// not know.
     async fn note_conflicts(&self, bucket: &str, version: &Version) {
         let Some(birth) = &version.birth else { return };
-        // It knew its base and everything before.
-        let known = birth.base.as_ref().map(|base| base.hlc);
+        // It knew its base and everything before, except for the null versions of other sites.
+        let known =
+            birth.base.as_ref().map(|base| base.hlc).filter(|_| !version.id.is_null() && !version.is_displaced());
         let Ok(siblings) = self.store.versions_since(bucket, &version.key, known).await else { return };
-        for sibling in siblings.iter().filter(|s| s.id != version.id) {
-            let Some(other) = &sibling.birth else { continue };
-            let (later, earlier) = if birth.order > other.order { (version, sibling) } else { (sibling, version) };
-            let is_conflict = match birth.order > other.order {
-                true => merge::is_conflict(birth, other),
-                false => merge::is_conflict(other, birth),
-            };
-            if !is_conflict {
-                continue;
-            }
+        for (later, earlier) in merge::conflicts(version, &siblings.iter().collect::<Vec<_>>()) {
             self.conflicts.fetch_add(1, Ordering::Relaxed);
-            let is_put = [birth, other].iter().all(|b| b.kind == VersionKind::Object);
+            let is_put = !later.is_delete_marker() && !earlier.is_delete_marker();
             let [put, delete] = CONFLICTS;
             let kind = if is_put { put } else { delete };
             self.metrics.conflicts.get_or_create(&ConflictLabels { bucket: bucket.into(), kind }).inc();
@@ -339,30 +336,22 @@ pub(super) fn well_formed(version: &Version) -> Result<(), String> {
     Ok(())
 }
 
-/// All sites that set a component of the version. Guards do not count: every site that knows them passes them on, and
-/// naming another site in a guard gains a sender nothing.
-pub(super) fn origins(version: &Version) -> Vec<&str> {
-    let birth = version.birth.as_ref().map(|b| b.order.origin.as_str());
-    let tags = version.tags.as_ref().map(|t| t.stamp.origin.as_str());
-    let access = version.access.as_ref().map(|a| a.stamp.origin.as_str());
-    let purges = version.purges.iter().map(|(_, p)| p.origin.as_str());
-    let mut all: Vec<_> = [birth, tags, access].into_iter().flatten().chain(purges).collect();
-    all.sort_unstable();
-    all.dedup();
-    all
+/// Whether a permanent delete of `version` would remove an object that the store holds. The removal of a null marker never
+/// does: the store displaces an object that it finds in its place.
+pub(super) async fn deletes_data(store: &dyn Store, bucket: &str, version: &Version) -> Result<bool, Error> {
+    if version.id.is_null() {
+        return Ok(false);
+    }
+    let is_object = |held: &Version| held.birth.as_ref().is_some_and(|birth| birth.kind == VersionKind::Object);
+    let held = store.stat(bucket, &version.key, version.id).await?;
+    let null = store.stat(bucket, &version.key, VersionId::NULL).await?;
+    Ok(held.into_iter().chain(null.filter(|null| null.displaced_id() == Some(version.id))).any(|held| is_object(&held)))
 }
 
-/// What a version asks for, whatever components it brings at once: a purge needs its right also where the version is sent
-/// whole.
-pub(super) fn facts<'a>(bucket: &'a str, version: &'a Version, origins: &'a [&'a str], relayed: bool) -> Facts<'a> {
-    Facts {
-        bucket,
-        key: &version.key,
-        origins,
-        is_delete_marker: version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::DeleteMarker),
-        is_purge: !version.purges.is_empty(),
-        relayed,
-    }
+/// The answer to a version that the grant does not cover.
+fn refused(refusal: Refusal) -> Ack {
+    let why = Why::new(Reason::Grant, refusal.to_string());
+    if refusal.is_retryable() { retry(why) } else { Ack::Refused(why) }
 }
 
 /// Asks the sender to try again.

@@ -35,6 +35,10 @@ pub struct LinkVerify {
     pub missing_here: u64,
     /// Still being sent by the link.
     pub pending: u64,
+    /// Versions that differ at the peer because the rule excludes them or a change of them, such as a permanent delete. They
+    /// do not affect the verdict. Absent if they were not counted.
+    #[serde(default)]
+    pub excluded: Option<u64>,
     /// Versions whose bytes were read and compared at both ends.
     #[serde(default)]
     pub contents: u64,

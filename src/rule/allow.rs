@@ -5,6 +5,7 @@
 //! site is suspended, object lock and clocks are checked elsewhere.
 use super::{Grant, PeerDoc};
 use crate::link::planted::{self, Planted};
+use storage_engine::version::{Version, VersionKind};
 
 /// What a frame wants to do.
 #[derive(Clone, Copy, Debug)]
@@ -82,6 +83,58 @@ pub fn may(peer: &PeerDoc, facts: &Facts<'_>) -> Result<(), Refusal> {
         return Err(Refusal::VersionDeletes { bucket: bucket() });
     }
     facts.origins.iter().try_for_each(|origin| may_bring(peer, grant, origin, facts.relayed))
+}
+
+/// All sites that set a component of the version. Guards do not count: every site that knows them passes them on, and
+/// naming another site in a guard gains a sender nothing.
+pub(crate) fn origins(version: &Version) -> Vec<&str> {
+    let birth = version.birth.as_ref().map(|b| b.order.origin.as_str());
+    let tags = version.tags.as_ref().map(|t| t.stamp.origin.as_str());
+    let access = version.access.as_ref().map(|a| a.stamp.origin.as_str());
+    let purges = version.purges.iter().map(|(_, p)| p.origin.as_str());
+    let mut all: Vec<_> = [birth, tags, access].into_iter().flatten().chain(purges).collect();
+    all.sort_unstable();
+    all.dedup();
+    all
+}
+
+/// What a version asks for, whatever components it brings at once: a purge needs its right also where the version is sent
+/// whole.
+pub(crate) fn facts<'a>(bucket: &'a str, version: &'a Version, origins: &'a [&'a str], relayed: bool) -> Facts<'a> {
+    Facts {
+        bucket,
+        key: &version.key,
+        origins,
+        is_delete_marker: version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::DeleteMarker),
+        is_purge: !version.purges.is_empty(),
+        relayed,
+    }
+}
+
+/// What a peer is allowed to do with a version that it sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Permission {
+    Granted,
+    /// It may remove delete markers but no data, and says that this is a marker. The receiver must check that claim.
+    IfMarker,
+}
+
+/// Whether `peer` may apply `version` to `bucket`. A grant for delete markers also covers their removal.
+///
+/// # Errors
+/// [`Refusal`]; its text is sent to the peer.
+pub fn may_apply(peer: &PeerDoc, bucket: &str, version: &Version, relayed: bool) -> Result<Permission, Refusal> {
+    let origins = origins(version);
+    let facts = facts(bucket, version, &origins, relayed);
+    let removes_marker = || {
+        (facts.is_delete_marker || version.birth.is_none()) && version.purges.iter().all(|(_, p)| p.removes_marker())
+    };
+    match may(peer, &facts) {
+        Err(Refusal::VersionDeletes { .. }) if removes_marker() => {
+            may(peer, &Facts { is_delete_marker: true, is_purge: false, ..facts }).map(|()| Permission::IfMarker)
+        }
+        decided => decided.map(|()| Permission::Granted),
+    }
 }
 
 /// The peer with what it may bring back to `own_site` after a loss of data there: also what that site wrote itself,

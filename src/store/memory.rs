@@ -8,6 +8,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use storage_engine::feed::FeedEvent;
 use storage_engine::version::guard::Retention;
+use storage_engine::version::null::{Arrival, arrival};
 use storage_engine::version::{Birth, Hlc, Order, Origin, Purges, Stamp, Tags, Version, VersionId, VersionKind, merge};
 
 /// A version, its position in the feed, and the commit time of its oldest pending change.
@@ -66,15 +67,32 @@ impl MemoryStore {
             ..Birth::blank(order, kind)
         };
         let version = Version { birth: Some(birth), ..Version::blank(key, id) };
-        self.join(now, &version);
+        self.write(now, &version);
         version
+    }
+
+    /// Stores a client's new version. If it replaces the null version, the displaced form of that one gets a tombstone.
+    fn write(&mut self, now: u64, version: &Version) {
+        let replaced = self.get(&version.key, version.id).cloned();
+        self.join(now, version);
+        if let Some(replaced) = replaced.filter(|_| !planted::has(Planted::NullLeavesNoTombstone))
+            && let Some(tombstone) = replaced.displaced_tombstone(self.stamp(now, &version.key))
+        {
+            self.join(now, &tombstone);
+        }
+    }
+
+    /// A change without components to a live version. That of a null version has its birth, which says which write is meant.
+    fn change_of(&self, key: &str, id: VersionId) -> Option<Version> {
+        let birth = self.get(key, id).filter(|v| v.is_live())?.birth.clone();
+        Some(Version { birth: birth.filter(|_| id.is_null()), ..Version::blank(key, id) })
     }
 
     /// Sets the tags of a live version; returns the change as acked, `None`: S3 lists no such version.
     pub fn tag(&mut self, now: u64, key: &str, id: VersionId, set: BTreeMap<String, String>) -> Option<Version> {
-        self.get(key, id).filter(|v| v.is_live())?;
+        let blank = self.change_of(key, id)?;
         let stamp = self.stamp(now, key);
-        let change = Version { tags: Some(Tags::new(stamp, set)), ..Version::blank(key, id) };
+        let change = Version { tags: Some(Tags::new(stamp, set)), ..blank };
         self.join(now, &change);
         Some(change)
     }
@@ -83,7 +101,7 @@ impl MemoryStore {
     pub fn hold(&mut self, now: u64, key: &str, id: VersionId, on: bool) -> Option<Version> {
         let guards = self.get(key, id).filter(|v| v.is_live())?.guards();
         let later_guards = guards.hold(on, &self.stamp(now, key));
-        let change = Version { later_guards, ..Version::blank(key, id) };
+        let change = Version { later_guards, ..self.change_of(key, id)? };
         self.join(now, &change).then_some(change)
     }
 
@@ -92,27 +110,67 @@ impl MemoryStore {
     pub fn retain(&mut self, now: u64, key: &str, id: VersionId, retention: Retention) -> Option<Version> {
         let guards = self.get(key, id).filter(|v| v.is_live())?.guards();
         let later_guards = guards.retain(Some(retention), false, &self.stamp(now, key)).ok()?;
-        let change = Version { later_guards, ..Version::blank(key, id) };
+        let change = Version { later_guards, ..self.change_of(key, id)? };
         self.join(now, &change).then_some(change)
     }
 
     /// Permanently deletes a live version; returns the change as acked, `None`: a guard forbids it.
     pub fn purge(&mut self, now: u64, key: &str, id: VersionId) -> Option<Version> {
-        let seen = self.get(key, id).filter(|v| v.is_live())?.guards();
-        let stamp = self.stamp(now, key);
+        let held = self.get(key, id).filter(|v| v.is_live())?.clone();
+        let (seen, stamp) = (held.guards(), self.stamp(now, key).removing(&held));
         seen.permit_purge(stamp.hlc.millis()).ok()?;
-        let change = Version { purges: Purges::one(seen, stamp), ..Version::blank(key, id) };
-        self.join(now, &change);
-        Some(change)
+        if !id.is_null() {
+            let change = Version { purges: Purges::one(seen, stamp), ..Version::blank(key, id) };
+            self.join(now, &change);
+            return Some(change);
+        }
+        // The null version is deleted by a record of its own.
+        let order = Order { hlc: stamp.hlc, origin: self.origin.clone(), version_id: id };
+        let birth = Birth { base: held.birth.map(|b| b.order), ..Birth::blank(order, VersionKind::DeleteMarker) };
+        let tombstone = Version { birth: Some(birth), purges: stamp.into(), ..Version::blank(key, id) };
+        self.write(now, &tombstone);
+        Some(tombstone)
     }
 
     /// Joins a version made at another site.
     pub fn apply(&mut self, now: u64, version: &Version) -> Applied {
-        let was_purged = self.get(&version.key, version.id).is_some_and(|v| v.purged().is_some());
-        match self.join(now, version) {
+        if version.id.is_null() {
+            return self.apply_null(now, version);
+        }
+        let held = self.get(&version.key, version.id);
+        let was_purged = held.is_some_and(|v| v.purged().is_some());
+        let is_unborn = version.birth.is_none() && held.is_none_or(|v| v.birth.is_none());
+        let is_meant = |null: &&Version| is_unborn && null.is_live() && null.displaced_id() == Some(version.id);
+        let of_null = self.get(&version.key, VersionId::NULL).filter(is_meant).map(|null| version.as_change_to(null));
+        let mut is_new = of_null.as_ref().is_some_and(|change| self.join(now, change));
+        if of_null.is_none() || !version.purges.is_empty() {
+            is_new |= self.join(now, version);
+        }
+        match is_new {
             true => Applied::Applied,
             false if was_purged => Applied::Superseded,
             false => Applied::AlreadyPresent,
+        }
+    }
+
+    fn apply_null(&mut self, now: u64, version: &Version) -> Applied {
+        match arrival(self.get(&version.key, VersionId::NULL), version) {
+            Arrival::Drop => Applied::Superseded,
+            Arrival::Displace(_) if planted::has(Planted::OlderNullDropped) => Applied::Superseded,
+            Arrival::Displace(displaced) => self.apply(now, &displaced),
+            Arrival::Join if self.join(now, version) => Applied::Applied,
+            Arrival::Join => Applied::AlreadyPresent,
+            Arrival::Replace { keep } => {
+                if let Some(keep) = keep.filter(|_| !planted::has(Planted::HeldNullOverwritten)) {
+                    self.join(now, &keep);
+                }
+                self.join(now, version);
+                let early = version.displaced_id().and_then(|id| self.get(&version.key, id));
+                if let Some(change) = early.map(|early| early.as_change_to(version)) {
+                    self.join(now, &change);
+                }
+                Applied::Applied
+            }
         }
     }
 

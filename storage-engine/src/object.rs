@@ -5,7 +5,7 @@
 //!
 //! - Objects: `put`, `get`, `delete`, `list`, `tag`, `lock`, `multipart`; `condition` tests If-Match and
 //!   If-None-Match.
-//! - Replication: `apply` and `pieces` take versions from other sites; `changes`, `backlog`, `end` and `consumer` serve
+//! - Replication: `apply`, `null` and `pieces` take versions from other sites; `changes`, `backlog`, `end` and `consumer` serve
 //!   the change feed; `scan` gives all that is held of a range of keys, with the tombstones that were `packed`.
 //! - Buckets: `bucket`; `fence` turns clients of a bucket away for a while.
 //! - Drives: `heal` fills new ones and gives the others what they missed; `collect` frees what nobody needs, except what
@@ -42,6 +42,7 @@ pub(crate) mod lock;
 pub(crate) mod master_keys;
 pub(crate) mod multipart;
 pub(crate) mod neighbour;
+mod null;
 pub(crate) mod objects;
 mod older;
 mod packed;

@@ -6,7 +6,7 @@ mod tests;
 
 pub use recent::{Decoded, Recent};
 
-use crate::version::{Ballot, Hlc, Version, VersionId};
+use crate::version::{Ballot, Encryption, Hlc, Version, VersionId};
 use crate::wire::{self, Borrowed, Fields};
 use bytes::Bytes;
 use std::fmt;
@@ -123,6 +123,8 @@ pub struct Record {
     pub traceparent: Option<String>,
     /// A drive that votes got it late, from the others. There it has no place in the feed, or readers would see it twice.
     pub is_late: bool,
+    /// How this store has encrypted a replica that arrived unencrypted, following the default of the bucket.
+    pub default_encryption: Option<Box<Encryption>>,
     /// Fields of a later format.
     pub unknown: Fields,
 }
@@ -147,6 +149,7 @@ impl Record {
             settled: false,
             traceparent: None,
             is_late: false,
+            default_encryption: None,
             unknown: Fields::default(),
         }
     }
@@ -158,10 +161,13 @@ impl Record {
     pub fn id(&self) -> VersionId {
         self.version.id
     }
+    /// How the version is encrypted in this store: as its writer asked, or else by the default of the bucket.
+    pub fn encryption(&self) -> Option<&Encryption> {
+        self.version.birth.as_ref()?.encryption.as_ref().or(self.default_encryption.as_deref())
+    }
     /// Whether earlier programs would take it for what it is not: they know no encryption.
     pub fn is_encrypted(&self) -> bool {
-        let asks = self.version.birth.as_ref().is_some_and(|birth| birth.encryption.is_some());
-        asks || self.blobs.iter().any(|blob| blob.seal.is_some())
+        self.encryption().is_some() || self.blobs.iter().any(|blob| blob.seal.is_some())
     }
     /// Whether it is a document that stands in for shards or tombstones which the drives no longer have. Earlier programs would
     /// overlook it.
@@ -186,6 +192,9 @@ impl Record {
         f.put_some(9, &self.traceparent);
         f.put_some(10, &self.settled.then_some(true));
         f.put_some(11, &self.is_late.then_some(true));
+        if let Some(encryption) = &self.default_encryption {
+            f.put_fields(12, &encryption.to_fields());
+        }
         f.to_bytes()
     }
     /// A record from its fields or from its short form.
@@ -209,6 +218,7 @@ impl Record {
             traceparent: f.take(9)?,
             settled: f.take(10)?.unwrap_or(false),
             is_late: f.take(11)?.unwrap_or(false),
+            default_encryption: f.take_fields(12)?.map(Encryption::from_fields).transpose()?.map(Box::new),
             unknown: f.rest(),
         })
     }

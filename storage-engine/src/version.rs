@@ -7,6 +7,7 @@ pub mod encryption;
 mod expiry;
 pub mod guard;
 pub mod merge;
+pub mod null;
 pub mod order;
 #[cfg(test)]
 pub(crate) mod tests;

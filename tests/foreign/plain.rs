@@ -220,6 +220,25 @@ async fn killed_in_the_middle_it_sends_the_rest_and_nothing_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rule_without_tags_and_permanent_deletes_still_removes_delete_markers_there() {
+    let mut pair = Pair::start("AWS").await;
+    pair.fra.kill().await;
+    pair.fra.rule(Rule { more: "  replicate: {tags: Disabled}\n", ..TO_AMS });
+    pair.fra.start().await;
+    let tagged = pair.here.put_object().bucket("orders").key("a").tagging("team=red").body(b"bytes".to_vec().into());
+    let tagged = tagged.send().await.expect("put with tags").version_id.expect("an ID");
+    let (unwanted, marker) = (put(&pair.here, "orders", "b", "bytes").await, delete(&pair.here, "orders", "a").await);
+    pair.fra.drained("to-ams").await;
+    assert!(read(&pair.there, "orders").await["a"].is_deleted);
+    tag(&pair.here, "orders", "a", &tagged, "later").await;
+    purge(&pair.here, "orders", "a", &marker).await;
+    purge(&pair.here, "orders", "b", &unwanted).await;
+    pair.fra.drained("to-ams").await;
+    let there = read(&pair.there, "orders").await;
+    assert_eq!((there["a"].markers, there["a"].objects[0].tags.len(), there["b"].objects.len()), (0, 0, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn retention_and_legal_hold_stand_there_too() {
     let pair = Pair::with("AWS", "{name: orders, versioning: true, object_lock: true}").await;
     let until = aws_sdk_s3::primitives::DateTime::from_secs(4_000_000_000);

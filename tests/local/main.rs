@@ -25,6 +25,7 @@ mod page;
 mod process;
 mod proxy;
 mod refill;
+mod replicas;
 mod s3;
 mod shape;
 mod site;

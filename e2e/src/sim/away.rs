@@ -3,6 +3,7 @@
 //! `sim/world.rs`.
 use super::dice::Dice;
 use super::fault::Fault;
+use super::nulls::is_null_key;
 use super::world::World;
 
 /// Tombstones are kept for 30 days; the site is away for longer.
@@ -39,7 +40,8 @@ impl World {
     fn purge(&mut self, site: usize, away: usize, dice: &mut Dice) -> Result<(), String> {
         let now = self.local(site);
         let here = &mut self.sites[site];
-        let live: Vec<_> = here.store.versions().map(|(_, v)| v).filter(|v| v.is_live()).collect();
+        let live: Vec<_> =
+            here.store.versions().map(|(_, v)| v).filter(|v| v.is_live() && !is_null_key(&v.key)).collect();
         let Some(one) = live.get(dice.bits() as usize % live.len().max(1)).filter(|_| here.is_up) else {
             return Ok(());
         };

@@ -1,5 +1,6 @@
 //! Checks what must hold at any time, not only at the end: checkpoints, reported lag, and bounds. Called by the other
 //! files of the simulation after the steps concerned.
+use super::nulls::{has_arrived, is_null_key};
 use super::oracle::covers;
 use super::site::Run;
 use super::world::World;
@@ -19,7 +20,9 @@ impl World {
         let (here, there) = (&self.sites[site], &self.sites[peer]);
         here.store.versions().filter(move |(_, v)| {
             let held = there.store.get(&v.key, v.id);
-            held != Some(*v) && includes(settings, v) && to_send(settings, v).is_some_and(|part| !covers(held, &part))
+            let is_there =
+                |part: &Version| if is_null_key(&v.key) { has_arrived(&there.store, part) } else { covers(held, part) };
+            held != Some(*v) && includes(settings, v) && to_send(settings, v).is_some_and(|part| !is_there(&part))
         })
     }
 

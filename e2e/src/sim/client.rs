@@ -3,6 +3,7 @@
 use super::dice::Dice;
 use super::fault::Fault;
 use super::network::{Frame, NO_PUSH};
+use super::nulls::is_null_key;
 use super::operation::Op;
 use super::options::PREFIXES;
 use super::site::Backup;
@@ -17,6 +18,7 @@ impl World {
     pub fn operate(&mut self, op: Op) -> Result<(), String> {
         match op {
             Op::Write { site, dice } => return self.write(site, Dice::new(dice)),
+            Op::WriteNull { site, dice } => self.write_null(site, Dice::new(dice)),
             Op::MassDelete { site, dice } => return self.delete_many(site, Dice::new(dice)),
             Op::Part { from, to, both, ms } if from != to => {
                 self.faults.fire(if both { Fault::Partition } else { Fault::OneWayPartition });
@@ -128,7 +130,7 @@ impl World {
             return Ok(());
         }
         let now = self.local(site);
-        let keys: Vec<String> = self.sites[site].store.keys().cloned().collect();
+        let keys: Vec<String> = self.sites[site].store.keys().filter(|key| !is_null_key(key)).cloned().collect();
         for key in keys {
             if dice.chance(300) {
                 continue;
@@ -223,6 +225,7 @@ impl World {
     fn lose_store(&mut self, site: usize, since: u64) {
         self.store_generations += 1;
         self.oracle.lost(site, since);
+        self.nulls.lost(site, since);
         let here = &mut self.sites[site];
         (here.is_damaged, here.has_lost_feed, here.newest) = (true, true, Hlc::ZERO);
     }

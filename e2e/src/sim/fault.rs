@@ -79,11 +79,13 @@ pub enum Fault {
     Compared,
     /// A purge was void.
     PurgeVoid,
+    /// A client met a null version that another one had displaced.
+    NullDisplaced,
 }
 
 impl Fault {
     /// All of them, in order.
-    pub const ALL: [Fault; 37] = [
+    pub const ALL: [Fault; 38] = [
         Fault::Partition,
         Fault::OneWayPartition,
         Fault::Clogged,
@@ -121,6 +123,7 @@ impl Fault {
         Fault::Existing,
         Fault::Compared,
         Fault::PurgeVoid,
+        Fault::NullDisplaced,
     ];
 }
 

@@ -2,15 +2,16 @@
 //! plays the receiving end. Called by `sim/site.rs` and `sim/world.rs`.
 use super::Bug;
 use super::fault::Fault;
+use super::nulls::is_null_key;
 use super::site::Run;
 use super::world::{Answer, Scheduled, World};
 use isthmus::link::token_bucket::Class;
 use isthmus::link::{Event, Failure, Outcome, PushId, Reason, Why, is_delete, to_send};
-use isthmus::rule::allow::{Facts, may};
+use isthmus::rule::allow::may_apply;
 use isthmus::rule::{Grant, PeerDoc};
 use isthmus::store::Applied;
 use std::sync::Arc;
-use storage_engine::version::{Hlc, Version, VersionId, VersionKind};
+use storage_engine::version::{Hlc, Version, VersionId, merge};
 
 /// A version stamped further ahead than this must wait, as at peers of earlier releases.
 const AHEAD_MS: u64 = 60_000;
@@ -208,16 +209,7 @@ impl World {
         if is_storm || (!self.is_healing && self.dice.chance(self.options.retryable)) {
             return Some(Answer::Failed(Failure::Retryable(Why::new(Reason::Unavailable, "503"))));
         }
-        let origins = origins(&frame.version);
-        let facts = Facts {
-            bucket: "logs",
-            key: &frame.version.key,
-            origins: &origins,
-            is_delete_marker: frame.version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::DeleteMarker),
-            is_purge: !frame.version.purges.is_empty(),
-            relayed: frame.relayed,
-        };
-        if let Err(refusal) = may(&self.peer_doc(peer, site), &facts) {
+        if let Err(refusal) = may_apply(&self.peer_doc(peer, site), "logs", &frame.version, frame.relayed) {
             return Some(Answer::Failed(match refusal.is_retryable() {
                 true => Failure::Retryable(Why::new(Reason::Grant, refusal.to_string())),
                 false => Failure::Refused(Why::new(Reason::Grant, refusal.to_string())),
@@ -295,13 +287,18 @@ impl World {
         let held = here.store.get(&version.key, version.id);
         // Only a guard that the purge had not seen may make it void and bring a version back.
         let is_undone = |v: &Version| v.purged().is_none() && (v.purges.is_empty() || v.guards().is_empty());
-        if was_purged && held.is_none_or(is_undone) {
+        if was_purged && !version.id.is_null() && held.is_none_or(is_undone) {
             return Err(format!("site {site}: the purge of {} {} was undone", version.key, version.id));
         }
         if held.is_some_and(Version::has_void_purge) {
             self.faults.fire(Fault::PurgeVoid);
         }
-        let found = held.map(|v| super::oracle::pairs(v, here.store.versions_of(&version.key))).unwrap_or_default();
+        let found = if is_null_key(&version.key) {
+            let pairs = merge::conflicts(version, &here.store.list(&version.key)).into_iter();
+            pairs.map(|(later, earlier)| (version.key.clone(), later.id, earlier.id)).collect()
+        } else {
+            held.map(|v| super::oracle::pairs(v, here.store.versions_of(&version.key))).unwrap_or_default()
+        };
         here.conflicts.extend(found);
         if applied == Applied::Applied {
             self.applied += 1;
@@ -309,11 +306,4 @@ impl World {
         }
         Ok(applied)
     }
-}
-
-/// Every site that made a part of a version, guards aside.
-fn origins(version: &Version) -> Vec<&str> {
-    let birth = version.birth.as_ref().map(|b| b.order.origin.as_str());
-    let tags = version.tags.as_ref().map(|t| t.stamp.origin.as_str());
-    [birth, tags].into_iter().flatten().chain(version.purges.iter().map(|(_, p)| p.origin.as_str())).collect()
 }

@@ -17,6 +17,10 @@ pub enum Op {
         site: usize,
         dice: u64,
     },
+    WriteNull {
+        site: usize,
+        dice: u64,
+    },
     MassDelete {
         site: usize,
         dice: u64,
@@ -158,6 +162,11 @@ pub fn plan(options: &Options) -> Vec<Operation> {
             _ => Op::Recreate { site },
         };
         all.push(Operation { at: backup.max(back), what });
+    }
+    for _ in 0..o.null_writes {
+        // Half of them are in the buckets before the links begin, as when two existing buckets are joined.
+        let at = if d.chance(500) { 0 } else { busy[d.range(0, busy.len() as u64) as usize].min(end) };
+        all.push(Operation { at, what: Op::WriteNull { site: site(&mut d), dice: d.bits() } });
     }
     all.sort_by_key(|operation| operation.at);
     all

@@ -43,6 +43,8 @@ pub struct Options {
     /// Changes that clients make during the fault phase.
     pub writes: u64,
     pub keys: u64,
+    /// Further changes, to keys with null versions.
+    pub null_writes: u64,
     /// The length of the fault phase.
     pub fault_ms: u64,
     /// A message takes from 1 ms to this long.
@@ -137,6 +139,7 @@ impl Options {
                 versions_min: d.range(3, 20),
             }),
             away: d.chance(100).then(|| d.range(0, sites as u64) as usize),
+            null_writes: if d.chance(400) { d.range(5, 40) } else { 0 },
             bug: None,
         }
     }

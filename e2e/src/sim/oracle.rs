@@ -1,8 +1,9 @@
 //! The oracle: it saw every ack, so it knows what each site must hold at the end. `wire` uses its helpers too.
+use super::nulls::is_null_key;
 use super::options::{Edge, Options};
 use super::site::Site;
 use std::collections::{BTreeMap, BTreeSet};
-use storage_engine::version::{Guards, Origin, Purges, Version, VersionId, VersionKind, merge};
+use storage_engine::version::{Guards, Origin, Purges, Stamp, Version, VersionId, VersionKind, merge};
 
 /// Two versions of a key created without knowledge of each other: key, later, earlier.
 pub type Pair = (String, VersionId, VersionId);
@@ -105,7 +106,7 @@ impl Oracle {
         let blank = Version::blank(&id.0, id.1);
         let held = held.unwrap_or(&blank);
         for (_, stamp) in all.purges.iter() {
-            if has_route(&stamp.origin, true) && !held.purges.iter().any(|(_, s)| s == stamp) {
+            if has_route(&stamp.origin, !stamp.removes_marker()) && !held.purges.iter().any(|(_, s)| s == stamp) {
                 return missing("purge");
             }
         }
@@ -124,26 +125,28 @@ impl Oracle {
 
     /// No site holds anything that no client wrote, or that has no route there.
     fn judge_extra(&self, number: usize, site: &Site, routes: &Routes<'_>) -> Result<(), String> {
-        for (_, held) in site.store.versions() {
+        for (_, held) in site.store.versions().filter(|(_, held)| !is_null_key(&held.key)) {
             let all = self.all.get(&(held.key.clone(), held.id));
             if all.is_none_or(|all| !covers(Some(all), held)) {
                 return Err(format!("site {number} holds {held:?}, which nobody wrote"));
             }
             let is_marker = held.birth.as_ref().is_some_and(|b| b.kind == VersionKind::DeleteMarker);
-            let birth = held.birth.as_ref().map(|b| (&b.order.origin, false));
-            let purges = held.purges.iter().map(|(_, s)| (&s.origin, true));
-            for (origin, is_purge) in birth.into_iter().chain(purges) {
-                // A purge alone does not show whether the version was a marker, so a comparison sends it anyway.
-                if !routes.has(origin, &held.key, is_marker && !is_purge, is_purge) {
-                    return Err(format!("site {number} holds {held:?}, which no rule brings there"));
-                }
+            let has_birth =
+                held.birth.as_ref().is_none_or(|b| routes.has(&b.order.origin, &held.key, is_marker, false));
+            // A purge alone does not show whether the version was a marker, so a comparison sends it anyway.
+            let has_purge = |stamp: &Stamp| {
+                routes.has(&stamp.origin, &held.key, false, true)
+                    || stamp.removes_marker() && routes.has(&stamp.origin, &held.key, true, false)
+            };
+            if !has_birth || !held.purges.iter().all(|(_, stamp)| has_purge(stamp)) {
+                return Err(format!("site {number} holds {held:?}, which no rule brings there"));
             }
         }
         Ok(())
     }
 
     fn judge_lists(&self, number: usize, site: &Site) -> Result<(), String> {
-        for key in site.store.keys() {
+        for key in site.store.keys().filter(|key| !is_null_key(key)) {
             let listed: Vec<VersionId> = site.store.list(key).iter().map(|v| v.id).collect();
             if listed != self.list(key) {
                 return Err(format!("site {number} lists {key} in another order"));
@@ -155,7 +158,7 @@ impl Oracle {
     /// Every conflict between two existing versions is listed where both arrived, and nothing else is listed.
     fn judge_conflicts(&self, number: usize, site: &Site, is_whole: bool) -> Result<(), String> {
         let conflicts = self.conflicts();
-        if let Some(extra) = site.conflicts.difference(&conflicts).next() {
+        if let Some(extra) = site.conflicts.difference(&conflicts).find(|(key, ..)| !is_null_key(key)) {
             return Err(format!("site {number} lists {extra:?}, which is no conflict"));
         }
         let stands = |key: &String, id: &VersionId| {

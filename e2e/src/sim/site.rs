@@ -289,6 +289,7 @@ impl World {
             peer_origin: self.sites[peer].origin.clone(),
             delete_markers: edge.delete_markers,
             version_deletes: edge.version_deletes,
+            object_tags: true,
             object_lock: true,
             yields_to: Vec::new(),
             existing_objects: true,

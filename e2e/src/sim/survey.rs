@@ -4,14 +4,16 @@
 //! The comparison is the real code (`src/link/reconcile.rs`, `src/link/project.rs`). Each question and answer crosses
 //! the network, may be lost, and meets a store that has changed since the last one.
 use super::fault::Fault;
+use super::nulls::is_null_key;
+use super::options::Topology;
 use super::site::Run;
 use super::world::{Scheduled, World};
 use isthmus::link::project::Projection;
-use isthmus::link::reconcile::{Descent, Difference, Digest, Item, KeyRange, RangeQuestion};
+use isthmus::link::reconcile::{Descent, Difference, Digest, Item, KeyRange, RangeQuestion, between};
 use isthmus::link::{Change, Event, Survey};
 use isthmus::store::Cursor;
 use std::sync::Arc;
-use storage_engine::version::{Version, VersionId};
+use storage_engine::version::{Tags, Version, VersionId};
 
 /// Changes per read of the feed, and items per compared page: small, so that several are needed.
 const BATCH: usize = 16;
@@ -226,6 +228,34 @@ impl World {
             traceparent: None,
         };
         held.map(change).collect()
+    }
+
+    /// A comparison finds no null version that the peer lacks, in whichever form each side holds it.
+    pub fn check_nulls_compare_equal(&self, run: Run) -> Result<(), String> {
+        let projection = self.projection(run);
+        let sorted = |mut items: Vec<Item>| {
+            items.retain(|item| is_null_key(&item.key));
+            items.sort();
+            items
+        };
+        let here = sorted(self.items(run.site, &KeyRange::default(), |v| projection.item(v)));
+        let there = sorted(self.items(run.peer, &KeyRange::default(), |v| projection.answer(v)));
+        // Without permanent deletes, or with tags from a site that reaches one side only, the two differ by design.
+        let must_match = self.options.topology != Topology::Filtered;
+        // So does a tag that the receiver of a one-way link has changed.
+        let is_retagged = |difference: &Difference| {
+            let (peer, is_unlike) = (&self.sites[run.peer], matches!(difference, Difference::Unlike { .. }));
+            let mut tags = peer.store.versions_of(difference.place().0).filter_map(|version| version.tags.as_ref());
+            let is_own = |tags: &Tags| tags.stamp.origin == peer.origin;
+            !self.options.is_whole() && (is_unlike || difference.place().1.is_null()) && tags.any(is_own)
+        };
+        match between(&here, &there).into_iter().find(|difference| must_match && !is_retagged(difference)) {
+            Some(difference) => {
+                let held = |site: usize| self.sites[site].store.versions_of(difference.place().0).collect::<Vec<_>>();
+                Err(format!("{}→{}: {difference:?}: {:?} and {:?}", run.site, run.peer, held(run.site), held(run.peer)))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Compares the whole bucket and sends what differs, like `verify --repair`; returns how many versions that was.

@@ -3,6 +3,7 @@
 use super::dice::Dice;
 use super::fault::{Fault, Faults};
 use super::network::Frame;
+use super::nulls::NullOracle;
 use super::operation::{Op, Operation};
 use super::oracle::Oracle;
 use super::site::{Run, Running, Site};
@@ -156,6 +157,7 @@ pub struct World {
     pub runs: BTreeMap<Run, Running>,
     pub trace: Trace,
     pub oracle: Oracle,
+    pub nulls: NullOracle,
     pub faults: Faults,
     /// Directions that are blocked, each with the number of reasons.
     pub parted: BTreeMap<(usize, usize), u32>,
@@ -219,6 +221,7 @@ impl World {
             runs: BTreeMap::new(),
             trace: Trace::default(),
             oracle: Oracle::default(),
+            nulls: NullOracle::default(),
             faults: Faults::default(),
             parted: BTreeMap::new(),
             clogged: BTreeMap::new(),
@@ -303,11 +306,18 @@ impl World {
 
     fn judge(&self) -> Result<Report, String> {
         self.oracle.judge(&self.options, &self.sites)?;
+        let is_intact = !self.sites.iter().any(|site| site.is_damaged);
+        self.nulls.judge(&self.sites, self.options.is_whole() && is_intact)?;
         for edge in &self.options.edges {
             self.check_checkpoint(edge.from, edge.to)?;
         }
+        if is_intact {
+            self.runs_now().into_iter().try_for_each(|run| self.check_nulls_compare_equal(run))?;
+        }
         let restores = self.sites.iter().filter(|s| s.has_lost_feed).count() as u64;
-        let most = self.oracle.changes() * (self.options.sites as u64 - 1) * (1 + restores);
+        // A null version may also arrive in its displaced form, and as the tombstone of that.
+        let most =
+            (self.oracle.changes() + 3 * self.nulls.changes()) * (self.options.sites as u64 - 1) * (1 + restores);
         if self.applied > most {
             return Err(format!("{} versions applied, {most} would be enough", self.applied));
         }

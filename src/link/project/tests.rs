@@ -19,6 +19,7 @@ fn rule() -> Projection {
         forward_all: false,
         delete_markers: true,
         version_deletes: true,
+        object_tags: true,
         object_lock: true,
         since: None,
     }
@@ -376,16 +377,17 @@ fn state() -> impl Strategy<Value = Version> {
 fn any_rule() -> impl Strategy<Value = Projection> {
     let filter = prop::option::of("[xy]");
     let since = prop::option::of(0u64..7);
-    (any::<bool>(), any::<bool>(), any::<bool>(), filter, since).prop_map(
-        |(forward_all, markers, deletes, filter, since)| Projection {
+    (any::<[bool; 4]>(), filter, since).prop_map(|([forward_all, markers, deletes, object_tags], filter, since)| {
+        Projection {
+            object_tags,
             since,
             forward_all,
             delete_markers: markers,
             version_deletes: deletes,
             tags: filter.into_iter().map(|value| ("class".to_string(), value)).collect(),
             ..rule()
-        },
-    )
+        }
+    })
 }
 
 /// The link settings that match the rule, as far as they decide what is sent.
@@ -394,6 +396,7 @@ fn settings(rule: &Projection) -> Settings {
         forward_all: rule.forward_all,
         delete_markers: rule.delete_markers,
         version_deletes: rule.version_deletes,
+        object_tags: rule.object_tags,
         prefix: rule.prefix.clone(),
         tags: rule.tags.clone(),
         own_origin: rule.source.clone(),

@@ -14,12 +14,13 @@ fn any_filter() -> impl Strategy<Value = Filter> {
 }
 
 fn any_scope() -> impl Strategy<Value = Scope> {
-    let switches = (any::<bool>(), any::<bool>(), any::<bool>(), any::<bool>());
+    let switches = (any::<bool>(), any::<bool>(), any::<bool>(), any::<bool>(), any::<bool>());
     (any_filter(), prop::collection::vec(any_filter(), 0..3), switches).prop_map(|(filter, yields_to, on)| Scope {
         filter,
         yields_to,
         delete_markers: on.0,
         version_deletes: on.1,
+        object_tags: on.4,
         object_lock: on.3,
         forward_all: on.2,
     })

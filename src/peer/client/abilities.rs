@@ -1,7 +1,8 @@
 //! What a peer's build can do besides taking versions, according to its Hello. Older builds lack some abilities. Used
 //! by `peer/client.rs` only.
 use crate::peer::frame::{
-    BUCKETS, CONTENTS, DRILLS, ENCRYPTS, LIVE_DRILLS, ONE_WAY_DRILLS, PIECES, READS, RECONCILES, RETURNS,
+    BUCKETS, CONTENTS, DRILLS, ENCRYPTS, LIVE_DRILLS, ONE_WAY_DRILLS, PIECES, PROTECTS, READS, RECONCILES, RETURNS,
+    UNDELETES,
 };
 
 /// Which drills a peer takes part in.
@@ -39,6 +40,10 @@ pub(super) struct Abilities {
     pub(super) tells_of_contents: bool,
     /// It keeps no version plain that must be encrypted.
     pub(super) encrypts: bool,
+    /// It accepts the removal of a delete marker wherever it accepts delete markers.
+    pub(super) undeletes: bool,
+    /// It keeps both of two null versions, and applies its bucket defaults to replicas.
+    pub(super) protects: bool,
 }
 
 impl Abilities {
@@ -52,6 +57,8 @@ impl Abilities {
             (self.returns, "returning versions after a loss"),
             (self.tells_of_contents, "comparisons of contents"),
             (self.encrypts, "encrypted versions"),
+            (self.undeletes, "removal of delete markers"),
+            (self.protects, "keeping conflicting null versions, and bucket defaults for replicas"),
         ];
         all.into_iter().filter(|(has, _)| !has).map(|(_, what)| what).collect()
     }
@@ -68,6 +75,8 @@ impl Abilities {
             drills: Drilling { any: says(DRILLS), one_way: says(ONE_WAY_DRILLS), live: says(LIVE_DRILLS) },
             tells_of_contents: says(CONTENTS),
             encrypts: says(ENCRYPTS),
+            undeletes: says(UNDELETES),
+            protects: says(PROTECTS),
         }
     }
 }

@@ -23,6 +23,10 @@ pub const RETURNS: &str = "return";
 pub const CONTENTS: &str = "contents";
 /// Ability named in a receiver's Hello: it encrypts versions that must be, or refuses them.
 pub const ENCRYPTS: &str = "encrypts";
+/// Ability named in a receiver's Hello: a grant for delete markers covers their removal.
+pub const UNDELETES: &str = "undeletes";
+/// Ability named in a receiver's Hello: it keeps both of two null versions, and applies its bucket defaults to replicas.
+pub const PROTECTS: &str = "protects";
 /// Ability named in a receiver's Hello: it takes part in drills, if its Peer document grants them.
 pub const DRILLS: &str = "drills";
 /// Ability named in a receiver's Hello: it supports drills that cut one direction.

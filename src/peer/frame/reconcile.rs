@@ -57,6 +57,8 @@ mod flag {
     pub const DELETE_MARKERS: u8 = 2;
     pub const VERSION_DELETES: u8 = 4;
     pub const OBJECT_LOCK: u8 = 8;
+    /// Negative, because earlier releases always compare tags.
+    pub const WITHOUT_TAGS: u8 = 16;
 }
 
 /// Kinds of answers; never reuse a number for another meaning.
@@ -78,7 +80,8 @@ impl Question {
         let flags = set(p.forward_all, flag::FORWARD_ALL)
             | set(p.delete_markers, flag::DELETE_MARKERS)
             | set(p.version_deletes, flag::VERSION_DELETES)
-            | set(p.object_lock, flag::OBJECT_LOCK);
+            | set(p.object_lock, flag::OBJECT_LOCK)
+            | set(!p.object_tags, flag::WITHOUT_TAGS);
         f.put(1, &self.bucket);
         f.put(2, &p.prefix);
         f.put(3, &p.tags);
@@ -114,6 +117,7 @@ impl Question {
             forward_all: flags & flag::FORWARD_ALL != 0,
             delete_markers: flags & flag::DELETE_MARKERS != 0,
             version_deletes: flags & flag::VERSION_DELETES != 0,
+            object_tags: flags & flag::WITHOUT_TAGS == 0,
             object_lock: flags & flag::OBJECT_LOCK != 0,
             since: f.take(11)?,
         };
@@ -197,7 +201,14 @@ impl Answer {
                 let AtMost(items) = f.need::<AtMost<ITEMS_MAX, (String, ByteVec, ByteVec)>>(3)?;
                 let item = |(key, id, state): (String, ByteVec, ByteVec)| {
                     let hash = if state.is_empty() { None } else { Some(hash(&state)?) };
-                    Ok::<_, Error>(Item { key, version_id: version_id(&id)?, hash, beside: None, purged_at: None })
+                    Ok::<_, Error>(Item {
+                        key,
+                        version_id: version_id(&id)?,
+                        hash,
+                        beside: None,
+                        purged_at: None,
+                        twin: None,
+                    })
                 };
                 let mut items = items.into_iter().map(item).collect::<Result<Vec<_>, _>>()?;
                 let beside = f.take::<AtMost<ITEMS_MAX, (u32, ByteVec, ByteVec)>>(7)?;

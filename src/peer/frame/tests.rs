@@ -95,6 +95,7 @@ fn question(ask: RangeQuestion) -> Message {
         forward_all: true,
         delete_markers: false,
         version_deletes: true,
+        object_tags: true,
         object_lock: false,
         since: None,
     };
@@ -105,7 +106,8 @@ fn question(ask: RangeQuestion) -> Message {
 fn reconcile_examples() -> Vec<(&'static str, Frame)> {
     let id = VersionId::from_bytes([7; 16]);
     let range = KeyRange { after: Some("a".into()), upto: None };
-    let item = |key: &str, hash| Item { key: key.into(), version_id: id, hash, beside: None, purged_at: None };
+    let item =
+        |key: &str, hash| Item { key: key.into(), version_id: id, hash, beside: None, purged_at: None, twin: None };
     let stamp = storage_engine::version::Stamp::new(Hlc::from_millis(5), Origin::new("ams"));
     let held = storage_engine::version::Guards::at_birth(None, true, &stamp);
     let beside = |core| Item { beside: Beside::of(core, held.clone(), stamp.clone().into()), ..item("k", Some(9)) };

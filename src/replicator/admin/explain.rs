@@ -94,13 +94,13 @@ impl Replicator {
                 return items.unwrap_or_else(|_| Err(format!("it does not answer within {}s", PATIENCE.as_secs())));
             }
         };
+        // Only this key: it is the first one with itself as the prefix.
         let range = KeyRange { after: None, upto: Some(key.into()) };
-        // Only this key: `behind` excludes everything before it.
-        let behind = Some((key.to_string(), VersionId::from_bytes([0; 16])));
+        let prefix = if key.starts_with(&rule.prefix) { key } else { return Ok(PeerItems::new()) };
         let question = Question {
             bucket: view.destination.bucket.clone(),
-            projection: rule.clone(),
-            ask: RangeQuestion::Items { range, behind },
+            projection: Projection { prefix: prefix.into(), ..rule.clone() },
+            ask: RangeQuestion::Items { range, behind: None },
             unknown: Default::default(),
         };
         match timeout(PATIENCE, connection.ask(question)).await {
@@ -139,7 +139,13 @@ fn state(
         None => theirs.hash.is_none(),
     };
     let peer_item = match at_peer {
-        Ok(at_peer) => at_peer.get(&version.id),
+        Ok(at_peer) => {
+            let items: Vec<Item> = at_peer.values().cloned().collect();
+            if let Some(id) = ours.as_ref().and_then(|ours| ours.twin_in(&items)) {
+                return ("there", format!("as version {id}, because both sites wrote the key before versioning"));
+            }
+            at_peer.get(&version.id)
+        }
         Err(_) => None,
     };
     match peer_item {

@@ -70,7 +70,7 @@ fn may_know(peer: &PeerDoc, grant: &Grant, projection: &Projection, version: &Ve
         return birth.is_none()
             || [birth, tags, access].contains(&Some(peer_site))
             // Its change may have been joined into that of another site, which was earlier and had seen no more.
-            || projection.version_deletes && !version.purges.is_empty()
+            || version.purges.iter().any(|(_, purge)| projection.sends_purge(purge))
             || projection.object_lock && !version.later_guards.is_empty();
     }
     let origins: Vec<_> = match birth {

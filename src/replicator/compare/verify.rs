@@ -6,6 +6,7 @@
 //! sent under the link's own claim, a few versions at a time. Started by `replicator/compare.rs` and by jobs;
 //! `replicator/compare/proof.rs` does the same slowly and without end.
 mod content;
+mod excluded;
 
 use super::reconcile::{Error, Page, Sides};
 use crate::link::project::Projection;
@@ -112,8 +113,16 @@ pub async fn run(links: Vec<Comparison>, show: watch::Sender<VerifyReport>) {
         // What this site is to bring says nothing of what the peer wrote itself.
         let peer_loss = peer_loss.or_else(|| link.peer_loss());
         let ended = ended.and_then(|()| peer_loss.map_or(Ok(()), |why| Err(Error::PeerLostData(why))));
+        let excluded = match ended {
+            Ok(()) => link.count_excluded(&sides).await.unwrap_or_else(|error| {
+                tracing::warn!(peer = link.peer, bucket = link.bucket, %error, "Excluded versions could not be counted.");
+                None
+            }),
+            Err(_) => None,
+        };
         let mut ended = Some(ended);
         update(&mut |report| {
+            report.excluded = excluded;
             count(report, &sides, link.clock.now_millis().saturating_sub(began));
             report.held = link.hold_reason();
             if let Some(ended) = ended.take() {

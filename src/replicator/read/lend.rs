@@ -19,7 +19,7 @@ pub async fn lend(store: &dyn Store, reader: Option<PeerReader>, peer: &str, rea
     };
     let found = match read.returns {
         true => reader.own_version(store, &read).await,
-        false => find(store, &read).await.map(|found| found.filter(|v| reader.may_read(&read.bucket, v))),
+        false => find(store, &read).await.map(|found| found.and_then(|v| reader.readable(&read.bucket, v))),
     };
     match found {
         Ok(Some(version)) => bytes(store, &read, version).await.unwrap_or_else(unavailable),
@@ -53,14 +53,21 @@ impl PeerReader {
         self.sent.iter().any(is_sent) || self.may_bring(bucket, key, &[])
     }
 
-    fn may_read(&self, bucket: &str, version: &Version) -> bool {
+    /// The version as the peer may read it: without its tags if the rule that sends it keeps them here.
+    fn readable(&self, bucket: &str, mut version: Version) -> Option<Version> {
         let birth = version.birth.as_ref().map(|b| b.order.origin.as_str());
         let tags = version.tags.as_ref().map(|t| t.stamp.origin.as_str());
         let access = version.access.as_ref().map(|a| a.stamp.origin.as_str());
         // What this site wrote is not hidden from a peer that may write the same keys.
         let origins: Vec<&str> = birth.into_iter().chain(tags).chain(access).filter(|o| *o != self.own_site).collect();
-        self.sent.iter().any(|(of, settings)| of == bucket && includes(settings, version))
-            || self.may_bring(bucket, &version.key, &origins)
+        let sent = self.sent.iter().find(|(of, settings)| of == bucket && includes(settings, &version));
+        if sent.is_none() && !self.may_bring(bucket, &version.key, &origins) {
+            return None;
+        }
+        if sent.is_some_and(|(_, settings)| !settings.object_tags) {
+            version.tags = None;
+        }
+        Some(version)
     }
 
     /// What the peer wrote of a version, if it may write it now; also of a version that is deleted.

@@ -1,6 +1,5 @@
 //! Every right of a grant, against every form of a version that needs it.
-use super::{facts, origins};
-use crate::rule::allow::may;
+use crate::rule::allow::{Permission, Refusal, may_apply};
 use crate::rule::{Grant, PeerDoc};
 use storage_engine::version::{Birth, Hlc, Order, Origin, Purges, Stamp, Tags, Version, VersionId, VersionKind};
 
@@ -37,7 +36,7 @@ fn version(birth: Option<(VersionKind, &str)>, tags: Option<&str>, purge: Option
 }
 
 fn is_allowed(peer: &PeerDoc, version: &Version) -> bool {
-    may(peer, &facts("logs", version, &origins(version), true)).is_ok()
+    may_apply(peer, "logs", version, true).is_ok()
 }
 
 #[test]
@@ -77,4 +76,18 @@ fn each_component_of_another_site_needs_that_site_in_the_grant() {
         assert!(!is_allowed(&peer(true, true), &version), "{version:?}");
         assert!(is_allowed(&relay, &version), "{version:?}");
     }
+}
+
+#[test]
+fn a_grant_for_delete_markers_covers_their_removal_and_no_other_permanent_delete() {
+    let marker = version(Some((VersionKind::DeleteMarker, "fra")), None, None);
+    let removed = |birth| Version { purges: stamp("fra").removing(&marker).into(), ..version(birth, None, None) };
+    let decide = |peer: PeerDoc, version: &Version| may_apply(&peer, "logs", version, false);
+    for removal in [removed(None), removed(Some((VersionKind::DeleteMarker, "fra")))] {
+        assert_eq!(decide(peer(true, false), &removal), Ok(Permission::IfMarker));
+        assert_eq!(decide(peer(true, true), &removal), Ok(Permission::Granted));
+        assert!(matches!(decide(peer(false, false), &removal), Err(Refusal::Deletes { .. })));
+    }
+    let object = removed(Some((VersionKind::Object, "fra")));
+    assert!(matches!(decide(peer(true, false), &object), Err(Refusal::VersionDeletes { .. })));
 }

@@ -15,9 +15,9 @@ use crate::replicator::compare::reconcile::Sides;
 use crate::replicator::compare::reconcile::lacking::VersionPlace;
 use crate::replicator::links::LinkWatch;
 use crate::replicator::read::neighbour::body;
-use crate::replicator::receive::{facts, origins, well_formed};
+use crate::replicator::receive::{deletes_data, well_formed};
 use crate::replicator::send::far_end::FarEnd;
-use crate::rule::allow::{may, returning};
+use crate::rule::allow::{Permission, Refusal, may_apply, returning};
 use crate::rule::plan::{self, LinkName, LinkView};
 use crate::rule::{FarDoc, PeerDoc};
 use crate::store::{Applied, Store};
@@ -211,8 +211,13 @@ impl Fetcher<'_> {
         let Some(version) = own_part(&version, &self.own).filter(|v| (&v.key, v.id) == (&read.key, id)) else {
             return Ok(None);
         };
-        let may_return = may(&self.peer, &facts(&self.bucket, &version, &origins(&version), true));
-        if let Err(why) = may_return.map_err(|refusal| refusal.to_string()).and_then(|()| well_formed(&version)) {
+        let mut may_return = may_apply(&self.peer, &self.bucket, &version, true);
+        if may_return == Ok(Permission::IfMarker)
+            && deletes_data(&*self.store, &self.bucket, &version).await.map_err(|e| e.to_string())?
+        {
+            may_return = Err(Refusal::VersionDeletes { bucket: self.bucket.clone() });
+        }
+        if let Err(why) = may_return.map_err(|refusal| refusal.to_string()).and_then(|_| well_formed(&version)) {
             return Ok(Some(format!("{}: {why}", read.key)));
         }
         let size = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());

@@ -148,7 +148,7 @@ async fn send_or_update(end: &End, route: &Route, settings: &Settings, version: 
         None => Known::load(end, route, &version.key).await?,
     };
     // A purge is sent whoever made it, since nobody else tells the target.
-    if version.purged().is_some() && settings.version_deletes {
+    if version.purged().is_some_and(|purge| settings.sends_purge(purge)) {
         return purge(end, &mut known, version).await;
     }
     let Some(part) = to_send(settings, version) else { return Ok(Outcome::Superseded) };
@@ -221,11 +221,13 @@ async fn update(
     let row = known.of(version.id).cloned().expect("the caller found it");
     let state = state(settings, version);
     let mut outcome = Outcome::AlreadyPresent;
+    let sent = Version { tags: version.tags.clone().filter(|_| settings.object_tags), ..version.clone() };
+    let sends_tags = part.tags.is_some() && settings.object_tags;
     if row.state != state
-        && (part.tags.is_some() || version.tags.is_none())
-        && let tags = end.target.tags_to_send(version)?
+        && (sends_tags || sent.tags.is_none())
+        && let tags = end.target.tags_to_send(&sent)?
         // A version without tags may still need the one with its identity.
-        && (part.tags.is_some() || !tags.is_empty())
+        && (sends_tags || !tags.is_empty())
         && end.target.tags(&version.key, &row.remote_id).await? != tags
     {
         known.allow()?;

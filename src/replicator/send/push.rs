@@ -111,6 +111,11 @@ impl Route {
         traceparent: Option<String>,
     ) -> Pushed {
         let Some(mut version) = to_send(settings, version) else { return Pushed::Done(Outcome::Superseded) };
+        // An older peer would refuse it, and enough refused versions stop the link. The continuous comparison sends it once
+        // the peer is upgraded.
+        if !version.purges.is_empty() && !settings.version_deletes && !line.undeletes() {
+            return Pushed::Done(Outcome::Superseded);
+        }
         let is_encrypted = version.birth.as_ref().is_some_and(|birth| birth.encryption.is_some());
         if is_encrypted && !line.encrypts() {
             let message = "it must be encrypted, and the peer's version of isthmus cannot encrypt; upgrade the peer";

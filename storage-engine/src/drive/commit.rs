@@ -560,6 +560,9 @@ impl KeyCache {
         if held.is_spread {
             self.spread.push(key.clone());
             index.add_version(key.0, &key.1, version, held)?;
+            for copy in if version.is_null() { held.view.guarded_null_copies() } else { Vec::new() } {
+                index.add_version(key.0, &key.1, copy, held)?;
+            }
         }
         Ok(held)
     }

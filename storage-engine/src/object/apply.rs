@@ -4,14 +4,9 @@
 //! replicator calls this; who sent a version is unknown here.
 use super::ballot::{NewId, RecordDraft, Test};
 use super::blob::{BlobSet, Owner, StoredBody};
-use super::{Body, BodyClaims, Bucket, Error, Inner, Objects, PieceLayout};
-use crate::clock::{DATE_AHEAD_MAX_MILLIS, SKEW_MAX_MILLIS};
-use crate::record::Record;
-use crate::version::{Birth, Hlc, Version, VersionId, VersionKind, merge};
-
-/// How often the null version is compared again because somebody wrote it in between.
-const RACES_MAX: usize = 16;
-const RACE: &str = "the null version that was compared";
+use super::{Body, BodyClaims, Bucket, Error, Inner, Objects, PieceLayout, Protection};
+use crate::clock::DATE_AHEAD_MAX_MILLIS;
+use crate::version::{Birth, Encryption, Hlc, Version, VersionKind, merge};
 
 /// What became of a version from another site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,10 +27,26 @@ pub(super) enum BytesSource {
     Stream(Body),
     /// Pieces that are durable here.
     Pieces(PieceLayout),
+    /// The bytes of another version in this store, and how that one is encrypted.
+    Copy(Body, Option<Encryption>),
+    /// Bytes that an earlier attempt has stored.
+    Stored(BlobSet),
+}
+
+/// Whether a version gets the default retention of the bucket when it is stored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protect {
+    /// It is new in this store, so it does unless it has a retention.
+    ByDefault,
+    /// It only changes its ID.
+    AsItIs,
 }
 
 impl Objects {
     /// Joins a version that was born on another site. It keeps its id, order and origin.
+    ///
+    /// Like a local write, an object that is new here gets the default retention and the default encryption of the bucket,
+    /// unless it has its own.
     ///
     /// `body` yields exactly the bytes of the birth; it is read only if the birth is new here. On return a write
     /// quorum has synced what was new. Safe to repeat, in any order.
@@ -46,7 +57,7 @@ impl Objects {
     /// - [`Error::Unavailable`], [`Error::Full`]: too few drives; try again.
     ///
     /// # Source
-    /// The join: `version/merge.rs`. Of two null versions the one with the greater order replaces the other.
+    /// The join: `version/merge.rs`. Two null versions of one key: `version/null.rs`.
     pub async fn apply(
         &self,
         bucket: &str,
@@ -71,9 +82,10 @@ impl Objects {
         let latest = Hlc::from_millis(inner.clock.now_millis().saturating_add(DATE_AHEAD_MAX_MILLIS));
         inner.clock.observe(version.max_hlc().min(latest));
         let applied = if version.id.is_null() {
-            inner.apply_null(&bucket, version, source, traceparent).await?
+            // Boxed, so that this rare path does not enlarge the future of every replica.
+            Box::pin(self.apply_null(&bucket, version, source, traceparent)).await?
         } else {
-            inner.apply_joined(&bucket, version, source, traceparent).await?
+            inner.apply_joined(&bucket, version, source, Protect::ByDefault, traceparent).await?
         };
         if applied == Applied::Applied {
             inner.confirm_bucket(&bucket).await?;
@@ -83,16 +95,25 @@ impl Objects {
 }
 
 impl Inner {
-    async fn apply_joined(
+    /// Applies a version that has an ID.
+    pub(super) async fn apply_joined(
         &self,
         bucket: &Bucket,
         version: Version,
         source: BytesSource,
+        protect: Protect,
         traceparent: Option<String>,
     ) -> Result<Applied, Error> {
         let found = self.read_one(bucket.id, &version.key, version.id).await?;
         let mut held =
             found.map_or_else(|| Version::blank(&version.key, version.id), |(record, _)| record.into_record().version);
+        if held.birth.is_none()
+            && version.birth.is_none()
+            && let Some(applied) = Box::pin(self.apply_to_null(bucket, &version, traceparent.clone())).await?
+            && version.purges.is_empty()
+        {
+            return Ok(applied);
+        }
         let born = version.birth.as_ref().map(|birth| birth.order.hlc);
         if held.birth.is_none()
             && let Some(packed) = self.packed(bucket, &version.key, version.id, born).await?
@@ -113,8 +134,11 @@ impl Inner {
             if held.purges.is_empty() && self.packed(bucket, &version.key, version.id, born).await?.is_some() {
                 return Err(Error::Unavailable("the version was deleted while it arrived".into()));
             }
-            let id = NewId::Given(version.id);
-            self.store_replica(bucket, &version, id, data, None, traceparent).await?;
+            let replica = match protect {
+                Protect::ByDefault => self.with_default_retention(bucket, version, &whole),
+                Protect::AsItIs => version,
+            };
+            self.store_replica(bucket, &replica, data, None, traceparent).await?;
             if whole.has_void_purge() && !was_void {
                 self.report_void_purge(&whole);
             }
@@ -136,72 +160,28 @@ impl Inner {
         Ok(if superseded && version.purges.is_empty() { Applied::Superseded } else { Applied::AlreadyPresent })
     }
 
-    /// The null version is one register: the greatest order replaces it, equal orders join.
-    async fn apply_null(
-        &self,
-        bucket: &Bucket,
-        version: Version,
-        mut source: BytesSource,
-        traceparent: Option<String>,
-    ) -> Result<Applied, Error> {
-        let Some(birth) = &version.birth else { return Ok(Applied::AlreadyPresent) };
-        for _ in 0..RACES_MAX {
-            let found = self.read_one(bucket.id, &version.key, VersionId::NULL).await?.map(|(record, _)| record);
-            let held = found.as_ref().and_then(|r| r.version.birth.as_ref());
-            match held.map(|b| b.order.cmp(&birth.order)) {
-                Some(std::cmp::Ordering::Greater) => return Ok(Applied::Superseded),
-                Some(std::cmp::Ordering::Equal) => {
-                    let seen = found.as_ref().expect("its order was just compared");
-                    if !merge::join(&mut seen.version.clone(), &version).changed {
-                        return Ok(Applied::AlreadyPresent);
-                    }
-                    let join = |_, mine: &mut Version| _ = merge::join(mine, &version);
-                    if self.rewrite_null(bucket, seen, &join, traceparent.clone()).await? {
-                        return Ok(Applied::Applied);
-                    }
-                }
-                Some(std::cmp::Ordering::Less) | None => {
-                    // The guards of a null version protect it until they end: a newer null version from another site
-                    // is refused, and a person must decide.
-                    if let Some(seen) = found.as_ref().filter(|r| r.version.is_live()) {
-                        // They end by this site's clock, even if that of the other site is far ahead.
-                        let latest = self.clock.now_millis().saturating_add(SKEW_MAX_MILLIS);
-                        let at_millis = birth.order.hlc.millis().min(latest);
-                        seen.version.guards().permit_purge(at_millis)?;
-                    }
-                    let source = std::mem::replace(&mut source, BytesSource::Nowhere);
-                    let data = match version.purged() {
-                        Some(_) => Some(BlobSet::default()),
-                        None => self.take_bytes(bucket, &version, birth, source).await?,
-                    };
-                    let Some(data) = data else { return Ok(Applied::NeedsBody) };
-                    let below = |records: &[Record]| match newest_null(records) {
-                        Some(now) if now.order >= birth.order => Err(Error::PreconditionFailed(RACE)),
-                        _ => Ok(()),
-                    };
-                    match self
-                        .store_replica(bucket, &version, NewId::Null, data, Some(&below), traceparent.clone())
-                        .await
-                    {
-                        Ok(()) => return Ok(Applied::Applied),
-                        Err(Error::PreconditionFailed(RACE)) => {}
-                        Err(err) => return Err(err),
-                    }
-                }
-            }
+    /// Adds the default retention of the bucket to an arriving object, unless all that is `known` of it has a retention.
+    ///
+    /// The period begins now, as for a local write. It is a later guard of this site, so the birth stays the same everywhere,
+    /// and links that replicate Object Lock pass it on like any other retention.
+    pub(super) fn with_default_retention(&self, bucket: &Bucket, mut replica: Version, known: &Version) -> Version {
+        let has_default = bucket.lock.is_some_and(|lock| lock.default_retention.is_some());
+        if has_default && known.is_live() && !known.is_delete_marker() && known.guards().retention().is_none() {
+            let stamp = self.stamp(self.clock.stamp(known.max_hlc()));
+            replica.later_guards.join(&bucket.guards_at_birth(&Protection::default(), &stamp, self.clock.present()));
         }
-        Err(Error::Unavailable("the null version is written all the time".into()))
+        replica
     }
 
-    async fn store_replica(
+    pub(super) async fn store_replica(
         &self,
         bucket: &Bucket,
         version: &Version,
-        id: NewId,
         data: BlobSet,
         test: Option<Test<'_>>,
         traceparent: Option<String>,
     ) -> Result<(), Error> {
+        let id = if version.id.is_null() { NewId::Null } else { NewId::Given(version.id) };
         let make = |_, _, _| version.clone();
         self.write(RecordDraft { bucket: bucket.id, key: &version.key, id, make: &make, data, test, traceparent })
             .await?;
@@ -209,35 +189,48 @@ impl Inner {
     }
 
     /// Stores and verifies the bytes of a birth; `None`: there are some, but they did not come along.
-    async fn take_bytes(
+    pub(super) async fn take_bytes(
         &self,
         bucket: &Bucket,
         version: &Version,
         birth: &Birth,
         source: BytesSource,
     ) -> Result<Option<BlobSet>, Error> {
-        match source {
-            BytesSource::Stream(body) if birth.kind == VersionKind::Object => self
-                .store_replica_body(birth, body, Owner::Key(bucket.id, &version.key))
-                .await
-                .map(|stored| Some(stored.data)),
-            BytesSource::Pieces(layout) => self.gather_pieces(bucket.id, version.id, birth, layout).await,
-            _ => Ok((birth.kind != VersionKind::Object || birth.size_bytes == 0).then(BlobSet::default)),
+        if birth.kind != VersionKind::Object {
+            return Ok(Some(BlobSet::default()));
         }
+        let default = match &source {
+            _ if birth.encryption.is_some() => None,
+            BytesSource::Copy(_, encryption) => encryption.clone(),
+            _ => bucket.default_encryption(),
+        };
+        let encryption = birth.encryption.as_ref().or(default.as_ref());
+        let data = match source {
+            BytesSource::Stored(data) => return Ok(Some(data)),
+            BytesSource::Stream(body) | BytesSource::Copy(body, _) => {
+                let owner = Owner::Key(bucket.id, &version.key);
+                Some(self.store_replica_body(birth, body, encryption, owner).await?.data)
+            }
+            BytesSource::Pieces(layout) => self.gather_pieces(bucket, version.id, birth, encryption, layout).await?,
+            BytesSource::Nowhere => (birth.size_bytes == 0).then(BlobSet::default),
+        };
+        Ok(data.map(|data| BlobSet { default_encryption: default.map(Box::new), ..data }))
     }
 
-    async fn store_replica_body(&self, birth: &Birth, body: Body, owner: Owner<'_>) -> Result<StoredBody, Error> {
+    async fn store_replica_body(
+        &self,
+        birth: &Birth,
+        body: Body,
+        encryption: Option<&Encryption>,
+        owner: Owner<'_>,
+    ) -> Result<StoredBody, Error> {
         // What only a client can open is stored as it comes.
         let expect = BodyClaims { size_bytes: Some(birth.sent_bytes()), is_replica: true, ..BodyClaims::default() };
-        let sealing = self.sealing(birth.encryption.as_ref(), owner).await?;
+        let sealing = self.sealing(encryption, owner).await?;
         let stored = self.store_body(body, expect, sealing).await?;
         if stored.crc64nvme != birth.sent_crc64nvme() {
             return Err(Error::BadDigest("crc64nvme".into()));
         }
         Ok(stored)
     }
-}
-
-fn newest_null(records: &[Record]) -> Option<&Birth> {
-    records.iter().find(|r| r.id().is_null()).and_then(|r| r.version.birth.as_ref())
 }

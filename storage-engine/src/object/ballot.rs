@@ -129,6 +129,7 @@ impl Inner {
             record.tested = tested;
             record.blobs = draft.data.blobs.clone();
             record.missing = draft.data.missing;
+            record.default_encryption = draft.data.default_encryption.clone();
             record.pending_since = self.clock.now_millis();
             record.traceparent = draft.traceparent.clone();
             let record = Coded::from(record);

@@ -20,7 +20,8 @@ pub(crate) use write::StoredBody;
 
 use super::Error;
 use super::pins::Pin;
-use crate::record::Blob;
+use crate::record::{Blob, Record};
+use crate::version::Encryption;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::task::JoinError;
@@ -51,6 +52,8 @@ pub(crate) struct BlobSet {
     /// No record names these bytes yet; then a drive without its shard cannot confirm them. Until one does, their shards
     /// stay because of this.
     pub(crate) fresh: Option<Arc<Pin>>,
+    /// See [`Record::default_encryption`].
+    pub(crate) default_encryption: Option<Box<Encryption>>,
 }
 
 impl PartialEq for BlobSet {
@@ -63,6 +66,11 @@ impl BlobSet {
     /// Bytes that a committed record names already.
     pub(crate) fn held(blobs: Vec<Blob>, missing: u32) -> Self {
         BlobSet { blobs, missing, ..BlobSet::default() }
+    }
+    /// The bytes of a committed record.
+    pub(crate) fn of(record: &Record) -> Self {
+        let default_encryption = record.default_encryption.clone();
+        BlobSet { default_encryption, ..BlobSet::held(record.blobs.clone(), record.missing) }
     }
     /// Appends the bytes of another committed record.
     pub(crate) fn append(&mut self, next: &BlobSet) {
@@ -80,7 +88,7 @@ impl BlobSet {
     pub(crate) fn only_for(&self, slots: u64) -> BlobSet {
         let of = |slot: usize| if slots & (1 << slot) == 0 { Vec::new() } else { self.shards_of(slot) };
         let shards = (0..self.shards.len()).map(of).collect();
-        BlobSet { blobs: self.blobs.clone(), shards, missing: self.missing, fresh: self.fresh.clone() }
+        BlobSet { shards, fresh: self.fresh.clone(), ..BlobSet::held(self.blobs.clone(), self.missing) }
     }
     /// The small shards of one drive.
     pub(crate) fn shards_of(&self, slot: usize) -> Vec<(Uuid, Bytes)> {

@@ -84,7 +84,7 @@ impl Inner {
         let test = |records: &[Record]| conditions_hold(records, &options.conditions);
         let test = options.is_conditional().then_some(&test as Test<'_>);
         let draft = draft_without_bytes(bucket, key, new_id(bucket.versioning), &make, test, options);
-        let record = self.write(draft).await?;
+        let record = self.write_for_client(bucket, draft).await?;
         Ok(Deleted { version_id: Some(record.id()), delete_marker: true })
     }
 
@@ -100,7 +100,7 @@ impl Inner {
         let is_marker = found.as_ref().is_some_and(|r| r.version.is_delete_marker());
         if let Some(found) = found.filter(|r| r.version.purged().is_none()) {
             let (later_guards, seen) = guards_for_purge(&found.version, options.bypass, self.clock.present())?;
-            let stamp = self.stamp(self.clock.stamp(found.version.max_hlc()));
+            let stamp = self.stamp(self.clock.stamp(found.version.max_hlc())).removing(&found.version);
             let is_guarded = !seen.is_empty();
             let purges = Purges::one(seen, stamp);
             let purge = Version { later_guards, purges, ..Version::blank(key, id) };
@@ -164,7 +164,7 @@ impl Inner {
             if is_guarded && !self.lift_null_retention(bucket, &null, options).await? {
                 continue;
             }
-            match self.write_null_purge(bucket, key, options).await {
+            match self.write_null_purge(bucket, &null.version, options).await {
                 // A drive that learns of the lifted guards only after the ack, or knows another guard, refuses the
                 // purge.
                 Err(Error::Unavailable(_)) if is_guarded => sent = order,
@@ -187,18 +187,22 @@ impl Inner {
         Ok(lifted.is_empty() || self.rewrite_null(bucket, null, &lift, options.traceparent.clone()).await?)
     }
 
-    async fn write_null_purge(&self, bucket: &Bucket, key: &str, options: &DeleteOptions) -> Result<(), Error> {
-        let make = |hlc: Hlc, version_id, base| {
+    /// Writes the record that deletes `null`. Its base is that version, so that other sites delete no other one.
+    async fn write_null_purge(&self, bucket: &Bucket, null: &Version, options: &DeleteOptions) -> Result<(), Error> {
+        let key = null.key.as_str();
+        let make = |hlc: Hlc, version_id, _| {
             let order = Order { hlc, origin: self.origin.clone(), version_id };
-            let mut version = marker(key, order, base);
-            version.purges = self.stamp(hlc).into();
+            let mut version = marker(key, order, null.birth.as_ref().map(|birth| birth.order.clone()));
+            version.purges = self.stamp(hlc).removing(null).into();
             version
         };
         let test = |records: &[Record]| {
             check(records.iter().find(|r| r.id().is_null() && r.version.is_live()), &options.conditions)
         };
         let test = options.is_conditional().then_some(&test as Test<'_>);
-        self.write(draft_without_bytes(bucket, key, NewId::Null, &make, test, options)).await.map(drop)
+        self.write_for_client(bucket, draft_without_bytes(bucket, key, NewId::Null, &make, test, options))
+            .await
+            .map(drop)
     }
 }
 

@@ -7,7 +7,7 @@ use super::tier::ColdId;
 use super::{Body, Bucket, ColdCopy, Error, Objects, ReadRange, RemoteVersion, Versioning, packed};
 use crate::record::{Coded, Record};
 use crate::seal::CustomerKey;
-use crate::version::{EncryptionMethod, Version, VersionId, VersionKind};
+use crate::version::{Encryption, EncryptionMethod, Version, VersionId, VersionKind};
 use futures::future::ready;
 use futures::stream::{self, StreamExt};
 use std::ops::Range;
@@ -221,6 +221,11 @@ impl OpenedVersion {
         &self.record.version
     }
 
+    /// How the version is encrypted in this store; `None`: it is not.
+    pub fn encryption(&self) -> Option<&Encryption> {
+        self.record.encryption()
+    }
+
     /// The bytes of the range, every block verified; `range` lies within the object. What a client's key sealed needs
     /// [`OpenedVersion::customer_key`].
     pub fn read(&self, range: Range<u64>) -> Body {
@@ -255,7 +260,7 @@ impl OpenedVersion {
     }
 
     /// The bytes as they are sent to other sites.
-    fn read_sent(&self, range: Range<u64>) -> Body {
+    pub(super) fn read_sent(&self, range: Range<u64>) -> Body {
         match &self.elsewhere {
             Some(elsewhere) => (elsewhere.read)(range),
             None => self.objects.read_record(&self.record, self.cold.clone(), range),

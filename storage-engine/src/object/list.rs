@@ -7,7 +7,7 @@ use super::scan::Depth;
 use super::tier::ColdId;
 use super::{ColdCopy, Error, Inner, Objects};
 use crate::record::{BucketId, Record};
-use crate::version::{Order, Version, VersionId, VersionKind};
+use crate::version::{Encryption, Order, Version, VersionId, VersionKind};
 
 /// Entries and common prefixes in one page, as S3 has it.
 pub const PAGE_MAX: usize = 1_000;
@@ -30,6 +30,8 @@ pub struct ListEntry {
     /// Set if a tier holds its bytes.
     pub cold: Option<Box<ColdCopy>>,
     cold_id: Option<ColdId>,
+    /// See [`Record::default_encryption`].
+    pub(crate) default_encryption: Option<Box<Encryption>>,
 }
 
 /// A page of a list.
@@ -252,7 +254,8 @@ impl ListWalk {
                 return;
             }
             let (is_latest, cold_id) = (is_latest(&record), ColdId::of(&record));
-            self.page.entries.push(ListEntry { version: record.version, is_latest, cold: None, cold_id });
+            let Record { version, default_encryption, .. } = record;
+            self.page.entries.push(ListEntry { version, is_latest, cold: None, cold_id, default_encryption });
         }
     }
 

@@ -405,7 +405,7 @@ impl Inner {
             test: if is_conditional { Some(&test) } else { None },
             traceparent: document.traceparent.clone(),
         };
-        self.write(draft).await.map(|_| ())
+        self.write_for_client(bucket, draft).await.map(|_| ())
     }
 }
 

@@ -11,7 +11,7 @@ use super::apply::BytesSource;
 use super::blob::{BlobSet, Owner};
 use super::collect::Leftover;
 use super::document::{DocumentContent, SystemDocument};
-use super::{Applied, Body, BodyClaims, Error, Inner, Objects};
+use super::{Applied, Body, BodyClaims, Bucket, Error, Inner, Objects};
 use crate::record::BucketId;
 use crate::version::{Birth, Encryption, EncryptionMethod, Version, VersionId};
 use base64::Engine as _;
@@ -43,7 +43,7 @@ impl Objects {
             is_replica: true,
             ..BodyClaims::default()
         };
-        let encryption = layout.is_encrypted.then(Encryption::by_store);
+        let encryption = stored_in(&bucket, layout).is_encrypted.then(Encryption::by_store);
         let sealing = self.0.sealing(encryption.as_ref(), Owner::Version(bucket.id, version)).await?;
         let stored = self.0.store_body(body, expect, sealing).await?;
         let piece = DocumentContent {
@@ -61,7 +61,7 @@ impl Objects {
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn pieces(&self, bucket: &str, version: VersionId, layout: PieceLayout) -> Result<Vec<u32>, Error> {
         let bucket = self.0.bucket_by_name(bucket).await?;
-        Ok(self.0.held_pieces(bucket.id, version, layout).await?.into_keys().collect())
+        Ok(self.0.held_pieces(bucket.id, version, stored_in(&bucket, layout)).await?.into_keys().collect())
     }
 
     /// As [`Objects::apply`], with the bytes that [`Objects::put_piece`] stored.
@@ -98,6 +98,11 @@ impl Objects {
 }
 
 const PREFIX: &str = "piece/";
+
+/// The layout as this bucket stores it: with a default encryption, no piece reaches a drive unencrypted.
+fn stored_in(bucket: &Bucket, layout: PieceLayout) -> PieceLayout {
+    layout.encrypted(layout.is_encrypted || bucket.encryption.is_some())
+}
 
 /// The bucket and the version that a piece belongs to, from its key.
 fn version_of(document: &SystemDocument) -> Option<(BucketId, &str)> {
@@ -195,15 +200,17 @@ impl Inner {
         Ok(held)
     }
 
-    /// Assembles the bytes of a birth from its pieces; `None`: some are missing.
+    /// Assembles the bytes of a birth from its pieces; `None`: some are missing. `encryption`: how it is stored here.
     pub(super) async fn gather_pieces(
         &self,
-        bucket: BucketId,
+        bucket: &Bucket,
         version: VersionId,
         birth: &Birth,
+        encryption: Option<&Encryption>,
         layout: PieceLayout,
     ) -> Result<Option<BlobSet>, Error> {
-        let layout = layout.encrypted(birth.is_sealed_by_store());
+        let layout = stored_in(bucket, layout.encrypted(birth.is_sealed_by_store()));
+        let bucket = bucket.id;
         if layout.size_bytes() != birth.sent_bytes() {
             return Err(Error::Invalid(format!("a cut of {} bytes for {}", layout.size_bytes(), birth.sent_bytes())));
         }
@@ -220,7 +227,7 @@ impl Inner {
             });
             data.append(piece);
         }
-        if let Some(EncryptionMethod::Named(name)) = birth.encryption.as_ref().map(|encryption| &encryption.method) {
+        if let Some(EncryptionMethod::Named(name)) = encryption.map(|encryption| &encryption.method) {
             // The pieces came before it was known under which key.
             self.admit_master_key(name).await?;
             for blob in &mut data.blobs {

@@ -119,15 +119,18 @@ impl Objects {
         let test = |records: &[Record]| conditions_hold(records, &conditions);
         let conditional = conditions != Conditions::default();
         let record = inner
-            .write(RecordDraft {
-                bucket: bucket.id,
-                key,
-                id: new_id(bucket.versioning),
-                make: &make,
-                data,
-                test: conditional.then_some(&test as Test<'_>),
-                traceparent,
-            })
+            .write_for_client(
+                &bucket,
+                RecordDraft {
+                    bucket: bucket.id,
+                    key,
+                    id: new_id(bucket.versioning),
+                    make: &make,
+                    data,
+                    test: conditional.then_some(&test as Test<'_>),
+                    traceparent,
+                },
+            )
             .await?;
         inner.confirm_bucket(&bucket).await?;
         Ok(WrittenVersion { version: record.version, versioned: bucket.versioning != Versioning::Unversioned })

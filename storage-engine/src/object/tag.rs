@@ -120,7 +120,7 @@ impl Inner {
             key: seen.key(),
             id: NewId::Null,
             make: &make,
-            data: BlobSet::held(seen.blobs.clone(), seen.missing),
+            data: BlobSet::of(seen),
             test: Some(&unchanged),
             traceparent,
         };

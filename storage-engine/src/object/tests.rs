@@ -10,6 +10,7 @@ mod history;
 mod lag;
 mod lifecycle;
 mod lock;
+mod replica;
 mod tag;
 mod walk;
 

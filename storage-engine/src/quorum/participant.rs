@@ -541,7 +541,7 @@ impl KeyView {
     }
 
     /// Whether storing `record` would drop guards that protect a version held here: by another birth with the same id
-    /// or, for the null version, by a newer null while the guards are in force.
+    /// or, for the null version, by a newer null while the guards are in force and no displaced copy has them.
     fn forbids(&self, record: &Record) -> bool {
         let order = |r: &Record| r.version.birth.as_ref().map(|b| b.order.clone());
         let binding = |held: &&Coded| held.id() == record.id() && held.acked && !held.version.guards().is_empty();
@@ -555,7 +555,8 @@ impl KeyView {
                 Ordering::Less => false,
                 Ordering::Greater if record.id().is_null() => {
                     let at_millis = record.version.birth.as_ref().map_or(0, |b| b.order.hlc.millis());
-                    held.version.is_live() && guards.permit_purge(at_millis).is_err()
+                    let is_protected = held.version.is_live() && guards.permit_purge(at_millis).is_err();
+                    is_protected && !self.keeps_displaced(&held.version, &guards)
                 }
                 Ordering::Equal | Ordering::Greater => {
                     let mut both = record.version.guards();
@@ -564,6 +565,20 @@ impl KeyView {
                 }
             }
         })
+    }
+
+    /// Whether the displaced form of a null version is held with all of these guards, or is deleted in spite of them.
+    fn keeps_displaced(&self, null: &Version, guards: &Guards) -> bool {
+        let is_copy = |copy: &Version| copy.birth.is_some() && copy.guards().contains_all(guards);
+        null.displaced_id().is_some_and(|id| {
+            self.records.iter().any(|r| r.id() == id && is_copy(&r.version)) || self.tombstoned_with(id, guards)
+        })
+    }
+
+    /// The derived IDs of the guarded null versions. A drive needs those versions to decide about another null version.
+    pub(crate) fn guarded_null_copies(&self) -> Vec<VersionId> {
+        let guarded = self.records.iter().filter(|r| r.id().is_null() && !r.version.guards().is_empty());
+        guarded.filter_map(|r| r.version.displaced_id()).collect()
     }
 
     /// Applies a change; applying it twice has no further effect. Drives use this for new requests and during replay,

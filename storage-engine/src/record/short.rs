@@ -90,6 +90,7 @@ fn fits(record: &Record, birth: &Birth, blob: &Blob) -> bool {
         settled: false,
         traceparent: _,
         is_late: false,
+        default_encryption: None,
         unknown: of_record,
     } = record
     else {

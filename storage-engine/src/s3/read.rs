@@ -168,8 +168,8 @@ macro_rules! describe {
         $out.e_tag = Some(ETag::Strong($birth.etag.clone()));
         $out.last_modified = Some(timestamp($birth.order.hlc.millis()));
         $out.metadata = (!$birth.metadata.is_empty()).then(|| $birth.metadata.clone().into_iter().collect());
-        $out.server_side_encryption = encryption::shown($birth.encryption.as_ref());
-        $out.ssekms_key_id = encryption::shown_key($birth.encryption.as_ref());
+        $out.server_side_encryption = encryption::shown($opened.encryption());
+        $out.ssekms_key_id = encryption::shown_key($opened.encryption());
         lock::show!($out, $opened.version().guards());
         $out.storage_class = storage_class::said($birth, $opened.cold.as_deref());
         $out.restore = $opened.cold.as_deref().and_then(restore::header);

@@ -38,7 +38,7 @@ impl Encryption {
     pub fn by_key(name: &str) -> Self {
         Encryption { method: EncryptionMethod::Named(name.into()), unknown: Fields::default() }
     }
-    pub(super) fn to_fields(&self) -> Fields {
+    pub(crate) fn to_fields(&self) -> Fields {
         let mut f = self.unknown.clone();
         let number = match &self.method {
             EncryptionMethod::Store => 1,
@@ -55,7 +55,7 @@ impl Encryption {
         f.put(1, &number);
         f
     }
-    pub(super) fn from_fields(mut f: Fields) -> Result<Self, wire::Error> {
+    pub(crate) fn from_fields(mut f: Fields) -> Result<Self, wire::Error> {
         let method = match f.need(1)? {
             1 => EncryptionMethod::Store,
             2 => EncryptionMethod::Customer(f.take_bytes(2)?.ok_or(wire::Error::Missing(2))?),

@@ -15,7 +15,8 @@ pub struct Joined {
 pub fn join(version: &mut Version, other: &Version) -> Joined {
     debug_assert_eq!((&version.key, version.id), (&other.key, other.id), "one version joins only itself");
     let mut joined = Joined::default();
-    // The null version is a register: the greatest order replaces the whole record, tags and purge included.
+    // The null version is a register: the greatest order replaces the whole record, tags and purge included. Whoever applies
+    // a replica keeps the loser under another ID first (`null.rs`).
     // Components without a birth belong to no record and lose to any.
     if version.id.is_null() && place(version) != place(other) {
         if place(other) > place(version) {
@@ -63,7 +64,29 @@ fn rank(birth: &Birth) -> (&super::Order, &Birth) {
 /// Whether the later of two versions of a key was written without knowledge of the earlier one: its `base` is below
 /// the order of the earlier one, and they have different origins.
 pub fn is_conflict(later: &Birth, earlier: &Birth) -> bool {
+    // The ID is left out, because it changes when a null version is displaced.
+    let is_below = |base: &super::Order| (base.hlc, &base.origin) < (earlier.order.hlc, &earlier.order.origin);
     later.order > earlier.order
         && later.order.origin != earlier.order.origin
-        && later.base.as_ref().is_none_or(|base| *base < earlier.order)
+        && later.base.as_ref().is_none_or(is_below)
+}
+
+/// The conflicts between a version that has just arrived and the `versions` of its key, each as the later and the earlier one.
+pub fn conflicts<'a>(arrived: &Version, versions: &[&'a Version]) -> Vec<(&'a Version, &'a Version)> {
+    // An arriving null version is held as the null version or in its displaced form.
+    let is_same_write = |held: &&&Version| match &arrived.birth {
+        Some(birth) if held.id.is_null() => place(held) == Some(&birth.order),
+        Some(_) => held.id == arrived.displaced_id().unwrap_or(arrived.id),
+        None => false,
+    };
+    let Some(&ours) = versions.iter().find(is_same_write) else { return Vec::new() };
+    let was_null = |version: &Version| version.id.is_null() || version.is_displaced();
+    let conflict = |&other: &&'a Version| {
+        let (later, earlier) = if place(ours) > place(other) { (ours, other) } else { (other, ours) };
+        let (above, below) = (later.birth.as_ref()?, earlier.birth.as_ref()?);
+        // The base of a null version may be an earlier write that it overwrote, which proves nothing.
+        let are_rivals = above.order.origin != below.order.origin && was_null(later) && was_null(earlier);
+        (are_rivals || is_conflict(above, below)).then_some((later, earlier))
+    };
+    versions.iter().filter_map(conflict).collect()
 }

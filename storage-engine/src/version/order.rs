@@ -1,4 +1,5 @@
 //! The order of versions: (HLC, origin, version id). Pure.
+use super::Version;
 use crate::wire::{self, Borrowed, Fields};
 use std::cmp::Ordering;
 use std::fmt;
@@ -188,10 +189,25 @@ pub struct Stamp {
     pub unknown: Fields,
 }
 
+/// The optional field of a stamp that marks the removal of a delete marker. Earlier releases keep it and pass it on.
+const REMOVES_MARKER: u32 = 3;
+
 impl Stamp {
     /// A stamp of this format.
     pub fn new(hlc: Hlc, origin: Origin) -> Self {
         Stamp { hlc, origin, unknown: Fields::default() }
+    }
+    /// This stamp for a permanent delete of `version`. It records whether that is a delete marker, because a tombstone may
+    /// reach a site that never had the version.
+    pub fn removing(mut self, version: &Version) -> Stamp {
+        if version.is_delete_marker() {
+            self.unknown.put(REMOVES_MARKER, &true);
+        }
+        self
+    }
+    /// Whether this is the stamp of a permanent delete that removed a delete marker and no data.
+    pub fn removes_marker(&self) -> bool {
+        self.unknown.clone().take(REMOVES_MARKER).is_ok_and(|flag| flag == Some(true))
     }
     /// The earlier of two stamps; of equal ones, with the unknown fields of both.
     pub(super) fn earlier(mut self, other: Stamp) -> Stamp {

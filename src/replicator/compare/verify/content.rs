@@ -95,6 +95,8 @@ impl Comparison {
         let (there, here) = tokio::join!(sides.ask_contents(&ask), here);
         result.bytes_read += bytes;
         for ((span, there), here) in spans.into_iter().zip(there?).zip(here) {
+            let is_alike = matches!((&here, &there), (Ok(here), Content::Hash(there)) if here == there);
+            let there = if is_alike { there } else { self.content_of_twin(sides, &span).await?.unwrap_or(there) };
             let Some(why) = verdict(here, there) else { continue };
             let version = (span.key, span.version_id);
             let is_known = result.unlike.iter().any(|(d, _)| d.place() == (version.0.as_str(), version.1));
@@ -104,6 +106,15 @@ impl Comparison {
             }
         }
         Ok(())
+    }
+
+    /// What the peer reads of a null version that it keeps displaced; `None` if it does not.
+    async fn content_of_twin(&self, sides: &Sides, span: &Span) -> Result<Option<Content>, Error> {
+        let version = self.store.stat(&self.bucket, &span.key, span.version_id).await?;
+        let Some(version_id) = version.and_then(|version| version.displaced_id()) else { return Ok(None) };
+        let spans = vec![Span { version_id, ..span.clone() }];
+        let ask = ContentAsk { bucket: self.peer_bucket.clone(), spans, unknown: Fields::default() };
+        Ok(sides.ask_contents(&ask).await?.pop().filter(|content| *content != Content::Absent))
     }
 
     /// A version that was deleted here in the meantime does not count as different.

@@ -126,7 +126,7 @@ async fn of_key(
 
 /// A version of the map as an item. Its state is the hash of everything that was sent, guards included.
 fn item(row: Mapped) -> Item {
-    Item { key: row.key, version_id: row.version_id, hash: Some(row.state), beside: None, purged_at: None }
+    Item { key: row.key, version_id: row.version_id, hash: Some(row.state), beside: None, purged_at: None, twin: None }
 }
 
 /// The state of a version whose id was just found out, if the target holds everything we would send.
@@ -150,7 +150,7 @@ async fn state_of_found(
     if !version.guards().is_empty() {
         return Ok(None);
     }
-    let tags = version.tags.as_ref().map(|tags| &tags.set);
+    let tags = version.tags.as_ref().filter(|_| here.projection.object_tags).map(|tags| &tags.set);
     if let Some(tags) = tags
         && end.target.tags(&row.key, &row.remote_id).await.map_err(Failed::from)? != *tags
     {

@@ -42,9 +42,10 @@ pub(crate) async fn version(
                 Err(e) => return Err(e.into()),
             };
             let terms = PutOptions { object_lock: settings.object_lock, now_millis: end.clock.now_millis() };
+            let sent = Version { tags: version.tags.clone().filter(|_| settings.object_tags), ..version.clone() };
             match body {
-                Some(body) if is_in_parts => parts(end, known, version, birth, &terms, body).await?,
-                body => end.target.put(version, birth, &terms, body).await?,
+                Some(body) if is_in_parts => parts(end, known, &sent, birth, &terms, body).await?,
+                body => end.target.put(&sent, birth, &terms, body).await?,
             }
         }
     };

@@ -353,7 +353,7 @@ impl<'a> BlobWriter<'a> {
                 self.check_quorum(n - missing.count_ones() as usize)?;
             }
         }
-        Ok(BlobSet { blobs: vec![self.blob], shards, missing, fresh: Some(Arc::new(self.pin)) })
+        Ok(BlobSet { shards, fresh: Some(Arc::new(self.pin)), ..BlobSet::held(vec![self.blob], missing) })
     }
 
     /// The answer of a working drive; after an error the stream goes on without it.

@@ -72,7 +72,7 @@ impl Inner {
         let removed = match due.fate {
             Fate::Expire if bucket.versioning == Versioning::Enabled => self.hide(bucket.id, rules, due).await,
             Fate::Expire => self.delete_unversioned(bucket, rules, due).await,
-            _ if due.version.id.is_null() => self.purge_null_due(bucket.id, rules, due).await,
+            _ if due.version.id.is_null() => self.purge_null_due(bucket, rules, due).await,
             _ => self.purge_due(bucket.id, rules, due).await,
         };
         removed.unwrap_or_else(|err| match err {
@@ -146,12 +146,12 @@ impl Inner {
             let is_due = latest_due(rules, records).is_some_and(|now| now.order == due.order && now.at <= due.at);
             if is_due { Ok(()) } else { Err(Error::PreconditionFailed(RACE)) }
         };
-        self.write(draft(bucket.id, key, NewId::Null, &make, &test)).await?;
+        self.replace_null(bucket, draft(bucket.id, key, NewId::Null, &make, &test), Origin::lifecycle()).await?;
         Ok(Removed::Expired)
     }
 
     /// Deletes a null version below the latest one, or a null marker with nothing below it.
-    async fn purge_null_due(&self, bucket: BucketId, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
+    async fn purge_null_due(&self, bucket: &Bucket, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
         let key = due.version.key.as_str();
         // The null version is one register: its purge must sort above it.
         let at = due.at.max(due.order.hlc.next());
@@ -170,7 +170,7 @@ impl Inner {
                 false => Err(Error::PreconditionFailed(RACE)),
             }
         };
-        self.write(draft(bucket, key, NewId::Null, &make, &test)).await?;
+        self.replace_null(bucket, draft(bucket.id, key, NewId::Null, &make, &test), Origin::lifecycle()).await?;
         Ok(due.fate.removed())
     }
 

@@ -19,7 +19,7 @@ fn key_file(keys: &[(&str, u8)]) -> NamedTempFile {
 }
 
 /// A process over the drives of `set` with these master keys.
-async fn with_keys(set: &Set, keys: &[(&str, u8)]) -> Objects {
+pub(super) async fn with_keys(set: &Set, keys: &[(&str, u8)]) -> Objects {
     let (objects, file) = (set.start(), key_file(keys));
     objects.keys().set_file(file.path().into());
     objects.read_master_keys().await.expect("four drives answer");

@@ -97,8 +97,6 @@ async fn a_guarded_null_version_is_neither_deleted_nor_overwritten() {
         let (_set, other) = store(Versioning::Unversioned).await;
         put(&other, b"2").await
     };
-    let replica = objects.apply("bucket", newer.clone(), Some(body(&b"2"[..])), None).await;
-    assert!(matches!(replica, Err(Error::Guarded(_))));
     let bucket = objects.bucket("bucket").await.expect("it is there").id;
     until_guarded(&set, &objects).await;
     let ballot = Hlc::from_millis(8_000_000_000_000);

@@ -21,7 +21,7 @@ pub const OPTIONAL: [Column; 10] = [
     ("ETag", |entry, birth| of_object(entry, percent_encode(&birth.etag))),
     ("StorageClass", |entry, birth| of_object(entry, percent_encode(&storage_class::of(birth, entry.cold.as_deref())))),
     ("IsMultipartUploaded", |entry, birth| of_object(entry, birth.etag.contains('-'))),
-    ("EncryptionStatus", |entry, birth| of_object(entry, encryption(birth))),
+    ("EncryptionStatus", |entry, birth| of_object(entry, encryption(entry, birth))),
     ("ObjectLockRetainUntilDate", |entry, _| date(entry.version.guards().retention()?.until_millis)),
     ("ObjectLockMode", |entry, _| Some(entry.version.guards().retention()?.mode.name().to_owned())),
     ("ObjectLockLegalHoldStatus", |entry, _| {
@@ -57,8 +57,8 @@ fn date(millis: u64) -> Option<String> {
     Some(format!("{:.3}", jiff::Timestamp::from_millisecond(millis.try_into().ok()?).ok()?))
 }
 
-fn encryption(birth: &Birth) -> &'static str {
-    match birth.encryption.as_ref().map(|encryption| &encryption.method) {
+fn encryption(entry: &ListEntry, birth: &Birth) -> &'static str {
+    match birth.encryption.as_ref().or(entry.default_encryption.as_deref()).map(|encryption| &encryption.method) {
         None => "NOT-SSE",
         Some(EncryptionMethod::Customer(_)) => "SSE-C",
         Some(EncryptionMethod::Named(_)) => "SSE-KMS",

@@ -139,6 +139,7 @@ pub fn projection() -> Projection {
         forward_all: false,
         delete_markers: true,
         version_deletes: true,
+        object_tags: true,
         object_lock: true,
         since: None,
     }

@@ -1,0 +1,186 @@
+//! Null versions that meet through replication. Pure.
+//!
+//! A key has one null version, but every site may have written its own before versioning was enabled. Where two of them
+//! meet, the one with the greater order stays the null version. The other one is *displaced*: it is kept as an ordinary
+//! version whose ID is derived from its key and order, so all sites choose the same ID without talking to each other.
+//!
+//! The derived ID also names one particular write of the null version, which `null` cannot. Later changes that another site
+//! makes to that write (tags, retention, its deletion) are replicated under it.
+use super::{Birth, Order, Purges, Stamp, Version, VersionId};
+use sha2::{Digest as _, Sha256};
+use std::cmp::Ordering;
+
+/// What a store does with a null version that arrives.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Arrival {
+    /// It is the write that is held already: join the two.
+    Join,
+    /// It becomes the null version. `keep` is the version that it displaces, which must be stored first.
+    Replace { keep: Option<Version> },
+    /// The held null version stays, and the arriving one is stored in this displaced form.
+    Displace(Version),
+    /// The held null version stays, and it has overwritten or deleted the arriving one.
+    Drop,
+}
+
+/// Decides what happens when `arriving` meets the null version that is `held`.
+///
+/// Only a permanent delete removes what is held, and only if its author can have seen it.
+pub fn arrival(held: Option<&Version>, arriving: &Version) -> Arrival {
+    let Some(theirs) = &arriving.birth else { return Arrival::Drop };
+    let Some((held, ours)) = held.and_then(|held| Some((held, held.birth.as_ref()?))) else {
+        return Arrival::Replace { keep: None };
+    };
+    match ours.order.cmp(&theirs.order) {
+        Ordering::Equal => Arrival::Join,
+        Ordering::Less => Arrival::Replace { keep: held.displaced().filter(|_| !deletes(arriving, held)) },
+        // A site overwrites its own null version, so this is a late copy of an earlier write.
+        Ordering::Greater if ours.order.origin == theirs.order.origin || deletes(held, arriving) => Arrival::Drop,
+        Ordering::Greater => arriving.displaced().map_or(Arrival::Drop, Arrival::Displace),
+    }
+}
+
+/// Whether `later` is a permanent delete of the live null version `earlier`.
+///
+/// A version that was ever locked is displaced instead. The tombstone of its displaced form records which locks the author of
+/// the delete had seen, and so decides as for any other version.
+fn deletes(later: &Version, earlier: &Version) -> bool {
+    let (Some(purge), Some(tombstone), Some(birth)) = (later.purged(), &later.birth, &earlier.birth) else {
+        return false;
+    };
+    let has_seen_it = tombstone.order.origin == birth.order.origin || tombstone.base.as_ref() == Some(&birth.order);
+    has_seen_it
+        && earlier.is_live()
+        && earlier.guards().is_empty()
+        && (earlier.is_delete_marker() || !purge.removes_marker())
+}
+
+impl Version {
+    /// The ID that this null version gets when it is displaced. `None` for any other version.
+    pub fn displaced_id(&self) -> Option<VersionId> {
+        let birth = self.birth.as_ref().filter(|_| self.id.is_null())?;
+        Some(derived_id(&self.key, &birth.order))
+    }
+
+    /// This null version as it is kept after another one has displaced it. `None` for any other version.
+    pub fn displaced(&self) -> Option<Version> {
+        Some(self.with_id(self.displaced_id()?))
+    }
+
+    /// Whether this version was a null version until another one displaced it.
+    pub fn is_displaced(&self) -> bool {
+        self.birth.as_ref().is_some_and(|birth| self.id == derived_id(&self.key, &birth.order))
+    }
+
+    /// The other form in which another site may hold the same write: displaced for a null version, null for a displaced one.
+    pub fn twin(&self) -> Option<Version> {
+        self.displaced().or_else(|| self.is_displaced().then(|| self.with_id(VersionId::NULL)))
+    }
+
+    /// The tombstone that deletes the displaced form of this null version, which a client has overwritten or deleted at
+    /// `stamp`. `None` for any other version.
+    pub fn displaced_tombstone(&self, stamp: Stamp) -> Option<Version> {
+        let purges = match self.purged() {
+            Some(_) => self.purges.clone(),
+            None => Purges::one(self.guards(), stamp.removing(self)),
+        };
+        let later_guards = self.later_guards.clone();
+        Some(Version { purges, later_guards, ..Version::blank(&self.key, self.displaced_id()?) })
+    }
+
+    /// The tags, access list and guards of this version, as a change to the null version `null`.
+    pub fn as_change_to(&self, null: &Version) -> Version {
+        Version { id: null.id, birth: null.birth.clone(), purges: Purges::default(), ..self.clone() }
+    }
+
+    fn with_id(&self, id: VersionId) -> Version {
+        let renamed = |birth: &Birth| Birth { order: Order { version_id: id, ..birth.order.clone() }, ..birth.clone() };
+        Version { id, birth: self.birth.as_ref().map(renamed), ..self.clone() }
+    }
+}
+
+/// The first half of a SHA-256 of the key and of when and where the version was written. Part of the replication protocol.
+fn derived_id(key: &str, order: &Order) -> VersionId {
+    let mut hash = Sha256::new();
+    hash.update(b"displaced");
+    hash.update(order.hlc.bits().to_be_bytes());
+    // The origin has no fixed length, so the key comes last and after a zero byte.
+    hash.update(order.origin.as_str().as_bytes());
+    hash.update([0]);
+    hash.update(key.as_bytes());
+    let digest = hash.finalize();
+    let (first, _) = digest.split_first_chunk::<16>().expect("a SHA-256 has 32 bytes");
+    VersionId::from_bytes(*first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::version::{Guards, Hlc, Origin, VersionKind};
+
+    fn stamp(millis: u64, origin: &str) -> Stamp {
+        Stamp::new(Hlc::from_millis(millis), Origin::new(origin))
+    }
+
+    fn null(millis: u64, origin: &str, kind: VersionKind) -> Version {
+        let order = Order { hlc: Hlc::from_millis(millis), origin: Origin::new(origin), version_id: VersionId::NULL };
+        Version { birth: Some(Birth::blank(order, kind)), ..Version::blank("ledger", VersionId::NULL) }
+    }
+
+    fn object(millis: u64, origin: &str) -> Version {
+        null(millis, origin, VersionKind::Object)
+    }
+
+    /// The record that deletes the null version `of`.
+    fn tombstone(millis: u64, origin: &str, of: &Version) -> Version {
+        let mut version = null(millis, origin, VersionKind::DeleteMarker);
+        version.birth.as_mut().unwrap().base = of.birth.as_ref().map(|birth| birth.order.clone());
+        Version { purges: stamp(millis, origin).removing(of).into(), ..version }
+    }
+
+    #[test]
+    fn both_sites_keep_the_older_write_under_the_same_id() {
+        let (older, newer) = (object(1, "fra"), object(2, "ams"));
+        let kept = older.displaced().unwrap();
+        assert_eq!(arrival(Some(&older), &newer), Arrival::Replace { keep: Some(kept.clone()) });
+        assert_eq!(arrival(Some(&newer), &older), Arrival::Displace(kept.clone()));
+        assert!(kept.is_displaced() && !older.is_displaced());
+        assert_eq!((kept.twin(), older.twin()), (Some(older), Some(kept)));
+    }
+
+    #[test]
+    fn the_derived_id_never_changes_between_releases() {
+        assert_eq!(object(1, "fra").displaced_id().unwrap().to_string(), "5f82e17c2f622f47a7c0d5bc6a608347");
+    }
+
+    #[test]
+    fn a_delete_removes_only_what_its_author_had_seen() {
+        let (of_fra, of_ams) = (object(1, "fra"), object(2, "ams"));
+        let deleted = tombstone(5, "fra", &of_fra);
+        assert_eq!(arrival(Some(&of_fra), &deleted), Arrival::Replace { keep: None });
+        assert_eq!(arrival(Some(&of_ams), &deleted), Arrival::Replace { keep: of_ams.displaced() });
+        assert_eq!(arrival(Some(&deleted), &of_ams), Arrival::Displace(of_ams.displaced().unwrap()));
+        let seen = tombstone(5, "fra", &of_ams);
+        assert_eq!(arrival(Some(&of_ams), &seen), Arrival::Replace { keep: None });
+        assert_eq!(arrival(Some(&seen), &of_ams), Arrival::Drop);
+    }
+
+    #[test]
+    fn neither_an_overwrite_nor_the_removal_of_a_marker_deletes_data() {
+        let first = object(1, "fra");
+        let undeleted = tombstone(5, "fra", &null(2, "fra", VersionKind::DeleteMarker));
+        for later in [object(2, "fra"), undeleted] {
+            assert_eq!(arrival(Some(&first), &later), Arrival::Replace { keep: first.displaced() });
+            assert_eq!(arrival(Some(&later), &first), Arrival::Drop);
+        }
+    }
+
+    #[test]
+    fn a_locked_version_survives_its_delete() {
+        let held = Version { later_guards: Guards::default().hold(true, &stamp(2, "ams")), ..object(1, "fra") };
+        let deleted = tombstone(5, "fra", &held);
+        assert_eq!(arrival(Some(&held), &deleted), Arrival::Replace { keep: held.displaced() });
+        let at_ams = tombstone(5, "ams", &held);
+        assert_eq!(arrival(Some(&at_ams), &held), Arrival::Displace(held.displaced().unwrap()));
+    }
+}
