@@ -7,6 +7,7 @@
 //! This file holds the types: events in, actions out, and what the journal keeps. `link/machine.rs` is the state
 //! machine; the other files hold one part of its state each.
 mod brake;
+mod delivery;
 mod existing;
 mod lag;
 mod machine;

@@ -7,6 +7,7 @@ pub mod accepted_documents;
 pub mod admin;
 pub mod compare;
 mod consumers;
+mod destinations;
 pub mod drill;
 pub mod elsewhere;
 pub mod health;
@@ -27,7 +28,7 @@ use crate::rule::refs::Refs;
 use crate::rule::watch_folder::Snapshot;
 use crate::rule::{Destination, Rule, RuleSet, SiteDoc};
 use crate::shutdown;
-use crate::store::{Cursor, Store};
+use crate::store::{Cursor, Destinations, Store};
 use accepted_documents::AcceptedDocuments;
 use admin::suspend::Suspensions;
 use compare::job::Jobs;
@@ -95,6 +96,8 @@ pub struct Replicator {
     replan: Notify,
     /// The jobs in the journal.
     jobs: watch::Sender<Jobs>,
+    /// Where the buckets are replicated to; `None` until the rules are known.
+    destinations: watch::Sender<Option<Destinations>>,
     /// Bandwidth and transfer limits that links share.
     limits: SiteLimits,
     /// The failover drills this site takes part in.
@@ -149,6 +152,7 @@ impl Replicator {
             suspensions: tokio::sync::Mutex::default(),
             replan: Notify::new(),
             jobs: watch::Sender::default(),
+            destinations: watch::Sender::default(),
             limits: SiteLimits::default(),
             drills,
             refill,
@@ -194,6 +198,7 @@ impl Replicator {
         tokio::join!(
             self.replicate(stop),
             stopping.run_until_cancelled(self.carry_jobs()),
+            stopping.run_until_cancelled(destinations::publish(&*self.shared.store, self.destinations.subscribe())),
             stopping.run_until_cancelled(self.fetch_own_versions()),
             stopping.run_until_cancelled(self.drop_left_consumers())
         );
@@ -217,6 +222,7 @@ impl Replicator {
             let Snapshot { rules: mut set, accepted, .. } = rules.borrow_and_update().clone();
             self.state().suspensions.lay_over(&mut set);
             self.drills.lay_over(&mut set, &self.site);
+            self.destinations.send_replace(Some(destinations::of(&set, &self.site)));
             self.carry_out(set).await;
             if let Err(e) = documents.keep(&*self.shared.journal, &accepted).await {
                 tracing::warn!(error = %e, "The documents in force are not in the journal; they go there with the next change.");

@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::time::Duration;
 pub use storage_engine::account::{AccountAnswer, AccountRequest, Accounts};
 pub use storage_engine::api::{BucketInfo, DrillReply, DrillRequest, RemoteAnswer, RemoteRead, StoreHealth};
+pub use storage_engine::feed::delivery::{Destinations, Progress};
 pub use storage_engine::feed::{Backlog, Cursor, FeedBatch, Interest};
 pub use storage_engine::object::{
     Applied, Body, BucketDocument, ConsumerUsage, Error, LifecycleAnswer, LifecycleQuestion, PieceLayout, Stretch,
@@ -61,6 +62,21 @@ pub trait Store: Send + Sync + 'static {
     /// Commits how far a consumer has read (`cursor`), and up to where everything is durable at its destination
     /// (`floor`).
     async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error>;
+    /// Reports which versions are at a consumer's destination, and commits `place` (cursor and floor) in the same write.
+    /// A store that shows no replication status answers [`Error::Invalid`] and commits nothing.
+    async fn commit_progress(
+        &self,
+        _bucket: &str,
+        _consumer: &str,
+        _place: Option<(Cursor, Cursor)>,
+        _progress: Progress,
+    ) -> Result<(), Error> {
+        Err(Error::Invalid("this store shows no replication status".into()))
+    }
+    /// Replaces the destinations of all buckets, which the store shows to S3 clients.
+    async fn set_destinations(&self, _destinations: Destinations) -> Result<(), Error> {
+        Err(Error::Invalid("this store shows no replication status".into()))
+    }
     /// Forgets a consumer.
     async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error>;
     /// The consumers of all buckets; none from a store that keeps none.

@@ -334,7 +334,31 @@ async fn roles_apart_replicate_both_ways_and_survive_each_others_death() {
     assert!(!metrics.contains("isthmus_store_"), "a replicator by itself has no store to count");
     assert!(get(admin_b, "/metrics").unwrap().1.contains("isthmus_store_requests_total"));
 
+    the_store_knows_the_replication_status_without_its_replicator(&at_a, &mut store, &mut replicator).await;
     assert_eq!((replicator.stop(), store.stop(), site.stop()), (Some(0), Some(0), Some(0)));
+}
+
+async fn the_store_knows_the_replication_status_without_its_replicator(
+    client: &Client,
+    store: &mut Process,
+    replicator: &mut Process,
+) {
+    let has = async |key: &str, wanted: &str| {
+        let head = client.head_object().bucket(BUCKET).key(key).send().await;
+        head.is_ok_and(|head| head.replication_status.is_some_and(|status| status.as_str() == wanted))
+    };
+    put(client, "status/sent", 1).await;
+    until("a version is completed", &[store, replicator], async || has("status/sent/000", "COMPLETED").await).await;
+    replicator.kill();
+    put(client, "status/waiting", 1).await;
+    store.kill();
+    store.restart();
+    until("a replica is shown as one", &[store], async || has("first/b/002", "REPLICA").await).await;
+    assert!(has("first/a/002", "COMPLETED").await && has("status/waiting/000", "PENDING").await);
+    let shown = client.get_bucket_replication().bucket(BUCKET).send().await.unwrap();
+    assert_eq!(shown.replication_configuration.unwrap().rules[0].id(), Some("orders/b"));
+    replicator.restart();
+    until("the other one follows", &[store, replicator], async || has("status/waiting/000", "COMPLETED").await).await;
 }
 
 /// Large versions to and from the site whose roles are apart, and reads there of what it does not have yet.

@@ -269,7 +269,7 @@ impl Link {
     }
 
     /// The earlier of the two floors. Their order is unknown, so if rows hold back both, it is the beginning.
-    fn floor(&self) -> Option<Cursor> {
+    pub(super) fn floor(&self) -> Option<Cursor> {
         match (self.existing.holds_floor(), self.progress.has_holds()) {
             (false, _) => self.progress.floor(),
             (true, false) => self.existing.floor(),

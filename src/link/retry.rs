@@ -91,6 +91,11 @@ impl Rows {
         self.rows.get(id).map(|e| &e.row)
     }
 
+    /// The rows in this state.
+    pub(super) fn ids_in(&self, state: RowState) -> impl Iterator<Item = &RowId> {
+        self.rows.iter().filter(move |(_, entry)| entry.row.state == state).map(|(id, _)| id)
+    }
+
     /// Whether another version of this key has a row.
     pub(super) fn has_other_of_key(&self, key: &str, id: VersionId) -> bool {
         self.of_key(key).any(|entry| entry.row.version_id != id)

@@ -1,6 +1,7 @@
 //! Tests of a link: one story per behaviour, and a random test that no change is ever lost. The settings and events
 //! made here also serve the tests of `link/brake.rs` and `link/scope.rs`.
 mod arrival;
+mod delivery;
 mod past;
 mod rows;
 mod time;

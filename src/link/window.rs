@@ -52,6 +52,11 @@ impl Queue {
         self.lanes.get(key)?.waiting.front()
     }
 
+    /// All waiting changes.
+    pub(super) fn items(&self) -> impl Iterator<Item = &Item> {
+        self.lanes.values().flat_map(|lane| &lane.waiting)
+    }
+
     /// The waiting changes of one key, oldest first.
     pub(super) fn of_key(&self, key: &str) -> impl Iterator<Item = &Item> {
         self.lanes.get(key).into_iter().flat_map(|lane| &lane.waiting)

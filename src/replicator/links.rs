@@ -138,7 +138,8 @@ impl Replicator {
         };
         let limits = self.limits.of(&view.rule.uid, view.peer.name());
         let last_loss = self.refill.last_loss();
-        let path = LinkPath { far_end: far_end.clone(), limits, conditions: watched, last_loss };
+        let path =
+            LinkPath { far_end: far_end.clone(), limits, conditions: watched, last_loss, refill: self.refill.clone() };
         let (commands, inbox) = mpsc::channel(COMMANDS);
         let (show, report) = watch::channel(LinkReport::default());
         let (tell_route, route) = watch::channel(None);

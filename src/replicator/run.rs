@@ -12,6 +12,7 @@ mod measure;
 mod next;
 pub mod owner;
 mod perform;
+mod progress;
 pub mod question;
 pub mod recreated;
 pub mod removal;
@@ -31,6 +32,7 @@ use measure::Measures;
 use next::UnderWay;
 use perform::Brought;
 pub use perform::{consumer_name, link_of_consumer};
+use progress::ProgressReports;
 use question::LinkQuestion;
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,6 +94,7 @@ pub struct RunningLink<'a> {
     under_way: UnderWay,
     place: Place,
     measures: Measures,
+    reports: ProgressReports,
     troubles: Troubles,
     /// The push that has just succeeded.
     brought: Brought,
@@ -170,7 +173,9 @@ impl RunningLink<'_> {
 
     /// Tells the state machine what happened and carries out its orders.
     fn step(&mut self, event: Event) {
-        for action in self.link.step(self.clock.now_millis(), event) {
+        let actions = self.link.step(self.clock.now_millis(), event);
+        self.reports.observe(&self.link);
+        for action in actions {
             self.perform(action);
         }
         self.brought = Brought::default();

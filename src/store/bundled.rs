@@ -9,6 +9,7 @@ use super::{
 };
 use async_trait::async_trait;
 use std::ops::Range;
+use storage_engine::feed::delivery::{Destinations, Progress};
 use storage_engine::object::{Objects, Versioning};
 use storage_engine::version::{Hlc, Version, VersionId};
 
@@ -77,6 +78,18 @@ impl Store for BundledStore {
     }
     async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
         self.0.commit(bucket, consumer, cursor, floor).await
+    }
+    async fn commit_progress(
+        &self,
+        bucket: &str,
+        consumer: &str,
+        place: Option<(Cursor, Cursor)>,
+        progress: Progress,
+    ) -> Result<(), Error> {
+        self.0.commit_progress(bucket, consumer, place, progress).await
+    }
+    async fn set_destinations(&self, destinations: Destinations) -> Result<(), Error> {
+        self.0.set_destinations(destinations).await
     }
     async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error> {
         self.0.deregister(bucket, consumer).await

@@ -2,6 +2,7 @@
 //! gets and how the logs of many drives become one feed; `object/changes.rs` reads the drives.
 pub mod backlog;
 pub mod cursor;
+pub mod delivery;
 pub mod key_order;
 pub mod merge;
 pub mod sightings;

@@ -6,7 +6,8 @@
 //! - Objects: `put`, `get`, `delete`, `list`, `tag`, `lock`, `multipart`; `condition` tests If-Match and
 //!   If-None-Match.
 //! - Replication: `apply`, `null` and `pieces` take versions from other sites; `changes`, `backlog`, `end` and `consumer` serve
-//!   the change feed; `scan` gives all that is held of a range of keys, with the tombstones that were `packed`.
+//!   the change feed; `scan` gives all that is held of a range of keys, with the tombstones that were `packed`; `delivery`
+//!   knows the replication status of versions.
 //! - Buckets: `bucket`; `fence` turns clients of a bucket away for a while.
 //! - Drives: `heal` fills new ones and gives the others what they missed; `collect` frees what nobody needs, except what
 //!   `pins` says is in use.
@@ -26,6 +27,7 @@ pub(crate) mod collect;
 pub(crate) mod condition;
 pub(crate) mod consumer;
 pub(crate) mod delete;
+mod delivery;
 pub(crate) mod document;
 pub(crate) mod end;
 pub(crate) mod error;
@@ -58,6 +60,7 @@ mod tier;
 mod troubles;
 mod turns;
 
+pub use crate::feed::delivery::{Destination, ObjectFilter};
 pub use apply::Applied;
 pub use body::{Body, BodyClaims};
 pub use bucket::document::{BucketDocument, DocumentKind};

@@ -37,6 +37,7 @@ mod policy;
 mod preflight;
 mod public;
 mod read;
+mod replication;
 mod request_metrics;
 mod restore;
 mod rules;
@@ -161,6 +162,9 @@ operations! {
     get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput = encryption::get;
     put_bucket_encryption(PutBucketEncryptionInput) -> PutBucketEncryptionOutput = encryption::set;
     delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput = encryption::clear;
+    get_bucket_replication(GetBucketReplicationInput) -> GetBucketReplicationOutput = replication::get;
+    put_bucket_replication(PutBucketReplicationInput) -> PutBucketReplicationOutput = replication::set;
+    delete_bucket_replication(DeleteBucketReplicationInput) -> DeleteBucketReplicationOutput = replication::clear;
     get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput = policy::get;
     put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput = policy::set;
     delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput = policy::clear;

@@ -12,6 +12,7 @@ use storage_engine::api::{
     StoreHealth,
 };
 use storage_engine::drive::{Healing, HealingStage};
+use storage_engine::feed::delivery::{Backfill, Progress, Start};
 use storage_engine::feed::{Backlog, Cursor, FeedEvent, Interest};
 use storage_engine::metrics::kept::KeptBytes;
 use storage_engine::object::{
@@ -64,6 +65,20 @@ fn calls() -> Vec<ApiCall> {
             cursor: cursor(b"read"),
             floor: cursor(b"durable"),
         },
+        ApiCall::CommitProgress {
+            bucket: bucket.clone(),
+            consumer: consumer.clone(),
+            place: Some((cursor(b"read"), cursor(b"durable"))),
+            progress: Box::new(Progress {
+                destination: "id".into(),
+                through: vec![cursor(b"read")],
+                pending: [1].into(),
+                failed: [u64::MAX].into(),
+                backfill: Some(Backfill { until: cursor(b"end"), through: None, sent: Some(Default::default()) }),
+                start: Some(Start { millis: 7, position: Some(cursor(b"start")) }),
+            }),
+        },
+        ApiCall::SetDestinations { destinations: [(bucket.clone(), vec![Default::default()])].into() },
         ApiCall::Deregister { bucket: bucket.clone(), consumer },
         ApiCall::Consumers,
         ApiCall::JoinDocument { bucket: bucket.clone(), document: document() },

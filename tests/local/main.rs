@@ -26,6 +26,7 @@ mod process;
 mod proxy;
 mod refill;
 mod replicas;
+mod replication_status;
 mod s3;
 mod shape;
 mod site;

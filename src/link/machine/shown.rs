@@ -77,7 +77,7 @@ impl Link {
 
     /// Commit time of the oldest change that was taken in and is neither at the peer nor in a row, including what the
     /// brake holds.
-    pub(super) fn oldest_taken_in(&self) -> Option<Millis> {
+    pub(in crate::link) fn oldest_taken_in(&self) -> Option<Millis> {
         let (_, held) = self.brake.held();
         earliest(earliest(self.pending.oldest(), self.existing.pending.oldest()), held)
     }

@@ -1,7 +1,7 @@
 //! Tests of rows (versions that failed), and of the figures a link reports of what is waiting.
 use super::*;
 
-fn row(key: &str, id: u8, state: RowState) -> Row {
+pub(super) fn row(key: &str, id: u8, state: RowState) -> Row {
     Row {
         key: key.into(),
         version_id: VersionId::from_bytes([id; 16]),

@@ -47,6 +47,11 @@ impl LinkLosses {
         LinkLosses { heard, compared, is_new: is_new.into(), last_here }
     }
 
+    /// When the local store last lost data, in Unix milliseconds; 0: never.
+    pub fn last_here(&self) -> u64 {
+        self.last_here.load(Ordering::Relaxed)
+    }
+
     /// Whether something written at this time, in Unix milliseconds, may have come back from a peer.
     pub fn may_have_returned(&self, written_at: u64) -> bool {
         written_at < self.last_here.load(Ordering::Relaxed)

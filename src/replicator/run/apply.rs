@@ -29,6 +29,7 @@ impl RunningLink<'_> {
             Occurrence::CalledBack => self.start_draining(Ended::CalledBack),
             Occurrence::Landed(landed) => self.push_landed(landed)?,
             Occurrence::Recorded { seq, result } => self.checkpoint_recorded(seq, result)?,
+            Occurrence::Reported => return Ok(()),
             Occurrence::Read(read) => self.feed_read(read),
             Occurrence::Surveyed(surveyed) => self.surveyed(surveyed),
             Occurrence::Counted { versions } => Event::Counted { versions },
@@ -53,6 +54,7 @@ impl RunningLink<'_> {
             }
             Occurrence::Measured(measurement) => {
                 self.measured(measurement);
+                self.report_progress();
                 Event::Tick
             }
         };

@@ -26,6 +26,8 @@ pub(super) enum Occurrence {
         seq: u64,
         result: Result<(), journal::Error>,
     },
+    /// The store answered a report of the link's progress.
+    Reported,
     /// A read of the feed ended.
     Read(FeedRead),
     /// A read of the pass over existing versions ended.
@@ -61,6 +63,8 @@ pub(super) struct UnderWay {
     pub reading: Option<BoxFuture<'static, FeedRead>>,
     pub flights: FuturesUnordered<Flight>,
     pub recording: Option<Recording>,
+    /// Reports the link's progress to the store without a commit.
+    pub reporting: Option<BoxFuture<'static, ()>>,
     pub surveying: Option<BoxFuture<'static, Result<Surveyed, SurveyError>>>,
     /// Counts the versions of the bucket, for the brake.
     pub counting: Option<BoxFuture<'static, u64>>,
@@ -73,12 +77,13 @@ impl RunningLink<'_> {
     /// which nothing else changes.
     pub(super) async fn next(&mut self) -> Occurrence {
         let route = self.route.clone();
-        let UnderWay { reading, flights, recording, surveying, counting, wake_at } = &mut self.under_way;
+        let UnderWay { reading, flights, recording, reporting, surveying, counting, wake_at } = &mut self.under_way;
         tokio::select! {
             () = route.claim.lost() => return Occurrence::ClaimLost,
             () = route.claim.called_back(), if self.ending.drains_as.is_none() => return Occurrence::CalledBack,
             Some(landed) = flights.next(), if !flights.is_empty() => return Occurrence::Landed(landed),
             (seq, result) = wait(recording) => return Occurrence::Recorded { seq, result },
+            () = wait(reporting) => return Occurrence::Reported,
             read = wait(reading) => return Occurrence::Read(read),
             surveyed = wait(surveying) => return Occurrence::Surveyed(surveyed),
             versions = wait(counting) => return Occurrence::Counted { versions },

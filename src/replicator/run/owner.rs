@@ -6,10 +6,11 @@ use super::begin::Loaded;
 use super::measure::Measures;
 use super::next::UnderWay;
 use super::perform::Brought;
+use super::progress::ProgressReports;
 use super::{Command, Ended, Ending, Place, RunningLink, Troubles, begin, recreated, removal};
 use crate::journal::{Error, LinkId};
 use crate::link::{Holdback, Link};
-use crate::replicator::refill::LinkLosses;
+use crate::replicator::refill::{LinkLosses, Refill};
 use crate::replicator::resources::SiteResources;
 use crate::replicator::send::claim::{Claimed, LinkClaim, WantedLink};
 use crate::replicator::send::far_end::{Far, FarEnd};
@@ -36,6 +37,8 @@ pub struct LinkPath {
     pub conditions: watch::Receiver<Vec<ConditionReport>>,
     /// When the own store last lost data.
     pub last_loss: Arc<AtomicU64>,
+    /// Knows after which losses of data each link has compared everything.
+    pub refill: Arc<Refill>,
 }
 
 /// Why a link could not start. It is tried again until it starts or its rule changes.
@@ -266,6 +269,7 @@ async fn start<'a>(
         under_way: UnderWay::default(),
         place: Place { cursor, ..Place::default() },
         measures: Measures::new(),
+        reports: ProgressReports::new(path.refill.clone()),
         troubles: Troubles::default(),
         brought: Brought::default(),
         ending: Ending::default(),

@@ -3,12 +3,12 @@
 use super::RunningLink;
 use super::feed::PAUSE;
 use crate::journal::{self, LinkId};
-use crate::link::{Action, Change, Checkpoint, Failure, Op, Outcome, PushId, Record, Settings};
+use crate::link::{Action, Change, Failure, Op, Outcome, PushId, Record, Settings};
 use crate::replicator::send::attempts::Attempt;
 use crate::replicator::send::far_end::FarEnd;
 use crate::replicator::send::push::{Pushed, Route, link_name};
 use crate::store::Interest;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use std::sync::Arc;
 use storage_engine::version::VersionId;
 use tokio::time::Instant;
@@ -120,14 +120,18 @@ impl RunningLink<'_> {
     }
 
     /// Makes a record durable, then tells the store which changes it need not keep for this link.
-    fn start_recording(&self, seq: u64, record: Record) -> Recording {
+    fn start_recording(&mut self, seq: u64, record: Record) -> Recording {
+        let commit = self.commit(record.checkpoint.cursor.clone().zip(record.checkpoint.floor.clone()));
+        let earlier_report = self.under_way.reporting.take();
         let (journal, route, metrics) = (self.journal.clone(), self.route.clone(), self.metrics.clone());
         Box::pin(async move {
+            // An earlier report must not arrive after the commit, which carries a newer one.
+            OptionFuture::from(earlier_report).await;
             let began = Instant::now();
             let result = journal.record(&route.id, route.claim.epoch, &record).await;
             if result.is_ok() {
                 metrics.journal_commit.observe(began.elapsed().as_secs_f64());
-                release(&route, record.checkpoint).await;
+                commit.await;
             }
             (seq, result)
         })
@@ -147,14 +151,6 @@ impl RunningLink<'_> {
                 }
             }
         })
-    }
-}
-
-/// Reports the link's position to the store. If that fails, the store only keeps more than it needs to.
-async fn release(route: &Route, checkpoint: Checkpoint) {
-    let (Some(cursor), Some(floor)) = (checkpoint.cursor, checkpoint.floor) else { return };
-    if let Err(e) = route.store.commit(&route.bucket, &consumer_name(&route.id), &cursor, &floor).await {
-        tracing::debug!(bucket = %route.bucket, error = %e, "The store did not take the floor; it comes again.");
     }
 }
 

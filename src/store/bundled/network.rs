@@ -24,6 +24,7 @@ use storage_engine::api::framing::{MessageReader, framed};
 use storage_engine::api::message::{
     ApiAnswer, ApiCall, ApiReply, ApiRequest, PATH_PREFIX, error_from_bytes, event_from_bytes,
 };
+use storage_engine::feed::delivery::{Destinations, Progress};
 use storage_engine::identity::Identity;
 use storage_engine::version::{Hlc, Version, VersionId};
 use tokio::sync::watch;
@@ -310,6 +311,27 @@ impl Store for NetworkStore {
         let (cursor, floor) = (cursor.clone(), floor.clone());
         let call = ApiCall::Commit { bucket: bucket.into(), consumer: consumer.into(), cursor, floor };
         match self.ask_briefly(call).await? {
+            ApiAnswer::Done => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn commit_progress(
+        &self,
+        bucket: &str,
+        consumer: &str,
+        place: Option<(Cursor, Cursor)>,
+        progress: Progress,
+    ) -> Result<(), Error> {
+        let (bucket, consumer, progress) = (bucket.into(), consumer.into(), Box::new(progress));
+        match self.ask_briefly(ApiCall::CommitProgress { bucket, consumer, place, progress }).await? {
+            ApiAnswer::Done => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn set_destinations(&self, destinations: Destinations) -> Result<(), Error> {
+        match self.ask(ApiCall::SetDestinations { destinations }, PATIENCE).await?.0 {
             ApiAnswer::Done => Ok(()),
             other => Err(unexpected(&other)),
         }

@@ -30,6 +30,9 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// The names of user metadata of which every copy with an identity has one.
+    pub const MARKS: [&str; 2] = [VERSION_ID, SHORT];
+
     /// The identity of one of our versions.
     pub fn of(birth: &Birth) -> Self {
         let order = &birth.order;

@@ -13,6 +13,7 @@ pub(super) mod tag;
 
 use super::{BucketInfo, DrillRequest, PieceRequest, RemoteAnswer, RemoteRead, StoreHealth};
 use crate::account::{AccountAnswer, AccountRequest};
+use crate::feed::delivery::{Destinations, Progress};
 use crate::feed::{Backlog, Cursor, Interest};
 use crate::object::{Applied, BucketDocument, ConsumerUsage, DocumentKind, LifecycleAnswer, LifecycleQuestion};
 use crate::version::{Hlc, Origin, Stamp, Version, VersionId};
@@ -102,6 +103,17 @@ pub enum ApiCall {
         consumer: String,
         cursor: Cursor,
         floor: Cursor,
+    },
+    /// Reports which versions are at the consumer's destination, and commits `place` (cursor and floor) if it is given.
+    CommitProgress {
+        bucket: String,
+        consumer: String,
+        place: Option<(Cursor, Cursor)>,
+        progress: Box<Progress>,
+    },
+    /// Replaces the destinations of all buckets.
+    SetDestinations {
+        destinations: Destinations,
     },
     Deregister {
         bucket: String,
@@ -239,6 +251,8 @@ impl ApiCall {
             ApiCall::Stretch { .. } => "Stretch",
             ApiCall::Register { .. } => "Register",
             ApiCall::Commit { .. } => "Commit",
+            ApiCall::CommitProgress { .. } => "CommitProgress",
+            ApiCall::SetDestinations { .. } => "SetDestinations",
             ApiCall::Deregister { .. } => "Deregister",
             ApiCall::Consumers => "Consumers",
             ApiCall::Backlog { .. } => "Backlog",

@@ -238,6 +238,7 @@ impl ApiServer {
                 | "PutPiece" | "PutEncryptedPiece" | "ApplyPieces" | "ForgetPieces" | "Accounts" => {
                     self.metrics.write_without_quorum()
                 }
+                "CommitProgress" | "SetDestinations" => self.metrics.write_without_quorum(),
                 _ => self.metrics.read_without_quorum(),
             }
         }
@@ -299,6 +300,14 @@ impl ApiServer {
             }
             ApiCall::Commit { bucket, consumer, cursor, floor } => {
                 objects.commit(&bucket, &consumer, &cursor, &floor).await?;
+                ApiAnswer::Done
+            }
+            ApiCall::CommitProgress { bucket, consumer, place, progress } => {
+                objects.commit_progress(&bucket, &consumer, place, *progress).await?;
+                ApiAnswer::Done
+            }
+            ApiCall::SetDestinations { destinations } => {
+                objects.set_destinations(destinations).await?;
                 ApiAnswer::Done
             }
             ApiCall::Deregister { bucket, consumer } => {

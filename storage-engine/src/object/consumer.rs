@@ -6,6 +6,7 @@ use super::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use super::{Error, Inner, Objects};
 use crate::drive::Lsn;
 use crate::feed::cursor::Position;
+use crate::feed::delivery::Progress;
 use crate::feed::{Backlog, Cursor, Interest};
 use crate::record::BucketId;
 use crate::version::Version;
@@ -13,7 +14,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
 /// Longest name of a consumer in bytes of UTF-8; with its prefix it is still a key of usual length.
 const NAME_BYTES_MAX: usize = 256;
@@ -31,6 +32,8 @@ pub struct Consumer {
     pub keeps_versioning: bool,
     /// What the consumer keeps for itself beside its place.
     pub note: Option<String>,
+    /// Which versions are at its destination, as it last reported.
+    pub progress: Option<Arc<Progress>>,
 }
 
 /// A registered consumer, and what waits for it.
@@ -100,12 +103,38 @@ impl Objects {
     /// [`Error::Expired`] when either is not of this store, [`Error::Invalid`] when the consumer is not
     /// registered, [`Error::NoSuchBucket`], [`Error::Unavailable`]: it may be committed; call again.
     pub async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
-        let logs = self.0.logs();
-        for given in [cursor, floor] {
-            Position::resume(given, self.0.set_logs(&logs)).map_err(|_| Error::Expired)?;
-        }
-        let place = |held| Consumer { cursor: Some(cursor.clone()), floor: Some(floor.clone()), ..held };
+        self.0.check_cursors([cursor, floor])?;
+        // A consumer that no longer reports its progress would not withdraw an earlier report either.
+        let place =
+            |held| Consumer { cursor: Some(cursor.clone()), floor: Some(floor.clone()), progress: None, ..held };
         self.0.move_consumer(self.bucket(bucket).await?.id, consumer, &place).await
+    }
+
+    /// Records which versions are at the destination of a consumer. If `place` is given, the same write commits that
+    /// cursor and floor, as [`Objects::commit`] does.
+    ///
+    /// # Errors
+    /// As [`Objects::commit`].
+    pub async fn commit_progress(
+        &self,
+        bucket: &str,
+        consumer: &str,
+        place: Option<(Cursor, Cursor)>,
+        progress: Progress,
+    ) -> Result<(), Error> {
+        if let Some((cursor, floor)) = &place {
+            self.0.check_cursors([cursor, floor])?;
+        }
+        let (cursor, floor) = place.unzip();
+        let change = |held: Consumer| {
+            let mut progress = progress.clone();
+            if let Some(earlier) = &held.progress {
+                progress.keep_start_of(earlier);
+            }
+            let (cursor, floor) = (cursor.clone().or(held.cursor), floor.clone().or(held.floor));
+            Consumer { cursor, floor, progress: Some(Arc::new(progress)), ..held }
+        };
+        self.0.move_consumer(self.bucket(bucket).await?.id, consumer, &change).await
     }
 
     /// Registers a consumer of this store's own at the end of the feed, unless it is registered. It is no site that could bring
@@ -200,7 +229,7 @@ impl Inner {
     ///
     /// # Errors
     /// [`Error::Unavailable`].
-    async fn consumers(&self, bucket: BucketId) -> Result<Vec<Consumer>, Error> {
+    pub(super) async fn consumers(&self, bucket: BucketId) -> Result<Vec<Consumer>, Error> {
         let documents = self.documents(&prefix(bucket)).await?;
         Ok(documents.iter().map(|d| from_document(bucket, d)).collect())
     }
@@ -278,6 +307,13 @@ impl Inner {
         Ok(self.consumers(bucket).await?.into_iter().map(place).min().unwrap_or(Lsn::MAX))
     }
 
+    /// Refuses cursors of another store with [`Error::Expired`].
+    fn check_cursors(&self, cursors: [&Cursor; 2]) -> Result<(), Error> {
+        let logs = self.logs();
+        let is_known = |cursor| Position::resume(cursor, self.set_logs(&logs)).is_ok();
+        if cursors.into_iter().all(is_known) { Ok(()) } else { Err(Error::Expired) }
+    }
+
     /// Moves a registered consumer on.
     async fn move_consumer(
         &self,
@@ -303,6 +339,8 @@ impl Inner {
             let held = self.document(&key).await?;
             let before = held.as_ref().map(|d| from_document(bucket, d));
             let after = change(before.clone())?;
+            let progress = after.as_ref().and_then(|after| after.progress.clone());
+            self.deliveries.set_progress(bucket, name, progress);
             if after == before {
                 return Ok(after);
             }
@@ -326,6 +364,8 @@ fn to_content(consumer: &Consumer) -> DocumentContent {
     let mut fields = BTreeMap::from([("keeps-versioning".to_owned(), consumer.keeps_versioning.to_string())]);
     let cursors = [("cursor", &consumer.cursor), ("floor", &consumer.floor)];
     fields.extend(consumer.note.clone().map(|note| ("note".to_owned(), note)));
+    let progress = consumer.progress.as_deref().map(|p| serde_json::to_string(p).expect("its keys are strings"));
+    fields.extend(progress.map(|progress| ("progress".to_owned(), progress)));
     fields.extend(cursors.iter().filter_map(|(name, c)| Some(((*name).to_owned(), STANDARD.encode(&c.as_ref()?.0)))));
     DocumentContent { fields, ..DocumentContent::default() }
 }
@@ -340,5 +380,6 @@ fn from_document(bucket: BucketId, document: &SystemDocument) -> Consumer {
         floor: cursor("floor"),
         keeps_versioning: fields.get("keeps-versioning").is_some_and(|v| v == "true"),
         note: fields.get("note").cloned(),
+        progress: fields.get("progress").and_then(|text| serde_json::from_str(text).ok()).map(Arc::new),
     }
 }

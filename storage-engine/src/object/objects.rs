@@ -3,6 +3,7 @@ use super::backpressure::Backpressure;
 use super::blob::UnreadBytes;
 use super::bucket::BucketCache;
 use super::collect::Leftover;
+use super::delivery::DeliveryCache;
 use super::flags::PendingFlags;
 use super::heal::Misses;
 use super::lifecycle::KnownLifecycles;
@@ -69,6 +70,8 @@ pub(crate) struct Inner {
     pub(crate) buckets: BucketCache,
     /// Their lifecycles, for what clients are told.
     pub(super) lifecycles: KnownLifecycles,
+    /// Where buckets are replicated to, and how far that has come.
+    pub(super) deliveries: DeliveryCache,
     /// The master keys that seal what is encrypted.
     pub(crate) keys: Keyring,
     /// Where the bytes of old versions may go.
@@ -125,6 +128,7 @@ impl Objects {
             turns: Turns::default(),
             buckets: BucketCache::default(),
             lifecycles: KnownLifecycles::default(),
+            deliveries: DeliveryCache::default(),
             keys: Keyring::default(),
             tiers: Tiers::default(),
             inventory_troubles: Troubles::default(),

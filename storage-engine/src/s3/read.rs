@@ -4,7 +4,7 @@ use super::body::outgoing;
 use super::checksum::{self, show_checksums};
 use super::door::{FrontDoor, timestamp, version_id};
 use super::error::{custom, header, with_headers};
-use super::{encryption, lenient, lifecycle, lock, restore, storage_class, tag};
+use super::{encryption, lenient, lifecycle, lock, replication, restore, storage_class, tag};
 use crate::object::OpenedVersion;
 use crate::version::{Birth, Part};
 use hyper::header::{HeaderName, HeaderValue};
@@ -205,6 +205,7 @@ pub async fn get(door: &FrontDoor, request: S3Request<GetObjectInput>) -> S3Resu
     describe!(output, opened, birth, span, wants_checksums(input.checksum_mode.as_ref()));
     encryption::show_key!(output, key);
     output.expiration = expiration(door, &input.bucket, &opened).await;
+    output.replication_status = replication::status(door, &input.bucket, &opened).await;
     output.tag_count = Some(tag_count(&opened)).filter(|n| *n > 0).and_then(|n| i32::try_from(n).ok());
     output.body = Some(outgoing(&opened, span.bytes).await?);
     let mut headers = read_from(&opened);
@@ -231,6 +232,7 @@ pub async fn head(door: &FrontDoor, request: S3Request<HeadObjectInput>) -> S3Re
     describe!(output, opened, birth, span, wants_checksums(input.checksum_mode.as_ref()));
     encryption::show_key!(output, key);
     output.expiration = expiration(door, &input.bucket, &opened).await;
+    output.replication_status = replication::status(door, &input.bucket, &opened).await;
     output.cache_control = input.response_cache_control.or(output.cache_control);
     output.content_disposition = input.response_content_disposition.or(output.content_disposition);
     output.content_encoding = input.response_content_encoding.or(output.content_encoding);

@@ -65,6 +65,14 @@ impl ApiRequest {
                 tag::put_cursor(&mut f, tag::CURSOR, Some(cursor));
                 tag::put_cursor(&mut f, tag::FLOOR, Some(floor));
             }
+            ApiCall::CommitProgress { bucket, consumer, place, progress } => {
+                f.put(tag::BUCKET, bucket);
+                f.put(tag::CONSUMER, consumer);
+                tag::put_cursor(&mut f, tag::CURSOR, place.as_ref().map(|(cursor, _)| cursor));
+                tag::put_cursor(&mut f, tag::FLOOR, place.as_ref().map(|(_, floor)| floor));
+                tag::put_json(&mut f, progress);
+            }
+            ApiCall::SetDestinations { destinations } => tag::put_json(&mut f, destinations),
             ApiCall::Deregister { bucket, consumer } => {
                 f.put(tag::BUCKET, bucket);
                 f.put(tag::CONSUMER, consumer);
@@ -173,6 +181,13 @@ impl ApiRequest {
                 cursor: tag::need_cursor(&mut f, tag::CURSOR)?,
                 floor: tag::need_cursor(&mut f, tag::FLOOR)?,
             },
+            "CommitProgress" => ApiCall::CommitProgress {
+                bucket: f.need(tag::BUCKET)?,
+                consumer: f.need(tag::CONSUMER)?,
+                place: tag::take_cursor(&mut f, tag::CURSOR)?.zip(tag::take_cursor(&mut f, tag::FLOOR)?),
+                progress: tag::take_json(&mut f)?,
+            },
+            "SetDestinations" => ApiCall::SetDestinations { destinations: tag::take_json(&mut f)? },
             "Deregister" => ApiCall::Deregister { bucket: f.need(tag::BUCKET)?, consumer: f.need(tag::CONSUMER)? },
             "Consumers" => ApiCall::Consumers,
             "Backlog" => ApiCall::Backlog {

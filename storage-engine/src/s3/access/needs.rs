@@ -70,6 +70,8 @@ pub fn needs(operation: &str, target: &Target, headers: &HeaderMap) -> Vec<Need>
         "PutBucketMetricsConfiguration" | "DeleteBucketMetricsConfiguration" => "s3:PutMetricsConfiguration",
         "GetBucketEncryption" => "s3:GetEncryptionConfiguration",
         "PutBucketEncryption" | "DeleteBucketEncryption" => "s3:PutEncryptionConfiguration",
+        "GetBucketReplication" => "s3:GetReplicationConfiguration",
+        "PutBucketReplication" | "DeleteBucketReplication" => "s3:PutReplicationConfiguration",
         "GetBucketPolicy" => "s3:GetBucketPolicy",
         "GetBucketPolicyStatus" => "s3:GetBucketPolicyStatus",
         "PutBucketPolicy" => "s3:PutBucketPolicy",
@@ -165,6 +167,13 @@ mod tests {
         assert_eq!(needed("GetObject", ("b", "k/x"), "", &[]), ["s3:GetObject arn:aws:s3:::b/k/x"]);
         assert_eq!(needed("GetObject", ("b", "k"), "versionId=3", &[]), ["s3:GetObjectVersion arn:aws:s3:::b/k"]);
         assert_eq!(needed("ListObjectsV2", ("b", ""), "prefix=k", &[]), ["s3:ListBucket arn:aws:s3:::b"]);
+        assert_eq!(
+            needed("GetBucketReplication", ("b", ""), "", &[]),
+            ["s3:GetReplicationConfiguration arn:aws:s3:::b"]
+        );
+        for change in ["PutBucketReplication", "DeleteBucketReplication"] {
+            assert_eq!(needed(change, ("b", ""), "", &[]), ["s3:PutReplicationConfiguration arn:aws:s3:::b"]);
+        }
         let copy = needed("CopyObject", ("b", "k"), "", &[("x-amz-copy-source", "src/x%20y?versionId=7")]);
         assert_eq!(copy, ["s3:PutObject arn:aws:s3:::b/k", "s3:GetObjectVersion arn:aws:s3:::src/x y"]);
         let locked = needed("PutObject", ("b", "k"), "", &[("x-amz-object-lock-mode", "GOVERNANCE")]);

@@ -1,0 +1,80 @@
+//! Tells the local store where each bucket is replicated to. The store shows that in `GetBucketReplication`, and reports
+//! a version as pending for each destination until the link says otherwise (`run/progress.rs`).
+//!
+//! Every replicator of a site sends the whole list, whichever links it owns. So a rule counts before its link has
+//! started, and a rule that was deleted while no replicator ran is gone after the next start.
+use crate::drill::is_canary;
+use crate::link::Scope;
+use crate::rule::plan::{self, LinkView};
+use crate::rule::{FarDoc, RuleSet};
+use crate::store::s3::Identity;
+use crate::store::{self, Store};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use sha2::{Digest, Sha256};
+use std::time::Duration;
+use storage_engine::feed::delivery::{Destination, Destinations};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// How often a report that has not changed is sent again: the store may have been upgraded or restored, or another
+/// replicator may have sent an older one. The store writes nothing if it has the report already.
+pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause before a report is sent again that the store could not take.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The destinations of the buckets of a site. The buckets of drills are left out.
+pub(super) fn of(set: &RuleSet, site: &str) -> Destinations {
+    let mut all = Destinations::new();
+    for view in plan::links(set, site).values().filter(|view| !is_canary(&view.rule.bucket)) {
+        all.entry(view.rule.bucket.clone()).or_default().push(destination(view));
+    }
+    all.values_mut().for_each(|list| list.sort_by(|a, b| a.name.cmp(&b.name)));
+    all
+}
+
+fn destination(view: &LinkView) -> Destination {
+    let (rule, settings) = (&view.rule, view.settings());
+    let scope = settings.scope();
+    // An object that another isthmus copied here through S3 is never sent to an external target.
+    let is_external = matches!(view.peer, FarDoc::S3(_));
+    Destination {
+        id: id(&rule.uid, &view.far_end(), &scope),
+        name: format!("{}/{}", rule.name, view.peer.name()),
+        bucket: view.destination.bucket.clone(),
+        selection: scope.selection(),
+        excluded_metadata: Identity::MARKS.iter().filter(|_| is_external).map(|name| (*name).to_owned()).collect(),
+        priority: rule.priority,
+        is_suspended: settings.suspend,
+        sends_delete_markers: rule.replicate.delete_markers,
+        sends_existing: rule.replicate.existing_objects,
+    }
+}
+
+/// Identifies a link together with its scope, so that progress under an earlier scope does not count for a wider one.
+pub(super) fn id(rule_uid: &str, far_end: &str, scope: &Scope) -> String {
+    let text = serde_json::to_string(&(rule_uid, far_end, scope)).expect("its keys are strings");
+    STANDARD_NO_PAD.encode(&Sha256::digest(text)[..16])
+}
+
+/// Sends each new list to the store, until this future is dropped. `None` means that the rules are not known yet.
+pub(super) async fn publish(store: &dyn Store, mut lists: watch::Receiver<Option<Destinations>>) {
+    loop {
+        let list = lists.borrow_and_update().clone();
+        let sent = match list {
+            Some(list) => store.set_destinations(list).await,
+            None => Ok(()),
+        };
+        if let Err(e) = &sent {
+            tracing::debug!(error = %e, "The store did not accept the list of replicated buckets; it is sent again.");
+        }
+        let pause = match sent {
+            // An older store does not know the request.
+            Ok(()) | Err(store::Error::Invalid(_)) => REFRESH_INTERVAL,
+            Err(_) => RETRY_INTERVAL,
+        };
+        if let Ok(Err(_)) = timeout(pause, lists.changed()).await {
+            return;
+        }
+    }
+}

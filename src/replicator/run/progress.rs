@@ -1,0 +1,141 @@
+//! Reports a link's progress to the local store, which derives `x-amz-replication-status` from it.
+//!
+//! The report travels with the commit that follows every checkpoint, so it costs no write of its own. It is sent alone,
+//! at most twice a second, if it changes without a checkpoint or the store did not take it. Only one report of a link is
+//! under way at a time, so that an older one cannot replace a newer one.
+use super::{RunningLink, consumer_name};
+use crate::link::Link;
+use crate::replicator::destinations::{self, REFRESH_INTERVAL};
+use crate::replicator::refill::Refill;
+use crate::replicator::send::push::Route;
+use crate::store::{self, Cursor, Progress};
+use futures::future::BoxFuture;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use storage_engine::feed::delivery::Start;
+use tokio::time::Instant;
+
+/// The shortest time from one report to a report without a commit.
+const INTERVAL_MIN: Duration = Duration::from_millis(500);
+
+/// What a running link remembers of its reports.
+pub(super) struct ProgressReports {
+    refill: Arc<Refill>,
+    /// Where the link stood when it was first seen to leave out older versions.
+    start: Option<Start>,
+    last: Arc<Mutex<Option<LastReport>>>,
+}
+
+struct LastReport {
+    at: Instant,
+    outcome: Outcome,
+}
+
+enum Outcome {
+    Accepted(Progress),
+    /// The store is older than these reports.
+    Unsupported,
+    Failed,
+}
+
+impl ProgressReports {
+    pub fn new(refill: Arc<Refill>) -> Self {
+        ProgressReports { refill, start: None, last: Arc::default() }
+    }
+
+    /// Notes where the link begins to send. Call it after every step, before the cursor can move on.
+    pub fn observe(&mut self, link: &Link) {
+        let since = link.copies_since();
+        if since != self.start.as_ref().map(|start| start.millis) {
+            self.start = since.map(|millis| Start { millis, position: link.place() });
+        }
+    }
+}
+
+impl LastReport {
+    /// Whether `progress` is worth a request of its own.
+    fn is_outdated_by(&self, progress: &Progress) -> bool {
+        let interval = match &self.outcome {
+            Outcome::Accepted(last) if last == progress => REFRESH_INTERVAL,
+            Outcome::Unsupported => REFRESH_INTERVAL,
+            Outcome::Accepted(_) | Outcome::Failed => INTERVAL_MIN,
+        };
+        self.at.elapsed() >= interval
+    }
+}
+
+impl RunningLink<'_> {
+    /// Prepares the commit that follows a checkpoint. `place` is the cursor and the floor, if the link has both.
+    pub(super) fn commit(&self, place: Option<(Cursor, Cursor)>) -> BoxFuture<'static, ()> {
+        Box::pin(send(self.route.clone(), self.reports.last.clone(), place, self.progress()))
+    }
+
+    /// Starts a report without a commit, if one is due.
+    pub(super) fn report_progress(&mut self) {
+        if self.under_way.recording.is_some() || self.under_way.reporting.is_some() || !self.route.claim.is_held() {
+            return;
+        }
+        let progress = self.progress();
+        if lock(&self.reports.last).as_ref().is_none_or(|last| last.is_outdated_by(&progress)) {
+            let report = send(self.route.clone(), self.reports.last.clone(), None, progress);
+            self.under_way.reporting = Some(Box::pin(report));
+        }
+    }
+
+    fn progress(&self) -> Progress {
+        let id = &self.route.id;
+        let mut progress = Progress {
+            destination: destinations::id(&id.rule, &id.peer, &self.settings.scope()),
+            start: self.reports.start.clone(),
+            ..self.link.delivered(self.clock.now_millis())
+        };
+        if self.is_cursor_in_doubt() {
+            progress.through.clear();
+        }
+        progress
+    }
+
+    /// Whether versions before the cursor may be missing at the peer although the link does not look for them: the
+    /// peer's bucket is gone, or the local store lost data and the comparison that follows has not begun.
+    fn is_cursor_in_doubt(&self) -> bool {
+        let loss = self.route.losses.last_here();
+        let is_unread = !matches!(self.losses.has_changed(), Ok(false));
+        let has_begun = !is_unread && self.losses.borrow().as_ref().is_some_and(|(heard, _)| heard.here >= loss);
+        let has_ended = self.reports.refill.compared(&consumer_name(&self.route.id)).here >= loss;
+        !(has_begun || has_ended) || self.conditions.borrow().iter().any(|c| c.reason == "BucketNotFound")
+    }
+}
+
+/// Sends the report, with the commit if there is one. If the commit fails, the store only keeps more than it needs to.
+async fn send(
+    route: Arc<Route>,
+    last: Arc<Mutex<Option<LastReport>>>,
+    place: Option<(Cursor, Cursor)>,
+    progress: Progress,
+) {
+    let (store, bucket, consumer) = (&route.store, &route.bucket, consumer_name(&route.id));
+    let mut is_unsupported = lock(&last)
+        .as_ref()
+        .is_some_and(|last| matches!(last.outcome, Outcome::Unsupported) && !last.is_outdated_by(&progress));
+    if !is_unsupported {
+        let outcome = match store.commit_progress(bucket, &consumer, place.clone(), progress.clone()).await {
+            Ok(()) => Outcome::Accepted(progress),
+            Err(store::Error::Invalid(_)) => Outcome::Unsupported,
+            Err(e) => {
+                tracing::debug!(bucket, error = %e, "The store did not accept the link's progress; it is sent again.");
+                Outcome::Failed
+            }
+        };
+        is_unsupported = matches!(outcome, Outcome::Unsupported);
+        *lock(&last) = Some(LastReport { at: Instant::now(), outcome });
+    }
+    if let Some((cursor, floor)) = place.filter(|_| is_unsupported)
+        && let Err(e) = store.commit(bucket, &consumer, &cursor, &floor).await
+    {
+        tracing::debug!(bucket, error = %e, "The store did not take the floor; it comes again.");
+    }
+}
+
+fn lock(last: &Mutex<Option<LastReport>>) -> MutexGuard<'_, Option<LastReport>> {
+    last.lock().expect("no panic while held")
+}

@@ -1,0 +1,238 @@
+//! The replication status of a version, derived from what the feed's consumers report. Pure.
+//!
+//! Nothing is stored per version. The replicator lists the [`Destination`]s of each bucket, and the consumer that
+//! serves a destination reports its [`Progress`] as positions in the feed with a short list of exceptions. A version is
+//! at a destination if its present state was logged before those positions. A change of its tags or retention logs it
+//! again, so it is pending again. `object/delivery.rs` stores the reports and looks up where a version is logged.
+use super::Cursor;
+use crate::version::{Version, VersionId};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Versions that one [`Progress`] lists as exceptions at most. The list is written with every commit of its consumer,
+/// and takes 10 KiB at this length.
+pub const EXCEPTIONS_MAX: usize = 512;
+
+/// How far the date of a version may be ahead of the clock of a consumer.
+const SKEW_MAX_MILLIS: u64 = 60_000;
+
+/// The destinations of all buckets that have any, by bucket name.
+pub type Destinations = BTreeMap<String, Vec<Destination>>;
+
+/// The value of `x-amz-replication-status`. Of several destinations the greatest status counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReplicationStatus {
+    /// Another store wrote the version.
+    Replica,
+    /// The destination has the version in its present state.
+    Completed,
+    /// The destination is not known to have the version in its present state.
+    Pending,
+    /// The version is not sent again until an operator asks for it.
+    Failed,
+}
+
+impl ReplicationStatus {
+    /// The status as S3 writes it.
+    pub fn name(self) -> &'static str {
+        match self {
+            ReplicationStatus::Replica => "REPLICA",
+            ReplicationStatus::Completed => "COMPLETED",
+            ReplicationStatus::Pending => "PENDING",
+            ReplicationStatus::Failed => "FAILED",
+        }
+    }
+}
+
+/// Matches the versions whose key begins with the prefix and that have all of the tags.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObjectFilter {
+    pub prefix: String,
+    pub tags: BTreeMap<String, String>,
+}
+
+impl ObjectFilter {
+    fn matches(&self, version: &Version) -> bool {
+        let has = |(name, value)| version.tags.as_ref().and_then(|tags| tags.set.get::<String>(name)) == Some(value);
+        version.key.starts_with(&self.prefix) && self.tags.iter().all(has)
+    }
+}
+
+/// The versions that match one filter and none of the excluded ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Selection {
+    pub filter: ObjectFilter,
+    pub excluded: Vec<ObjectFilter>,
+}
+
+impl Selection {
+    fn contains(&self, version: &Version) -> bool {
+        self.filter.matches(version) && !self.excluded.iter().any(|filter| filter.matches(version))
+    }
+}
+
+/// A bucket elsewhere that gets some versions of a bucket of this store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Destination {
+    /// Identifies the destination and what is sent to it. A [`Progress`] under another id does not count.
+    pub id: String,
+    /// The name that clients see, unique in the source bucket.
+    pub name: String,
+    /// The name of the bucket there.
+    pub bucket: String,
+    pub selection: Selection,
+    /// Versions with user metadata of one of these names are never sent.
+    pub excluded_metadata: Vec<String>,
+    pub priority: u32,
+    pub is_suspended: bool,
+    pub sends_delete_markers: bool,
+    pub sends_existing: bool,
+}
+
+/// Which of the selected versions are at a destination.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The [`Destination::id`] that the consumer works for.
+    pub destination: String,
+    /// A version has arrived if it is before all of these positions and no other field objects. Empty: none has.
+    pub through: Vec<Cursor>,
+    /// The [`fingerprint`]s of versions that are queued, in flight or retried.
+    pub pending: BTreeSet<u64>,
+    /// The [`fingerprint`]s of versions that the consumer has given up on.
+    pub failed: BTreeSet<u64>,
+    /// Set while the consumer reads older versions a second time.
+    pub backfill: Option<Backfill>,
+    /// Set if the consumer does not send older versions.
+    pub start: Option<Start>,
+}
+
+/// A second pass over the versions before a position, which may be missing at the destination.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backfill {
+    /// Versions after this position do not depend on the pass.
+    pub until: Cursor,
+    /// How far the pass has come; `None`: not known as a position.
+    pub through: Option<Cursor>,
+    /// Versions that were sent before the pass began.
+    pub sent: Option<Selection>,
+}
+
+/// The point from which a consumer sends versions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Start {
+    /// Versions last changed before this time are not sent. Unix milliseconds by the clock of the consumer.
+    pub millis: u64,
+    /// A position that the consumer had at that time or later; `None`: the beginning of the feed. It decides for
+    /// versions dated soon after `millis`, because the clocks of store and consumer may differ.
+    pub position: Option<Cursor>,
+}
+
+/// Where the present state of a version is logged, relative to a position in the feed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// Some drive logged it before the position, so a reader at that position was shown it.
+    Before,
+    /// No drive logged it before the position.
+    After,
+    /// Not all drives have answered, or the position is not in this store's feed.
+    Unknown,
+}
+
+/// Identifies a version in the exceptions of a [`Progress`]. A collision can only hide that a version has arrived.
+pub fn fingerprint(key: &str, id: VersionId) -> u64 {
+    let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme);
+    digest.update(id.as_bytes());
+    digest.update(key.as_bytes());
+    digest.finalize()
+}
+
+/// The status of a version that this store wrote; `None`: it is sent to no destination. `side` locates the version.
+///
+/// # Source
+/// Amazon S3 User Guide, "Getting replication status information": with several destinations the status is COMPLETED
+/// only when all have the version, and FAILED if one has failed.
+pub fn status<'a>(
+    version: &Version,
+    destinations: impl IntoIterator<Item = (&'a Destination, Option<&'a Progress>)>,
+    side: &dyn Fn(&Cursor) -> Side,
+) -> Option<ReplicationStatus> {
+    let at = |(destination, progress): (&Destination, Option<&Progress>)| {
+        let unknown = Some(ReplicationStatus::Pending);
+        destination.selects(version).then(|| progress.map_or(unknown, |progress| progress.status(version, side)))?
+    };
+    destinations.into_iter().filter_map(at).max()
+}
+
+impl Destination {
+    fn selects(&self, version: &Version) -> bool {
+        let has = |name: &String| version.birth.as_ref().is_some_and(|birth| birth.metadata.contains_key(name));
+        self.selection.contains(version) && !self.excluded_metadata.iter().any(has)
+    }
+}
+
+impl Progress {
+    /// Keeps the start position of an earlier report of the same start: a consumer that restarts no longer knows it.
+    pub fn keep_start_of(&mut self, earlier: &Progress) {
+        if let (Some(start), Some(earlier)) = (&mut self.start, &earlier.start)
+            && start.millis == earlier.millis
+        {
+            start.clone_from(earlier);
+        }
+    }
+
+    /// The status of a selected version; `None`: it is too old to be sent.
+    fn status(&self, version: &Version, side: &dyn Fn(&Cursor) -> Side) -> Option<ReplicationStatus> {
+        let fingerprint = fingerprint(&version.key, version.id);
+        if self.failed.contains(&fingerprint) {
+            return Some(ReplicationStatus::Failed);
+        }
+        if self.pending.contains(&fingerprint) {
+            return Some(ReplicationStatus::Pending);
+        }
+        match self.start.as_ref().map_or(Side::After, |start| start.side_of(version, side)) {
+            Side::Before => return None,
+            Side::Unknown => return Some(ReplicationStatus::Pending),
+            Side::After => {}
+        }
+        let has_arrived = !self.through.is_empty()
+            && self.through.iter().all(|position| side(position) == Side::Before)
+            && self.backfill.as_ref().is_none_or(|backfill| backfill.is_done_with(version, side));
+        Some(if has_arrived { ReplicationStatus::Completed } else { ReplicationStatus::Pending })
+    }
+}
+
+impl Start {
+    fn side_of(&self, version: &Version, side: &dyn Fn(&Cursor) -> Side) -> Side {
+        match (version.max_hlc().millis().checked_sub(self.millis), &self.position) {
+            (None, _) => Side::Before,
+            (Some(later_millis), Some(position)) if later_millis < SKEW_MAX_MILLIS => side(position),
+            (Some(_), _) => Side::After,
+        }
+    }
+}
+
+impl Backfill {
+    fn is_done_with(&self, version: &Version, side: &dyn Fn(&Cursor) -> Side) -> bool {
+        self.sent.as_ref().is_some_and(|sent| sent.contains(version))
+            || self.through.as_ref().is_some_and(|position| side(position) == Side::Before)
+            || side(&self.until) == Side::After
+    }
+}
+
+impl Serialize for Cursor {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&STANDARD.encode(&self.0))
+    }
+}
+
+impl<'de> Deserialize<'de> for Cursor {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let bytes = STANDARD.decode(String::deserialize(deserializer)?).map_err(serde::de::Error::custom)?;
+        Ok(Cursor(bytes.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests;
