@@ -58,7 +58,9 @@ spec:
                 description: Lifts the fault and ends the drill; cannot be taken back.
                 type: boolean
               confirm:
-                description: metadata.name once more, for a Live drill; immutable.
+                description: >-
+                  metadata.name once more, for a Live drill; immutable. No effect with scope
+                  Canary.
                 maxLength: 253
                 type: string
               deadline:
@@ -134,7 +136,9 @@ spec:
                 - drainTimeout
                 type: object
               ruleRefs:
-                description: The rules measured.
+                description: >-
+                  The rules whose links a Live drill acts on. A Canary drill only requires that
+                  they exist and send to the peer.
                 items:
                   description: The name of an object in the same namespace.
                   properties:
@@ -199,7 +203,9 @@ spec:
                     pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                     type: string
                   writesPerSecond:
-                    description: Writes a second.
+                    description: >-
+                      Writes per second. A Live drill slows down so that it makes at most 200 writes
+                      before its deadline.
                     format: int32
                     maximum: 10000.0
                     minimum: 1.0

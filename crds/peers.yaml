@@ -147,9 +147,9 @@ spec:
                     x-kubernetes-list-type: map
                   offers:
                     default: Disabled
-                    description: |-
-                      Whether `isthmus replicate` at the other site may make buckets here and add to inbound; only where documents
-                      stand in a folder.
+                    description: >-
+                      Whether `isthmus replicate` at the other site may create buckets here and add
+                      them to inbound.
                     enum:
                     - Enabled
                     - Disabled
@@ -252,7 +252,9 @@ spec:
                         - message: identities are spiffe:// URIs
                           rule: self.all(i, i.startsWith('spiffe://'))
                       serverName:
-                        description: Name sent as SNI; absent means the host of the endpoint.
+                        description: >-
+                          Name sent as SNI and required in the peer's certificate; absent means the host
+                          of the endpoint.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -326,7 +328,9 @@ spec:
                       rule: isURL(self) && url(self).getScheme() in ['http','https']
                   pathStyle:
                     default: true
-                    description: Bucket in the path (true) or in the host name (false).
+                    description: >-
+                      Bucket in the path (true) or in the host name (false). False has no effect if
+                      the endpoint is an IP address.
                     type: boolean
                   probe:
                     default:

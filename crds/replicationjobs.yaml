@@ -51,15 +51,17 @@ spec:
             description: Verifies, repairs or backfills one rule, once.
             properties:
               bandwidthLimit:
-                description: "Bytes a second of this job, sent or, with compare: Content, read at each side; absent means the rule's."
+                description: |-
+                  Bytes a second of this job, sent or, with compare: Content, read at each side; absent means the rule's. No effect
+                  on a Verify job unless compare is Content.
                 maxLength: 20
                 pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                 type: string
               compare:
                 default: Checksum
                 description: |-
-                  Checksum and Metadata compare records: stored checksums, metadata, tags and lock. Content reads the bytes too, at
-                  both sides; not for a Peer of type S3.
+                  Checksum compares stored checksums, metadata, tags and Object Lock; Metadata is a synonym for it. Content also reads
+                  the bytes at both sides; not for a Peer of type S3.
                 enum:
                 - Checksum
                 - Metadata

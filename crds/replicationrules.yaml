@@ -71,7 +71,9 @@ spec:
                   minVersions: 10000
                   percent: 50
                   window: 10m
-                description: When deletes in a mass are held back.
+                description: >-
+                  When mass deletes are held back. No effect if replicate.deleteMarkers is
+                  Disabled.
                 properties:
                   minVersions:
                     default: 10000
@@ -179,8 +181,9 @@ spec:
               mode:
                 default: OneWay
                 description: |-
-                  OneWay, or ActiveActive when the peers write the same bucket; concurrent versions are all kept, in one order on
-                  every site.
+                  Declares whether the peers write to the same bucket (ActiveActive) or not (OneWay). It does not change what is sent
+                  or accepted: the other direction needs a rule at the peer and an inbound entry in its Peer resource here.
+                  ActiveActive is refused if a destination is a Peer of type S3.
                 enum:
                 - OneWay
                 - ActiveActive
@@ -205,7 +208,9 @@ spec:
                 type: integer
               readFromPeers:
                 default: Disabled
-                description: Whether a GET of a key not here yet may be answered from a peer of this rule.
+                description: >-
+                  Whether a GET of a key not here yet may be answered from a peer of this rule.
+                  No effect for a Peer of type S3.
                 enum:
                 - Enabled
                 - Disabled
@@ -232,7 +237,9 @@ spec:
                 properties:
                   bucketDocuments:
                     default: Disabled
-                    description: The bucket's lifecycle, tags and CORS; policies never travel.
+                    description: >-
+                      The bucket's lifecycle, tags and CORS; policies never travel. No effect for a
+                      Peer of type S3.
                     enum:
                     - Enabled
                     - Disabled

@@ -52,7 +52,9 @@ spec:
                 description: Where peers reach this site.
                 properties:
                   advertisedEndpoint:
-                    description: "What peers dial: https only."
+                    description: |-
+                      Address that this site gives to other sites when they join: https only. Existing peers dial the endpoint in their
+                      own Peer resource.
                     maxLength: 2048
                     type: string
                     x-kubernetes-validations:
@@ -75,8 +77,8 @@ spec:
                 type: object
               maxConcurrentTransfers:
                 description: >-
-                  Transfers in flight to all peers together; absent means the replicator's own
-                  setting.
+                  Transfers in flight to all peers together; absent means that only the limit of
+                  4096 per link applies.
                 format: int32
                 maximum: 1024.0
                 minimum: 1.0
@@ -94,14 +96,18 @@ spec:
                 description: The object store of this site.
                 properties:
                   apiEndpoint:
-                    description: "Private API of the store: https only, mutual TLS."
+                    description: |-
+                      Private API of the store: https only, mutual TLS. Read when the replicator starts. No effect in role site, where
+                      the store runs in the same process.
                     maxLength: 2048
                     type: string
                     x-kubernetes-validations:
                     - message: apiEndpoint is an https URL
                       rule: isURL(self) && url(self).getScheme() == 'https'
                   apiTlsSecretRef:
-                    description: "kubernetes.io/tls Secret: the certificate shown to the store, and in ca.crt the CA the store must chain to."
+                    description: |-
+                      kubernetes.io/tls Secret: the certificate shown to the store, and in ca.crt the CA the store must chain to. No
+                      effect in role site.
                     properties:
                       name:
                         description: Name of the object; its namespace is that of the object that refers to it.
@@ -112,9 +118,9 @@ spec:
                     - name
                     type: object
                   s3:
-                    description: >-
-                      S3 front door of the same store, for what goes over S3 only; replication does
-                      not use it.
+                    description: |-
+                      No effect, including all fields inside: the replicator reaches its store only through the private API. Accepted so
+                      that existing resources stay valid.
                     properties:
                       caRef:
                         description: CA bundle for an https endpoint; absent means the system's roots.

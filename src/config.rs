@@ -7,6 +7,7 @@
 pub mod address;
 mod journal;
 mod kubernetes;
+mod no_effect;
 mod replicator;
 mod site;
 mod store;
@@ -136,6 +137,15 @@ impl Role {
         }
     }
 
+    /// The JSON schema of the role's configuration file.
+    pub fn schema(self) -> serde_json::Value {
+        match self {
+            Role::Site => file_schema::<site::File>(),
+            Role::Store => file_schema::<store::File>(),
+            Role::Replicator => file_schema::<replicator::File>(),
+        }
+    }
+
     /// Its name on the command line.
     pub fn name(self) -> &'static str {
         match self {
@@ -157,6 +167,8 @@ pub struct Inspection {
     /// Settings of the replicator.
     pub replicator: Option<Replicator>,
     pub problems: Vec<Problem>,
+    /// Keys that are accepted but have no effect.
+    pub warnings: Vec<Problem>,
 }
 
 /// Checks a configuration file without starting anything. `role`: the role it is for; `None`: guess it from the keys.
@@ -167,7 +179,8 @@ pub struct Inspection {
 pub fn inspect(path: &Path, role: Option<Role>, with_files: bool) -> Result<Inspection, Problem> {
     let text = read(path).map_err(|mut problems| problems.remove(0))?;
     let role = role.unwrap_or_else(|| Role::guess(&text));
-    let mut inspection = Inspection { role, store: None, api: None, replicator: None, problems: Vec::new() };
+    let mut inspection =
+        Inspection { role, store: None, api: None, replicator: None, problems: Vec::new(), warnings: Vec::new() };
     match role {
         Role::Site => {
             let site = inspection.parse::<site::File>(path, &text, with_files);
@@ -183,12 +196,18 @@ pub fn inspect(path: &Path, role: Option<Role>, with_files: bool) -> Result<Insp
 }
 
 impl Inspection {
-    /// The settings in `text`; adds its problems.
+    /// The settings in `text`; adds its problems and warnings.
     fn parse<F: File>(&mut self, path: &Path, text: &str, with_files: bool) -> Option<F::Settings> {
         match parse::<F>(path, text) {
             Ok((root, settings)) => {
                 let missing = if with_files { missing::<F>(path, Some(&root), &settings) } else { Vec::new() };
                 self.problems.extend(missing);
+                self.warnings.extend(no_effect::find(&root.to_json()).into_iter().map(|(key, message)| Problem {
+                    file: path.display().to_string(),
+                    line: Some(root.line_of(&key)),
+                    key,
+                    message,
+                }));
                 Some(settings)
             }
             Err(problems) => {

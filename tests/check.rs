@@ -258,6 +258,24 @@ fn what_is_wrong_with_a_configuration_is_said_with_its_documents() {
 }
 
 #[test]
+fn fields_without_effect_are_warnings_and_the_verdict_stays_valid() {
+    let site = Site::new();
+    site.replace("site.yaml", "  users:", "  customer_keys_over_http: true\n  users:");
+    site.replace("rules/site.yaml", "127.0.0.1:9001", "store.example.org:9001");
+    let (code, out, _) = run(site.dir(), &["--config", "site.yaml"]);
+    assert!(code == 0 && out.starts_with("VALID  site.yaml (role site); 3 documents, 1 link; 2 warnings"), "{out}");
+    for row in [
+        "!  rules/site.yaml:7  Site/fra  spec.store.apiEndpoint: has no effect: role site uses",
+        "!  site.yaml:4        -         store.customer_keys_over_http: has no effect: the S3 listener",
+        "√  rules/site.yaml:1",
+    ] {
+        assert!(out.contains(row), "{row} is not in\n{out}");
+    }
+    let (code, report) = json(site.dir(), &["--config", "replicator.yaml"]);
+    assert_eq!((code, &report["warnings"]), (0, &serde_json::json!([])), "role replicator uses apiEndpoint");
+}
+
+#[test]
 fn files_of_another_machine_are_not_looked_for() {
     let site = Site::new();
     for gone in ["refs", "certs", "secret-key"] {
@@ -368,7 +386,9 @@ fn the_manifests_are_right() {
         let (code, report) = json(root(), &["-n", "isthmus", &overlay]);
         assert_eq!((code, said(&report), report["documents"].as_array().map(Vec::len)), (0, vec![], Some(3)), "{site}");
         let store = format!("{overlay}/config/store.yaml");
-        assert_eq!(run(root(), &["--config", &store, "--without-files"]).0, 0, "{store}");
+        assert_eq!(report["warnings"], serde_json::json!([]), "{site}");
+        let (code, report) = json(root(), &["--config", &store, "--without-files"]);
+        assert_eq!((code, &report["warnings"]), (0, &serde_json::json!([])), "{store}");
     }
     let replicator = ["--config", "manifests/base/config/replicator.yaml", "--without-files", "-n", "isthmus"];
     let (code, out, _) = run(root(), &replicator);
@@ -376,6 +396,7 @@ fn the_manifests_are_right() {
     let of_a = ["manifests/overlays/site-a", "manifests/components/samples", "manifests/components/postgres"];
     let (code, report) = json(root(), &[&replicator[..], &of_a].concat());
     assert_eq!((code, said(&report), &report["links"]), (0, vec![], &1.into()));
+    assert_eq!(report["warnings"], serde_json::json!([]));
     let skipped = report["skipped"].as_array().expect("a list");
     assert!(skipped.iter().any(|s| s["kind"] == "Cluster"), "{skipped:?}");
 }

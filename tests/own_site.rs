@@ -278,7 +278,8 @@ async fn a_second_site_joins_by_a_token_and_shares_a_bucket() {
     assert_eq!(arrives(&fra.client(), "back").await, b"back");
     assert!(said(dir, "replicate photos --with ams --socket one/fra", 0).contains("REPLICATED"), "twice is once");
     for site in ["one/fra", "two/ams"] {
-        said(dir, &format!("check --config {site}/site.yaml"), 0);
+        let checked = said(dir, &format!("check --config {site}/site.yaml"), 0);
+        assert!(!checked.contains("has no effect"), "{checked}");
     }
     users_travel_where_both_sites_say_so(dir, &ams).await;
 

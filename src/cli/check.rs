@@ -7,7 +7,7 @@ use crate::config::{self, Inspection, Role};
 use crate::document::{TEXT_BYTES_MAX, text};
 use crate::exit;
 use crate::rule::SiteDoc;
-use crate::rule::check::{Checked, Diagnostic, Source, Text, check};
+use crate::rule::check::{Checked, Diagnostic, Source, Text, check, no_effect};
 use crate::rule::refs::{MISSING_REASONS, Refs, unusable};
 use crate::rule::watch_folder::{list, read_text};
 use clap::ValueEnum;
@@ -84,7 +84,7 @@ struct Configuration {
 const UNREADABLE: [&str; 2] = ["FileUnreadable", "FolderUnreadable"];
 
 /// Checks and prints. Exit code: 0 everything would be in force as written, 1 something would not, 2 something could
-/// not be read, 64 options that exclude each other.
+/// not be read, 64 options that exclude each other. Warnings do not change the exit code.
 pub async fn run(args: &Args) -> u8 {
     match report(args).await {
         Ok(report) => {
@@ -129,6 +129,11 @@ async fn report(args: &Args) -> Result<Report, &'static str> {
             check_files(inspection, args.config.as_deref(), &mut checked, &mut problems).await;
         }
         problems.extend(inspection.problems.iter().cloned().map(|p| of_config(p, "InvalidConfiguration")));
+        if let (Role::Site, Some(replicator)) = (inspection.role, &inspection.replicator) {
+            checked.check_one_process_site(replicator.site_name.as_deref());
+        }
+        checked.warnings.extend(inspection.warnings.iter().cloned().map(|w| of_config(w, no_effect::REASON)));
+        checked.warnings.sort();
     }
     checked.problems.extend(problems);
     checked.problems.sort();
@@ -305,7 +310,10 @@ impl Report {
     fn print(&self, format: Format) {
         say!("{}", self.headline());
         if !self.checked.problems.is_empty() {
-            say!("\n{}", self.problems(format));
+            say!("\n{}", diagnostics(&self.checked.problems, "×", "WHAT IS WRONG", format));
+        }
+        if !self.checked.warnings.is_empty() {
+            say!("\n{}", diagnostics(&self.checked.warnings, "!", "WARNING", format));
         }
         let valid = self.valid();
         if !valid.is_empty() {
@@ -321,11 +329,12 @@ impl Report {
 
     /// The verdict, and what to do next.
     fn headline(&self) -> String {
-        let Checked { documents, problems, .. } = &self.checked;
+        let Checked { documents, problems, warnings, .. } = &self.checked;
         let of_config = self.config.as_ref().map(|c| format!("{} (role {})", c.file, c.role));
         let of_documents = (!documents.is_empty())
             .then(|| format!("{}, {}", count(documents.len(), "document"), count(self.links, "link")));
-        let what: Vec<String> = of_config.into_iter().chain(of_documents).collect();
+        let of_warnings = (!warnings.is_empty()).then(|| count(warnings.len(), "warning"));
+        let what: Vec<String> = of_config.into_iter().chain(of_documents).chain(of_warnings).collect();
         let what = what.join("; ");
         match (self.verdict, &self.config) {
             ("VALID", Some(c)) if c.watches_api_server && documents.is_empty() => {
@@ -348,27 +357,6 @@ impl Report {
         }
     }
 
-    /// The table of problems.
-    fn problems(&self, format: Format) -> String {
-        let row = |p: &Diagnostic| {
-            let line = p.line.map(|line| format!(":{line}")).unwrap_or_default();
-            let field = if p.field.is_empty() { String::new() } else { format!("{}: ", p.field) };
-            let object = if p.object.is_empty() { "-" } else { &p.object };
-            let mut row = vec!["×".into(), format!("{}{line}", p.file), object.into()];
-            if format == Format::Wide {
-                row.push(p.reason.clone());
-            }
-            row.push(format!("{field}{}", p.message));
-            row
-        };
-        let rows = self.checked.problems.iter().map(row).collect();
-        let head: &[&str] = match format {
-            Format::Wide => &["", "WHERE", "OBJECT", "REASON", "WHAT IS WRONG"],
-            _ => &["", "WHERE", "OBJECT", "WHAT IS WRONG"],
-        };
-        output::table(head, rows)
-    }
-
     /// A row for each document that would be in force, and for the configuration if it is valid.
     fn valid(&self) -> Vec<Vec<String>> {
         let of_config = self.config.iter().filter(|c| self.checked.problems.iter().all(|f| f.file != c.file));
@@ -378,6 +366,26 @@ impl Report {
             documents.map(|d| vec!["√".into(), format!("{}:{}", d.file, d.line), d.object(), d.says.clone()]);
         of_config.chain(of_documents).collect()
     }
+}
+
+/// A table of problems or of warnings. Each row begins with `mark`, and `title` heads the column of messages.
+fn diagnostics(all: &[Diagnostic], mark: &str, title: &str, format: Format) -> String {
+    let row = |p: &Diagnostic| {
+        let line = p.line.map(|line| format!(":{line}")).unwrap_or_default();
+        let field = if p.field.is_empty() { String::new() } else { format!("{}: ", p.field) };
+        let object = if p.object.is_empty() { "-" } else { &p.object };
+        let mut row = vec![mark.into(), format!("{}{line}", p.file), object.into()];
+        if format == Format::Wide {
+            row.push(p.reason.clone());
+        }
+        row.push(format!("{field}{}", p.message));
+        row
+    };
+    let head: &[&str] = match format {
+        Format::Wide => &["", "WHERE", "OBJECT", "REASON", title],
+        _ => &["", "WHERE", "OBJECT", title],
+    };
+    output::table(head, all.iter().map(row).collect())
 }
 
 fn count(number: usize, what: &str) -> String {

@@ -43,7 +43,7 @@ pub struct Settings {
 pub struct File {
     /// Name of the Site document this process serves; may be left out where there is only one.
     pub(super) site_name: Option<String>,
-    /// Folder of Site, Peer and ReplicationRule documents; changes take effect live.
+    /// Folder of Site, Peer and ReplicationRule documents; changes take effect live. No effect if `kubernetes` is set.
     #[serde(default = "rules_dir")]
     pub(super) rules_dir: PathBuf,
     /// Documents come from an API server instead of rules_dir; an empty map takes what the pod is given.

@@ -24,7 +24,7 @@ pub struct File {
     site_name: Option<String>,
     /// The store: drives, S3 listener, users, buckets.
     store: StoreFile,
-    /// Folder of Site, Peer and ReplicationRule documents; changes take effect live.
+    /// Folder of Site, Peer and ReplicationRule documents; changes take effect live. No effect if `kubernetes` is set.
     #[serde(default = "rules_dir")]
     rules_dir: PathBuf,
     /// Documents come from an API server instead of rules_dir; an empty map takes what the pod is given.

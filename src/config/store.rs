@@ -128,8 +128,8 @@ pub struct StoreFile {
     /// Buckets made at start and never deleted by it.
     #[serde(default)]
     buckets: Vec<BucketFile>,
-    /// Who owns the objects of new buckets, where whoever makes one does not say it, and so whether access control lists count
-    /// there (BucketOwnerEnforced: they do not).
+    /// Object ownership of buckets that clients create without stating one; it decides whether ACLs apply there.
+    /// It does not affect the buckets listed under `buckets`. Default: BucketOwnerEnforced, which disables ACLs.
     #[serde(default)]
     object_ownership: OwnershipFile,
     /// What S3 clients may take; what is left out is as the store has it.

@@ -10,6 +10,7 @@ use super::resource::site::SiteSpec;
 use super::resource::store_user::StoreUserSpec;
 use super::resource::{Peer, ReplicationRule, Resource, Site, StoreUser};
 use super::{Brake, Destination, FileRef, Filter, ForeignDoc, Grant, PeerDoc, Replicate, Rule, SiteDoc, StoreUserDoc};
+use std::net::IpAddr;
 use storage_engine::access::{Owner, Policy};
 
 /// A document that is valid by itself, as a plain value.
@@ -247,6 +248,12 @@ fn parse_authority(field: &'static str, url: &str) -> Result<(String, String), U
         return Err(wrong());
     }
     Ok((format!("{host}:{port}"), host.trim_matches(['[', ']']).to_string()))
+}
+
+/// Whether the host of a URL is an IP address. Requests to such an S3 endpoint always name the bucket in the path.
+pub fn has_ip_host(url: &str) -> bool {
+    let uri = url.parse::<hyper::Uri>().ok();
+    uri.is_some_and(|uri| uri.host().is_some_and(|host| host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()))
 }
 
 /// Converts a limit to bytes a second. 0 is refused: a link that is to send nothing is suspended instead.

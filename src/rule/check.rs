@@ -1,18 +1,23 @@
 //! Checks documents before they are applied: those of a folder, or those meant for an API server.
 //!
-//! It takes texts and returns diagnostics with file and line. It has no checks of its own but uses those of a running
+//! It takes texts and returns diagnostics with file and line. It finds problems with the checks of a running
 //! process: `rule/judge.rs` and `rule/validate.rs` for documents, `rule/request.rs` for jobs and drills, `rule/refs.rs`
-//! for files. It writes nothing and does not guess what only a process can know: whether a bucket exists, a peer
+//! for files. Only the warnings of `no_effect.rs` are its own.
+//!
+//! It writes nothing and does not guess what only a process can know: whether a bucket exists, a peer
 //! answers, or an older form of a document is in force. Called by `cli/check.rs`.
+pub mod no_effect;
+
 use super::accept::Doc;
 use super::judge::{Finding, judge, judge_request};
 use super::refs::Refs;
 use super::request::{Obstacle, drill, job};
-use super::resource::{API_VERSION, REQUEST_KINDS, Request};
+use super::resource::{API_VERSION, FailoverDrill, REQUEST_KINDS, Request};
 use super::validate::{Draft, Mismatch, check_namespace, common_namespace, derive_uid, validate_in};
 use super::watch_kube::Object;
 use super::{Problem, RuleSet};
 use crate::document::{self, Node, Value};
+use crate::drill::Plan;
 use serde::Serialize;
 use std::path::Path;
 
@@ -41,6 +46,8 @@ pub struct Checked {
     pub documents: Vec<Document>,
     /// Sorted by file and line.
     pub problems: Vec<Diagnostic>,
+    /// Fields that are accepted but have no effect, sorted by file and line.
+    pub warnings: Vec<Diagnostic>,
     /// Documents of other projects.
     pub skipped: Vec<Skipped>,
     /// What would be in force.
@@ -121,6 +128,7 @@ pub fn check(texts: &[Text], source: &Source) -> Checked {
     }
     checked.check_together(candidates, source);
     checked.problems.sort();
+    checked.warnings.sort();
     checked
 }
 
@@ -210,6 +218,9 @@ impl Checked {
             let index = drafts.iter().position(|d| std::ptr::eq(d, draft)).expect("it is one of them");
             self.report(indices[index], field, reason, message);
         }
+        for (at, draft) in indices.into_iter().zip(&drafts) {
+            self.warn(at, no_effect::in_resource(&draft.value, &self.documents[at].node, &rules));
+        }
         for (at, named, request) in requests {
             if let Some(message) = check_namespace(named.as_deref(), &namespace) {
                 self.report(at, "metadata.namespace".into(), "InvalidSpec", message);
@@ -220,8 +231,33 @@ impl Checked {
                 };
                 self.report(at, field, reason, message);
             }
+            self.warn(at, find_warnings(&request, &namespace));
         }
         self.rules = rules;
+    }
+
+    /// Adds warnings about the resource at this index, unless it has problems: those must be fixed first.
+    fn warn(&mut self, at: usize, warnings: Vec<no_effect::Warning>) {
+        let document = &self.documents[at];
+        let warnings = warnings.into_iter().filter(|_| document.in_force);
+        self.warnings.extend(warnings.map(|(field, message)| Diagnostic {
+            file: document.file.clone(),
+            line: Some(document.node.line_of(field)),
+            object: document.object(),
+            field: field.into(),
+            reason: no_effect::REASON.into(),
+            message,
+        }));
+    }
+
+    /// Adds warnings for the fields of the served Site that a process ignores if it contains its store. `name` is the
+    /// `site_name` of its configuration.
+    pub fn check_one_process_site(&mut self, name: Option<&str>) {
+        let Ok(site) = self.rules.own_site(name) else { return };
+        if let Some(at) = self.documents.iter().position(|d| d.kind == "Site" && d.name == site.name) {
+            self.warn(at, no_effect::in_one_process_site(site));
+            self.warnings.sort();
+        }
     }
 
     /// Adds a diagnostic about a field of the document at this index.
@@ -289,16 +325,29 @@ fn find_obstacle(request: &Request, rules: &RuleSet, namespace: &str) -> Option<
             Obstacle::Waiting(reason, why) | Obstacle::Refused(reason, why) => Some((reason, why)),
         },
         Request::Drill(drill) => {
-            let name = drill.metadata.name.clone().unwrap_or_default();
-            // The API server will assign a uid; until then any will do for a plan.
-            let uid = derive_uid("", "FailoverDrill", namespace, &name);
-            let object = Object { kind: "FailoverDrill", name, uid, ..Object::default() };
-            let refused = drill::plan(&object, &drill.spec).err();
+            let refused = plan_drill(drill, namespace).err();
             match refused.or_else(|| drill::find_obstacle(&drill.spec, rules))? {
                 Obstacle::Waiting(reason, why) | Obstacle::Refused(reason, why) => Some((reason, why)),
             }
         }
     }
+}
+
+/// The fields of a job or a drill that have no effect.
+fn find_warnings(request: &Request, namespace: &str) -> Vec<no_effect::Warning> {
+    match request {
+        Request::Job(job) => no_effect::in_job(&job.spec),
+        Request::Drill(drill) => {
+            plan_drill(drill, namespace).map(|plan| no_effect::in_drill(&drill.spec, &plan)).unwrap_or_default()
+        }
+    }
+}
+
+fn plan_drill(drill: &FailoverDrill, namespace: &str) -> Result<Plan, Obstacle> {
+    let name = drill.metadata.name.clone().unwrap_or_default();
+    // The API server will assign a uid; until then any will do for a plan.
+    let uid = derive_uid("", "FailoverDrill", namespace, &name);
+    drill::plan(&Object { kind: "FailoverDrill", name, uid, ..Object::default() }, &drill.spec)
 }
 
 /// What a document asks for, in a few words.

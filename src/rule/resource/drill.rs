@@ -62,7 +62,7 @@ pub struct Objectives {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Workload {
-    /// Writes a second.
+    /// Writes per second. A Live drill slows down so that it makes at most 200 writes before its deadline.
     #[schemars(range(min = 1, max = 10000))]
     pub writes_per_second: i32,
     /// Size of each object.
@@ -97,7 +97,7 @@ pub struct Workload {
 pub struct FailoverDrillSpec {
     /// The Peer the failure concerns.
     pub peer_ref: NameRef,
-    /// The rules measured.
+    /// The rules whose links a Live drill acts on. A Canary drill only requires that they exist and send to the peer.
     #[schemars(length(min = 1, max = 32))]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub rule_refs: Vec<NameRef>,
@@ -107,7 +107,7 @@ pub struct FailoverDrillSpec {
     /// Canary acts only on links of a canary bucket made for the drill; Live touches what clients use.
     #[serde(default)]
     pub scope: DrillScope,
-    /// metadata.name once more, for a Live drill; immutable.
+    /// metadata.name once more, for a Live drill; immutable. No effect with scope Canary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub confirm: Option<String>,

@@ -56,15 +56,16 @@ pub struct ReplicationJobSpec {
     /// that was deleted and made again.
     #[serde(rename = "type")]
     pub type_: JobType,
-    /// Checksum and Metadata compare records: stored checksums, metadata, tags and lock. Content reads the bytes too, at
-    /// both sides; not for a Peer of type S3.
+    /// Checksum compares stored checksums, metadata, tags and Object Lock; Metadata is a synonym for it. Content also reads
+    /// the bytes at both sides; not for a Peer of type S3.
     #[serde(default)]
     pub compare: Compare,
     /// Only keys that begin with this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub prefix: Option<String>,
-    /// Bytes a second of this job, sent or, with compare: Content, read at each side; absent means the rule's.
+    /// Bytes a second of this job, sent or, with compare: Content, read at each side; absent means the rule's. No effect
+    /// on a Verify job unless compare is Content.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth_limit: Option<Bytes>,
     /// The object is deleted this long after it finished; absent means never.

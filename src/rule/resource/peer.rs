@@ -24,7 +24,7 @@ pub struct PeerTls {
     /// Revocation lists; when set, a list that is missing or past its nextUpdate refuses the peer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crl_ref: Option<CrlRef>,
-    /// Name sent as SNI; absent means the host of the endpoint.
+    /// Name sent as SNI and required in the peer's certificate; absent means the host of the endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub server_name: Option<String>,
@@ -86,8 +86,7 @@ pub struct ReplicatorPeer {
     /// Whether the other site may inject a drill's fault here.
     #[serde(default = "off")]
     pub drills: Switch,
-    /// Whether `isthmus replicate` at the other site may make buckets here and add to inbound; only where documents
-    /// stand in a folder.
+    /// Whether `isthmus replicate` at the other site may create buckets here and add them to inbound.
     #[serde(default = "off")]
     pub offers: Switch,
     /// Whether the other site may fetch the users, groups and policies that verbs made here, with their secret keys.
@@ -121,7 +120,7 @@ pub struct S3Peer {
     #[serde(default = "region")]
     #[schemars(length(min = 1, max = 63))]
     pub region: String,
-    /// Bucket in the path (true) or in the host name (false).
+    /// Bucket in the path (true) or in the host name (false). False has no effect if the endpoint is an IP address.
     #[serde(default = "yes")]
     pub path_style: bool,
     /// Secret with the keys accessKeyId and secretAccessKey; absent means the AWS default credential chain

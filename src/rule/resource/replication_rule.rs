@@ -68,7 +68,7 @@ pub struct Replicate {
     /// Versions older than the rule.
     #[serde(default = "on")]
     pub existing_objects: Switch,
-    /// The bucket's lifecycle, tags and CORS; policies never travel.
+    /// The bucket's lifecycle, tags and CORS; policies never travel. No effect for a Peer of type S3.
     #[serde(default = "off")]
     pub bucket_documents: Switch,
 }
@@ -188,8 +188,9 @@ pub struct ReplicationRuleSpec {
     #[x_kube(validation = Rule::new("self == oldSelf").message("bucket is immutable"))]
     #[x_kube(validation = Rule::new("!self.contains('..')").message("a bucket name has no two dots in a row"))]
     pub bucket: String,
-    /// OneWay, or ActiveActive when the peers write the same bucket; concurrent versions are all kept, in one order on
-    /// every site.
+    /// Declares whether the peers write to the same bucket (ActiveActive) or not (OneWay). It does not change what is sent
+    /// or accepted: the other direction needs a rule at the peer and an inbound entry in its Peer resource here.
+    /// ActiveActive is refused if a destination is a Peer of type S3.
     #[serde(default)]
     pub mode: Mode,
     /// Of the rules of a bucket that match an object for one peer, the highest applies; it does not rank transfers.
@@ -209,7 +210,7 @@ pub struct ReplicationRuleSpec {
     /// Own sends what was written at this site; All relays what other sites wrote too, except what the peer itself wrote.
     #[serde(default)]
     pub forward: Forward,
-    /// Whether a GET of a key not here yet may be answered from a peer of this rule.
+    /// Whether a GET of a key not here yet may be answered from a peer of this rule. No effect for a Peer of type S3.
     #[serde(default = "off")]
     pub read_from_peers: Switch,
     /// Interactive goes before Bulk when the link is full.
@@ -219,7 +220,7 @@ pub struct ReplicationRuleSpec {
     /// markers follow their data; None orders per key only.
     #[serde(default)]
     pub ordering: Ordering,
-    /// When deletes in a mass are held back.
+    /// When mass deletes are held back. No effect if replicate.deleteMarkers is Disabled.
     #[serde(default)]
     pub brake: Brake,
     /// Raise it to release what the brake holds now; it never falls.

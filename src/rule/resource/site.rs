@@ -9,13 +9,16 @@ use serde::{Deserialize, Serialize};
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct Store {
-    /// Private API of the store: https only, mutual TLS.
+    /// Private API of the store: https only, mutual TLS. Read when the replicator starts. No effect in role site, where
+    /// the store runs in the same process.
     #[schemars(length(max = 2048))]
     #[x_kube(validation = Rule::new("isURL(self) && url(self).getScheme() == 'https'").message("apiEndpoint is an https URL"))]
     pub api_endpoint: String,
-    /// kubernetes.io/tls Secret: the certificate shown to the store, and in ca.crt the CA the store must chain to.
+    /// kubernetes.io/tls Secret: the certificate shown to the store, and in ca.crt the CA the store must chain to. No
+    /// effect in role site.
     pub api_tls_secret_ref: NameRef,
-    /// S3 front door of the same store, for what goes over S3 only; replication does not use it.
+    /// No effect, including all fields inside: the replicator reaches its store only through the private API. Accepted so
+    /// that existing resources stay valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3: Option<StoreS3>,
 }
@@ -46,7 +49,8 @@ pub struct StoreS3 {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct Listener {
-    /// What peers dial: https only.
+    /// Address that this site gives to other sites when they join: https only. Existing peers dial the endpoint in their
+    /// own Peer resource.
     #[schemars(length(max = 2048))]
     #[x_kube(validation = Rule::new("isURL(self) && url(self).getScheme() == 'https'").message("advertisedEndpoint is an https URL"))]
     pub advertised_endpoint: String,
@@ -95,7 +99,7 @@ pub struct SiteSpec {
     /// Bytes a second sent to all peers together; absent means no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth_limit: Option<Bytes>,
-    /// Transfers in flight to all peers together; absent means the replicator's own setting.
+    /// Transfers in flight to all peers together; absent means that only the limit of 4096 per link applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1024))]
     pub max_concurrent_transfers: Option<i32>,

@@ -1,0 +1,136 @@
+//! Finds fields of valid resources that have no effect, either always or together with the other resources. Pure.
+//!
+//! `isthmus check` prints them as warnings; the resources are still accepted. A field that has its default value is never
+//! reported, because `kubectl get -o yaml` writes out every default.
+use crate::document::Node;
+use crate::drill::Plan;
+use crate::rule::accept::{Doc, has_ip_host, parse_duration};
+use crate::rule::resource::drill::{DrillScope, FailoverDrillSpec};
+use crate::rule::resource::job::{Compare, JobType, ReplicationJobSpec};
+use crate::rule::resource::replication_rule::Brake;
+use crate::rule::{Rule, RuleSet, SiteDoc};
+use std::net::IpAddr;
+
+/// Reason code of these warnings.
+pub const REASON: &str = "NoEffect";
+
+/// The path of a field, and a message that says why it has no effect and what to do.
+pub(super) type Warning = (&'static str, String);
+
+/// Turns the rows whose condition holds into warnings.
+fn select<const N: usize>(rows: [(bool, &'static str, &str); N]) -> Vec<Warning> {
+    let holding = rows.into_iter().filter(|(holds, ..)| *holds);
+    holding.map(|(_, field, why)| (field, format!("has no effect: {why}"))).collect()
+}
+
+/// Checks a Site, Peer, ReplicationRule or StoreUser. `node` is the resource as it was written.
+pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet) -> Vec<Warning> {
+    match value {
+        Doc::Site(_) => select([(
+            node.get("spec")
+                .and_then(|spec| spec.get("store")?.get("s3"))
+                .is_some_and(|s3| s3.get("endpoint").is_some()),
+            "spec.store.s3",
+            "the replicator reaches its store only through the private API; remove the field",
+        )]),
+        Doc::Foreign(target) => select([(
+            !target.path_style && has_ip_host(&target.endpoint),
+            "spec.s3.pathStyle",
+            "a bucket name cannot be prepended to an IP address; use a host name in endpoint, or remove the field",
+        )]),
+        Doc::Rule(rule) => in_rule(rule, rules),
+        Doc::Peer(_) | Doc::User(_) => Vec::new(),
+    }
+}
+
+fn in_rule(rule: &Rule, rules: &RuleSet) -> Vec<Warning> {
+    let is_only_to_s3 = rule.destinations.iter().all(|destination| rules.foreign.contains_key(&destination.peer));
+    let is_writable_by_peer =
+        rules.peers.values().flat_map(|peer| &peer.inbound).any(|grant| grant.bucket == rule.bucket);
+    select([
+        (
+            rule.active_active && !is_writable_by_peer,
+            "spec.mode",
+            "ActiveActive does not let peers write here; add the bucket to spec.replicator.inbound of their \
+             Peer resources, or use OneWay",
+        ),
+        (
+            rule.read_from_peers && is_only_to_s3,
+            "spec.readFromPeers",
+            "every destination is a Peer of type S3, and reads are never proxied to those; remove the field",
+        ),
+        (
+            rule.replicate.bucket_documents && is_only_to_s3,
+            "spec.replicate.bucketDocuments",
+            "every destination is a Peer of type S3, and bucket configuration is never sent to those; configure \
+             the target bucket directly",
+        ),
+        (
+            !rule.replicate.delete_markers && !has_default_brake(rule),
+            "spec.brake",
+            "the rule replicates no deletes, because replicate.deleteMarkers is Disabled; remove the field",
+        ),
+    ])
+}
+
+fn has_default_brake(rule: &Rule) -> bool {
+    let Brake { percent, window, min_versions } = Brake::default();
+    i32::try_from(rule.brake.percent) == Ok(percent)
+        && Some(rule.brake.window_millis) == parse_duration(&window)
+        && i64::try_from(rule.brake.versions_min) == Ok(min_versions)
+}
+
+/// Checks the Site of a process that contains its store. The schema requires both fields, so the placeholders that
+/// `isthmus site` writes are not reported: a loopback address, and the Secret of the peer listener.
+pub(super) fn in_one_process_site(site: &SiteDoc) -> Vec<Warning> {
+    let host = &site.api_server_name;
+    let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    select([
+        (
+            !is_loopback,
+            "spec.store.apiEndpoint",
+            "role site uses the store in its own process; run role replicator to use this store, or write https://127.0.0.1:9001",
+        ),
+        (
+            site.api_secret != site.tls_secret,
+            "spec.store.apiTlsSecretRef",
+            "role site uses the store in its own process, without TLS; name the Secret of spec.listener.tlsSecretRef here",
+        ),
+    ])
+}
+
+/// Checks a ReplicationJob.
+pub(super) fn in_job(job: &ReplicationJobSpec) -> Vec<Warning> {
+    select([
+        (
+            job.compare == Compare::Metadata,
+            "spec.compare",
+            "Metadata compares the same as the default, Checksum; remove the field, or use Content to read the data too",
+        ),
+        (
+            job.bandwidth_limit.is_some() && job.type_ == JobType::Verify && job.compare != Compare::Content,
+            "spec.bandwidthLimit",
+            "a Verify job reads and sends no object data unless compare is Content; remove the field",
+        ),
+    ])
+}
+
+/// Checks a FailoverDrill and the plan that was made from it.
+pub(super) fn in_drill(drill: &FailoverDrillSpec, plan: &Plan) -> Vec<Warning> {
+    // A workload must state a rate, so the lowest one is never reported.
+    let rate_max = (1_000_000 / plan.write_every_micros()).max(1);
+    let too_fast =
+        format!("a Live drill limits the number of its writes; with this deadline, write at most {rate_max}");
+    select([
+        (
+            drill.scope == DrillScope::Canary && drill.confirm.is_some(),
+            "spec.confirm",
+            "only a drill with scope Live needs confirmation; set scope: Live, or remove the field",
+        ),
+        (
+            drill.workload.is_some() && u64::from(plan.load.writes_per_second) > rate_max,
+            "spec.workload.writesPerSecond",
+            &too_fast,
+        ),
+    ])
+}
