@@ -422,6 +422,18 @@ mod tests {
     }
 
     #[test]
+    fn the_same_measurements_pass_or_fail_depending_on_the_objectives() {
+        for (rpo_millis, rto_millis, verdict) in
+            [(3_000, 300, Verdict::Pass), (1_000, 300, Verdict::Fail), (3_000, 100, Verdict::Fail)]
+        {
+            let objectives = crate::drill::Objectives { rpo_millis: Some(rpo_millis), rto_millis };
+            let report =
+                finished_drill(Plan { objectives, ..plan(Type::SiteLoss) }, risk(3, 2.0), Some(0), 200, 0, None);
+            assert_eq!(report.verdict, verdict, "{}", report.text());
+        }
+    }
+
+    #[test]
     fn a_cut_in_one_direction_passes_only_if_the_other_goes_on() {
         let one_way = || Plan { direction: Direction::Outbound, ..plan(Type::Partition) };
         let passed = finished_drill(one_way(), risk(0, 0.0), Some(0), 100, 0, Some(40));

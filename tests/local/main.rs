@@ -13,6 +13,7 @@ mod drill;
 mod drill_live;
 mod drives;
 mod events;
+mod fields;
 mod full_disk;
 mod journal;
 mod large;

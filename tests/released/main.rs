@@ -8,6 +8,7 @@
 //! source code.
 mod admin;
 mod configuration;
+mod fields;
 mod generated_files;
 #[path = "../process/mod.rs"]
 mod process;

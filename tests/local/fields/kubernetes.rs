@@ -1,0 +1,183 @@
+//! The `kubernetes` keys, and the fields of jobs and drills: a real site that watches the in-memory API server.
+#[path = "../../../src/rule/watch_kube/mock.rs"]
+#[allow(dead_code)] // the tests of the watch use the rest
+mod mock;
+
+use super::recorder::Recorder;
+use super::{merged, patch, peer, read, resource, write};
+use crate::events::until;
+use crate::proxy::Fault;
+use crate::site::{BUCKET, Fleet, Site};
+use axum::body::Bytes;
+use axum::http::{Method, Request, Uri};
+use http_body_util::BodyExt;
+use isthmus::rule::watch_kube::cluster;
+use mock::Mock;
+use serde_json::{Value as Json, json};
+use std::time::Duration;
+
+/// Serves a mock API server that has the Site and the Peer of site `fra`, and configures that site to watch it, with
+/// these further `keys`. Returns the server and the paths that it is asked for.
+async fn watch_api_server(fra: &Site, keys: Json) -> (Mock, Recorder) {
+    let (api, paths) = (Mock::default(), Recorder::default());
+    let (client, recorder) = (api.cluster().client, paths.clone());
+    let forward = async move |method: Method, uri: Uri, body: Bytes| {
+        recorder.record(uri.path().as_bytes());
+        let request = Request::builder().method(method).uri(uri).body(body.to_vec().into()).expect("a request");
+        let (head, body) = client.send(request).await.expect("the mock answers").into_parts();
+        (head.status, body.collect().await.expect("a body in memory").to_bytes())
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bind a free port");
+    let server = format!("http://{}", listener.local_addr().expect("it is bound"));
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(forward)).into_future());
+    let kubeconfig = json!({"current-context": "mock", "clusters": [{"name": "mock", "cluster": {"server": server}}],
+        "contexts": [{"name": "mock", "context": {"cluster": "mock"}}]});
+    write(fra, "kubeconfig", &kubeconfig.to_string());
+    let kubernetes = merged(json!({"kubeconfig": "kubeconfig", "secrets": "mounted"}), keys);
+    patch(fra, "site.yaml", json!({"kubernetes": kubernetes, "rules_dir": null}));
+    api.put("Site", "fra", read(fra, "rules/site.yaml")["spec"].take());
+    api.put("Peer", "ams", read(fra, "rules/peer-ams.yaml")["spec"].take());
+    (api, paths)
+}
+
+async fn until_phase(site: &Site, api: &Mock, kind: &str, name: &str, phase: &str) -> Json {
+    until(&format!("{kind} {name} is {phase}"), site, async || api.get(kind, name)["status"]["phase"] == phase).await;
+    api.get(kind, name)["status"].take()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_kubernetes_keys_decide_what_is_requested_from_the_api_server() {
+    let fleet = Fleet::write(&["fra", "ams"], 1).await;
+    let fra = &fleet.sites[0];
+    write(fra, "applied.yaml", &resource("Site", "fra", json!({"maxConcurrentTransfers": 7})).to_string());
+    let keys = json!({"namespace": "team", "lease": "the-lease", "site_file": "applied.yaml"});
+    let (api, paths) = watch_api_server(fra, keys).await;
+    fra.start().await;
+    until("the Lease is taken", fra, async || api.get("Lease", "the-lease")["spec"]["holderIdentity"].is_string())
+        .await;
+    assert!(paths.has(&["/namespaces/team/replicationrules"]) && !paths.has(&["/namespaces/default/"]), "{paths:?}");
+    assert_eq!(api.get("Site", "fra")["spec"]["maxConcurrentTransfers"], 7);
+    assert!(!paths.has(&["/secrets"]), "mounted Secrets are not requested");
+
+    fra.kill().await;
+    patch(fra, "site.yaml", json!({"kubernetes": {"secrets": "watched"}}));
+    fra.start().await;
+    until("watched Secrets are requested", fra, async || paths.has(&["/namespaces/team/secrets"])).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_fields_of_a_job_decide_what_it_sends_and_how_long_it_is_kept() {
+    const JOB: &str = "ReplicationJob";
+    let fleet = Fleet::write(&["fra", "ams"], 1).await;
+    let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
+    let (api, _) = watch_api_server(fra, json!({})).await;
+    tokio::join!(ams.start(), fra.start());
+    for key in ["part/1", "paused/1", "slow/1", "slow/2"] {
+        fra.s3().put(key, vec![0; 4096].into()).await.expect("write an object");
+    }
+    // The second destination never connects, so a job can complete only if it is limited to the first.
+    api.put("Peer", "waw", merged(api.get("Peer", "ams")["spec"].take(), json!({"replicator": {"siteID": "waw"}})));
+    let rule =
+        json!({"destinations": [{"peer": "ams"}, {"peer": "waw"}], "replicate": {"existingObjects": "Disabled"}});
+    api.put("ReplicationRule", "the-rule", merged(mock::specs::rule(BUCKET, "ams"), rule));
+    let is_live = async || super::link(fra, "the-rule", "ams").await.is_some_and(|link| link.state == "live");
+    until("the link runs", fra, is_live).await;
+    let job = |name: &str, change: Json| {
+        api.put(JOB, name, merged(json!({"ruleRef": {"name": "the-rule"}, "peer": "ams", "type": "Backfill"}), change));
+    };
+    job("slow", json!({"prefix": "slow/", "bandwidthLimit": "1"}));
+    job("paused", json!({"prefix": "paused/", "suspend": true}));
+    job("part", json!({"prefix": "part/"}));
+    let status = until_phase(fra, &api, JOB, "part", "Complete").await;
+    assert_eq!((&status["result"], &status["repaired"]), (&json!("Backfilled"), &json!(1)), "{status}");
+    job("short-lived", json!({"type": "Verify", "ttlAfterFinished": "1s"}));
+    until("the job with a TTL is deleted", fra, async || api.get(JOB, "short-lived").is_null()).await;
+    let verified = api.writes("short-lived/status").pop().expect("its status was written");
+    assert_eq!(verified["status"]["result"], "Consistent", "{verified}");
+
+    for (name, phase, arrived) in
+        [("part", "Complete", 1..=1), ("paused", "Suspended", 0..=0), ("slow", "Running", 0..=1)]
+    {
+        assert_eq!(api.get(JOB, name)["status"]["phase"], phase, "{name}");
+        assert!(arrived.contains(&ams.s3().ids(BUCKET, name).await.len()), "{name}");
+    }
+}
+
+/// Starts two sites that allow drills. Site `fra` watches the returned API server.
+async fn start_for_drills() -> (Fleet, Mock) {
+    let fleet = Fleet::write(&["fra", "ams"], 1).await;
+    let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
+    for (site, file) in [(fra, "rules/peer-ams.yaml"), (ams, "rules/peer-fra.yaml")] {
+        patch(site, file, json!({"spec": {"replicator": {"drills": "Enabled"}}}));
+    }
+    let (api, _) = watch_api_server(fra, json!({})).await;
+    api.put("ReplicationRule", BUCKET, mock::specs::rule(BUCKET, "ams"));
+    ams.start().await;
+    fra.start().await;
+    for (site, other) in [(fra, "ams"), (ams, "fra")] {
+        until("the sites connect", site, async || peer(site, other).await.is_some_and(|peer| peer.is_up)).await;
+    }
+    (fleet, api)
+}
+
+fn drill(change: Json) -> Json {
+    let base = json!({"peerRef": {"name": "ams"}, "ruleRefs": [{"name": BUCKET}], "deadline": "5m",
+        "objectives": {"rpo": "1m", "rto": "1m"}});
+    merged(base, change)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drill_writes_its_workload_until_it_is_aborted_and_is_deleted_after_its_ttl() {
+    let (fleet, api) = start_for_drills().await;
+    let (fra, client) = (&fleet.sites[0], fleet.sites[0].s3().client);
+    let spec = drill(json!({"type": "Partition", "partition": {"duration": "4m", "direction": "Both"},
+        "workload": {"writesPerSecond": 4, "objectSize": "2Ki", "deletePercent": 50}}));
+    api.put("FailoverDrill", "friday", spec.clone());
+    let writes = async || {
+        let buckets = client.list_buckets().send().await.ok()?.buckets?;
+        let canary =
+            buckets.into_iter().filter_map(|bucket| bucket.name).find(|name| isthmus::drill::is_canary(name))?;
+        client.list_object_versions().bucket(canary).prefix("writes/").send().await.ok()
+    };
+    let has_written =
+        async || writes().await.is_some_and(|w| w.versions().len() >= 4 && !w.delete_markers().is_empty());
+    until("the drill writes and deletes", fra, has_written).await;
+    let written = writes().await.expect("the drill is running");
+    assert!(written.versions().iter().all(|version| version.size == Some(2048)), "{written:?}");
+    let objects = written.versions().iter().map(|version| version.last_modified);
+    let times = objects.chain(written.delete_markers().iter().map(|marker| marker.last_modified));
+    let mut seconds: Vec<f64> = times.map(|time| time.expect("a modification time").as_secs_f64()).collect();
+    seconds.sort_by(f64::total_cmp);
+    let mean_gap = (seconds[seconds.len() - 1] - seconds[0]) / (seconds.len() - 1) as f64;
+    assert!(mean_gap > 0.15, "without a workload, a drill writes every 0.1 s: {seconds:?}");
+
+    api.put("FailoverDrill", "friday", merged(spec, json!({"abort": true, "ttlAfterFinished": "1s"})));
+    until("the drill is deleted", fra, async || api.get("FailoverDrill", "friday").is_null()).await;
+    let last = api.writes("friday/status").pop().expect("its status was written");
+    assert_eq!(last["status"]["phase"], "Aborted", "{last}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_switchover_fails_if_the_backlog_outlasts_its_drain_timeout() {
+    let (fleet, api) = start_for_drills().await;
+    // With this delay, some writes are always in flight when the drill begins to drain.
+    fleet.proxies.iter().for_each(|proxy| proxy.set(Fault::Delay(Duration::from_millis(150))));
+    let spec = drill(json!({"type": "PlannedSwitchover", "plannedSwitchover": {"drainTimeout": "1ms"}}));
+    api.put("FailoverDrill", "hasty", spec);
+    let status = until_phase(&fleet.sites[0], &api, "FailoverDrill", "hasty", "Failed").await;
+    assert!(status.to_string().contains("the backlog did not drain within 1ms"), "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_live_drill_is_refused_unless_confirm_repeats_its_name() {
+    let (fleet, api) = start_for_drills().await;
+    let spec = drill(json!({"type": "Partition", "partition": {"duration": "4m", "direction": "Both"},
+        "scope": "Live", "confirm": "friday"}));
+    for name in ["monday", "friday"] {
+        api.put("FailoverDrill", name, spec.clone());
+    }
+    let refused = until_phase(&fleet.sites[0], &api, "FailoverDrill", "monday", "Failed").await;
+    assert!(refused.to_string().contains("NotConfirmed"), "{refused}");
+    let has_begun = async || api.get("FailoverDrill", "friday")["status"]["startTime"].is_string();
+    until("the confirmed drill begins", &fleet.sites[0], has_begun).await;
+}

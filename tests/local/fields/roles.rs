@@ -1,0 +1,85 @@
+//! Top-level keys of the configuration files: paths, listeners, joining, and the pace of background verification.
+use super::{link, patch, peer, read, write};
+use crate::events::until;
+use crate::process::{free_ports, spawn};
+use crate::shape::Shape;
+use crate::site::{Fleet, TRUST_DOMAIN};
+use crate::verbs::{ended, verb};
+use isthmus::certificate::spiffe_id;
+use isthmus::cli::socket;
+use isthmus::report::SiteReport;
+use serde_json::json;
+use std::cell::Cell;
+use std::fs;
+use tokio::net::TcpStream;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn store_and_replicator_use_their_configured_paths_and_addresses() {
+    let fleet = Fleet::write(&["fra"], 1).await;
+    let site = &fleet.sites[0];
+    let [s3, api, store_admin, peers, admin] = free_ports().map(|port| format!("127.0.0.1:{port}"));
+    patch(site, "rules/site.yaml", json!({"spec": {"store": {"apiEndpoint": format!("https://{api}")}}}));
+    for (from, to) in [("rules", "resources"), ("refs", "mounted")] {
+        fs::rename(site.dir.join(from), site.dir.join(to)).expect("rename a directory");
+    }
+    let store = json!({"origin": "fra", "store": {"drives": ["disk"], "s3_listen": s3},
+        "api": {"listen": api, "tls_dir": "store", "clients": [spiffe_id(TRUST_DOMAIN, "fra")]},
+        "admin_listen": store_admin, "ports_file": "store-ports.json"});
+    let replicator = json!({"rules_dir": "resources", "refs_dir": "mounted", "journal": "state.db",
+        "admin_socket": "control.sock", "peer_listen": peers, "admin_listen": admin, "ports_file": "replicator-ports.json"});
+    let _processes = [("store", store), ("replicator", replicator)].map(|(role, keys)| {
+        write(site, &format!("{role}.yaml"), &keys.to_string());
+        spawn(&site.dir, &[role, "--config", &format!("{role}.yaml")])
+    });
+    until("the replicator reaches its store", site, async || {
+        let report = socket::get::<SiteReport>(&site.dir.join("control.sock"), "/status").await;
+        report.is_ok_and(|report| report.store.is_some())
+    })
+    .await;
+    assert!(site.dir.join("state.db").is_file() && site.dir.join("disk").is_dir());
+    for (file, listener, address) in [
+        ("store-ports.json", "s3", s3),
+        ("store-ports.json", "api", api),
+        ("store-ports.json", "admin", store_admin),
+        ("replicator-ports.json", "peer", peers),
+        ("replicator-ports.json", "admin", admin),
+    ] {
+        assert_eq!(read(site, file)[listener], address, "{file}: {listener}");
+        TcpStream::connect(address).await.expect("the listener is bound");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_site_joins_by_its_token_file_and_is_dialled_at_its_advertised_endpoint() {
+    let fleet = Fleet::write_as(&["fra", "ams"], 1, Shape::default()).await;
+    let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
+    let ports: [u16; 2] = free_ports();
+    for (site, port) in fleet.sites.iter().zip(ports) {
+        patch(site, "site.yaml", json!({"peer_listen": format!("127.0.0.1:{port}")}));
+        let listener = json!({"advertisedEndpoint": format!("https://localhost:{port}")});
+        patch(site, "rules/site.yaml", json!({"spec": {"listener": listener}}));
+    }
+    fra.start().await;
+    let invitation = ended(&verb(fra, &["invite", "ams"]).await, 0);
+    let token = invitation.split_whitespace().find(|word| word.starts_with("isthmus1-")).expect("a join token");
+    write(ams, "token", token);
+    patch(ams, "site.yaml", json!({"join_token_file": "token"}));
+    ams.start().await;
+    until("ams joins", ams, async || peer(ams, "fra").await.is_some_and(|fra| fra.is_up)).await;
+    assert_eq!(peer(ams, "fra").await.expect("it joined").endpoint, format!("localhost:{}", ports[0]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn proof_pause_seconds_sets_the_time_between_verification_passes() {
+    const DEFAULT_PAUSE_MILLIS: u64 = 5_000;
+    let fleet = Fleet::write(&["fra", "ams"], 1).await;
+    let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
+    patch(fra, "site.yaml", json!({"proof_pause_seconds": 1}));
+    tokio::join!(fra.start(), ams.start());
+    let previous = Cell::new(0);
+    until("two passes begin sooner after each other than the default allows", fra, async || {
+        let began_at = link(fra, "orders", "ams").await.and_then(|link| link.proof).map_or(0, |proof| proof.began_at);
+        (1..DEFAULT_PAUSE_MILLIS).contains(&began_at.saturating_sub(previous.replace(began_at)))
+    })
+    .await;
+}
