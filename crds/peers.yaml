@@ -147,9 +147,9 @@ spec:
                     x-kubernetes-list-type: map
                   offers:
                     default: Disabled
-                    description: >-
-                      Whether `isthmus replicate` at the other site may create buckets here and add
-                      them to inbound.
+                    description: |-
+                      Whether `isthmus replicate` at the other site may create new buckets here, with their inbound entries. An existing
+                      bucket is shared only by a command or resource at this site.
                     enum:
                     - Enabled
                     - Disabled

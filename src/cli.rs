@@ -73,7 +73,7 @@ pub enum Verb {
     Invite(invite::InviteArgs),
     /// Joins the site that printed a token: both become peers.
     Join(invite::JoinArgs),
-    /// Sends a bucket to a peer, and waits until the objects it has are there.
+    /// Replicate a bucket to, from or with a peer, and wait until its objects have arrived.
     Replicate(replicate::Args),
     /// Parts from a peer, and removes the documents about it at both sites. No object is deleted.
     Leave(invite::LeaveArgs),

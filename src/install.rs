@@ -206,7 +206,7 @@ api:
   clients: [\"{replicator}\"]
 admin_listen: \"0.0.0.0:9090\"
 ",
-            site = self.site,
+            site = crate::setup::documents::scalar(&self.site),
             user = keys::USER,
             replicator = spiffe_id(&self.trust_domain, &self.site),
         )
@@ -228,8 +228,8 @@ spec:
   store: {{apiEndpoint: \"https://isthmus-store.isthmus.svc:9001\", apiTlsSecretRef: {{name: isthmus-tls}}}}
   listener: {{advertisedEndpoint: {endpoint}, tlsSecretRef: {{name: isthmus-tls}}}}
 ",
-            site = self.site,
-            domain = self.trust_domain,
+            site = crate::setup::documents::scalar(&self.site),
+            domain = crate::setup::documents::scalar(&self.trust_domain),
             endpoint = json!(endpoint),
         )
     }

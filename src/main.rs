@@ -51,9 +51,10 @@ async fn with_telemetry(role: impl Future<Output = u8>) -> u8 {
 async fn run(verb: Verb) -> u8 {
     match verb {
         Verb::Site(args) => match cli::site::prepare(&args) {
-            Ok(site) => {
+            Ok(mut site) => {
+                let reserved = std::mem::take(&mut site.reserved);
                 let listening = |addresses: &_| site.say_how_to_reach(addresses);
-                with_telemetry(role::site::run(&site.config, args.new_store, listening)).await
+                with_telemetry(role::site::run_on(&site.config, args.new_store, reserved, listening)).await
             }
             Err(code) => code,
         },

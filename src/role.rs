@@ -68,6 +68,14 @@ async fn bind(address: SocketAddr, what: &str) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address).await.with_context(|| format!("bind {what} to {address}"))
 }
 
+/// Takes the listener for `address` out of those that were bound in advance.
+fn take_reserved(reserved: &mut Vec<std::net::TcpListener>, address: SocketAddr) -> Option<TcpListener> {
+    let index = reserved.iter().position(|listener| listener.local_addr().is_ok_and(|bound| bound == address))?;
+    let listener = reserved.swap_remove(index);
+    listener.set_nonblocking(true).ok()?;
+    TcpListener::from_std(listener).ok()
+}
+
 /// Writes the bound addresses to a file, if the settings name one.
 fn write_ports(file: Option<&Path>, addresses: &serde_json::Value) -> anyhow::Result<()> {
     let Some(file) = file else { return Ok(()) };

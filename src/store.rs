@@ -17,6 +17,7 @@ pub use storage_engine::feed::{Backlog, Cursor, FeedBatch, Interest};
 pub use storage_engine::object::{
     Applied, Body, BucketDocument, ConsumerUsage, Error, LifecycleAnswer, LifecycleQuestion, PieceLayout, Stretch,
 };
+pub use storage_engine::s3::provision::settings::{ProvisionAnswer, ProvisionRequest};
 use storage_engine::version::{Hlc, Version, VersionId};
 
 /// A store, as its replicator uses it.
@@ -127,6 +128,13 @@ pub trait Store: Send + Sync + 'static {
 pub trait Administration: Send + Sync {
     /// Does what a person asks for; it counts on return. After [`Error::Unavailable`] it may still take effect.
     async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error>;
+}
+
+/// Describes and creates the buckets of the local store.
+#[async_trait]
+pub trait Provisioning: Send + Sync {
+    /// Answers the request; `None`: the store is of an earlier version, which does not know such requests.
+    async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error>;
 }
 
 /// Transfers large versions in pieces, so that an interrupted transfer continues where it stopped.

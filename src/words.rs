@@ -51,8 +51,12 @@ fn civil(days: u64) -> (u64, u64, u64) {
 
 /// `bucket/key`. A key may contain control characters; they are escaped so that they cannot affect a terminal.
 pub fn object(bucket: &str, key: &str) -> String {
-    let plain = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
-    format!("{bucket}/{}", key.chars().map(plain).collect::<String>())
+    format!("{bucket}/{}", printable(key))
+}
+
+/// Text from a user or a peer with its control characters escaped, so that it cannot affect a terminal.
+pub fn printable(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
 #[cfg(test)]

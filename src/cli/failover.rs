@@ -1,12 +1,15 @@
 //! `isthmus failover --dry-run --peer P`: what would be lost if this site failed now, and how to switch to the peer
 //! step by step.
 //!
-//! It only reads the status of the site and changes nothing: people move the clients.
+//! It reads the status of the site, asks what the peer lacks (`joining/readiness.rs`), and changes nothing.
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket::{self, Method};
 use crate::exit;
+use crate::joining::readiness::{self, Readiness};
+use crate::joining::verdict::Difference;
 use crate::report::{LinkReport, SiteReport};
+use crate::words::printable;
 use serde::Serialize;
 
 /// To which peer.
@@ -36,6 +39,8 @@ struct Cost {
     links: Vec<Link>,
     /// What to do, in order.
     steps: Vec<String>,
+    /// What the peer lacks besides versions.
+    readiness: Readiness,
 }
 
 #[derive(Debug, PartialEq, Serialize)]
@@ -58,7 +63,7 @@ pub async fn run(args: &Args) -> u8 {
         Err(e) => return e.report(),
     };
     let cost = match cost(&report, &args.peer) {
-        Ok(cost) => cost,
+        Ok(cost) => Cost { readiness: ask_readiness(args).await, ..cost },
         Err(why) => return socket::Error::Refused(why).report(),
     };
     match args.request.output {
@@ -70,6 +75,45 @@ pub async fn run(args: &Args) -> u8 {
         Some(_) => exit::DEGRADED,
         None => exit::UNKNOWN,
     }
+}
+
+/// Asks the site what the peer lacks besides versions.
+async fn ask_readiness(args: &Args) -> Readiness {
+    let path = socket::with_query("/readiness", &[("peer", &args.peer)]);
+    let why = match socket::ask_within(&args.request.socket, Method::GET, &path, readiness::TIMEOUT * 2).await {
+        Ok(readiness) => return readiness,
+        Err(socket::Error::Refused(why)) if why.is_empty() => "the running site is an older version".into(),
+        Err(socket::Error::Refused(why)) => why,
+        Err(socket::Error::Unknown(error)) => format!("{error:#}"),
+    };
+    Readiness { unknown: vec![why], ..Readiness::default() }
+}
+
+/// The lines that say what the peer lacks besides versions.
+fn readiness_lines(readiness: &Readiness, peer: &str) -> Vec<String> {
+    let Readiness { gaps, unreplicated_buckets, partial_rules, unknown } = readiness;
+    let mut lines = Vec::new();
+    for gap in gaps {
+        let what = match &gap.bucket {
+            Some(bucket) => format!("{} of bucket {bucket}", gap.name),
+            None => format!("{} {}", gap.kind, gap.name),
+        };
+        let state = match gap.state {
+            Difference::Missing => "is missing",
+            Difference::Different if gap.kind == "access key" => "has another secret key or user",
+            Difference::Different => "is different",
+            Difference::Disabled => "is disabled or has expired",
+            Difference::OnlyAtPeer => "is set only",
+        };
+        lines.push(format!("GAP  {what} {state} at {peer}"));
+    }
+    lines.extend(unreplicated_buckets.iter().map(|bucket| format!("GAP  no rule sends bucket {bucket} to {peer}")));
+    lines.extend(partial_rules.iter().map(|limit| format!("GAP  {limit}")));
+    lines.extend(unknown.iter().map(|why| format!("UNCHECKED  settings, users or keys at {peer} are unknown: {why}")));
+    if lines.is_empty() {
+        lines.push(format!("READY  {peer} has every bucket, setting, user and key of this site"));
+    }
+    lines
 }
 
 /// Computes the cost from the status of the site. Pure.
@@ -92,7 +136,8 @@ fn cost(report: &SiteReport, peer: &str) -> Result<Cost, String> {
     let (versions, bytes) = (sum(|l| l.versions), sum(|l| l.bytes));
     let rpo_seconds = lags.map(|lags| lags.into_iter().fold(0.0, f64::max));
     let steps = steps(&links, peer, peer_report.is_up);
-    Ok(Cost { peer: peer.into(), is_peer_up: peer_report.is_up, versions, bytes, rpo_seconds, links, steps })
+    let (is_peer_up, readiness) = (peer_report.is_up, Readiness::default());
+    Ok(Cost { peer: peer.into(), is_peer_up, versions, bytes, rpo_seconds, links, steps, readiness })
 }
 
 fn link(l: &LinkReport) -> Link {
@@ -163,7 +208,8 @@ fn text(cost: &Cost) -> String {
     let head = ["RULE", "BUCKET", "STATE", "LAG", "NOT THERE", "STUCK"];
     let table = output::table(&head, cost.links.iter().map(row).collect());
     let steps: String = cost.steps.iter().zip(1..).map(|(step, n)| format!("{n}. {step}\n")).collect();
-    format!("{verdict}\n\n{table}\n\nTo switch to {}:\n{steps}Nothing was changed.\n", cost.peer)
+    let gaps: String = readiness_lines(&cost.readiness, &cost.peer).iter().map(|it| printable(it) + "\n").collect();
+    format!("{verdict}\n{gaps}\n{table}\n\nTo switch to {}:\n{steps}Nothing was changed.\n", cost.peer)
 }
 
 #[cfg(test)]

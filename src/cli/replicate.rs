@@ -1,118 +1,204 @@
-//! `isthmus replicate`: sends a bucket to a peer, and waits until the objects it has are there.
+//! `isthmus replicate`: sets up the replication of a bucket with a peer, and reads the result back from both sites.
+//!
+//! The running site does the work (`joining/replicate.rs`), and `joining/verdict.rs` decides what is reported.
 use super::RequestArgs;
 use super::invite::say_files;
 use super::output;
 use super::socket::{self, Method};
 use crate::exit;
 use crate::joining::requests::Replicated;
-use crate::report::{LinkReport, SiteReport};
+use crate::joining::terms::{Copyable, Terms, copyable};
+use crate::joining::verdict::{ReadBack, Verdict};
+use crate::words::printable;
+use clap::ArgGroup;
+use serde::Serialize;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-/// The peer makes the bucket, and both sites wait until their documents are in force.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Time between two looks at the link.
-const EVERY: Duration = Duration::from_millis(200);
-/// A link that does not begin within this time does not because something is wrong.
-const BEGIN_MAX: Duration = Duration::from_secs(20);
+/// The peer creates the bucket, and both sites wait until their resources are active.
+const TIMEOUT: Duration = Duration::from_secs(90);
+/// Time between two read-backs.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// A link may be blocked for this long while it starts or reconnects.
+const BLOCKED_MAX: Duration = Duration::from_secs(20);
 
-/// What to replicate, and where to.
+/// What to replicate, and with which peer.
 #[derive(clap::Args, Debug)]
+#[command(group = ArgGroup::new("direction").required(true), after_help = "\
+A peer creates a bucket that it does not have. If the bucket exists at both sites, run the command at both: the first one \
+prints the second.")]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
-    /// Bucket of this site.
+    /// Name of the bucket.
     #[arg(value_name = "BUCKET")]
     bucket: String,
-    /// Send it to this peer.
-    #[arg(long, value_name = "PEER", required_unless_present = "with", conflicts_with = "with")]
+    /// Send the bucket to this peer.
+    #[arg(long, value_name = "PEER", group = "direction")]
     to: Option<String>,
-    /// Replicate it with this peer, both ways: clients may write at both sites.
-    #[arg(long, value_name = "PEER")]
+    /// Receive the bucket from this peer.
+    #[arg(long, value_name = "PEER", group = "direction")]
+    from: Option<String>,
+    /// Replicate the bucket in both directions: clients may write at both sites.
+    #[arg(long, value_name = "PEER", group = "direction")]
     with: Option<String>,
-    /// Do not wait until the existing objects are there.
+    /// Also replicate permanent deletes of versions.
+    #[arg(long)]
+    version_deletes: bool,
+    /// Copy these bucket settings once: policy, lifecycle, cors, tags. Without a value, copy all four.
+    #[arg(long, value_name = "SETTINGS", num_args = 0.., require_equals = true, value_delimiter = ',', value_parser = copyable)]
+    copy_settings: Option<Vec<Copyable>>,
+    /// Do not wait until the existing objects are replicated.
     #[arg(long)]
     no_wait: bool,
 }
 
-/// Writes the rule and follows its link. Exit code: 0 everything is there, 1 something holds it up, 2 the site cannot be
-/// reached, 64 refused.
+impl Args {
+    fn peer(&self) -> &str {
+        self.to.as_ref().or(self.from.as_ref()).or(self.with.as_ref()).expect("clap asks for one of them")
+    }
+
+    fn terms(&self) -> Terms {
+        let copy = match self.copy_settings.as_deref() {
+            None => &[],
+            Some([]) => &Copyable::ALL[..],
+            Some(named) => named,
+        };
+        Terms {
+            send: self.from.is_none(),
+            receive: self.to.is_none(),
+            version_deletes: self.version_deletes,
+            copy: copy.iter().copied().collect(),
+        }
+    }
+}
+
+/// What the command prints as JSON or YAML.
+#[derive(Serialize)]
+struct Outcome<'a> {
+    #[serde(flatten)]
+    done: &'a Replicated,
+    /// REPLICATED, SENT, STARTED, WAITING, PARTIAL, HELD or UNKNOWN.
+    verdict: &'static str,
+    message: String,
+    notes: Vec<String>,
+}
+
+/// Runs the command. Exit code: 0 replicated, 1 partial, held or waiting for the peer's command, 2 the site cannot be reached,
+/// 64 refused.
 pub async fn run(args: &Args) -> u8 {
-    let peer = args.to.as_ref().or(args.with.as_ref()).expect("clap asks for one of them");
-    let both = if args.with.is_some() { "true" } else { "false" };
-    let path = socket::with_query("/replicate", &[("bucket", &args.bucket), ("peer", peer), ("both", both)]);
-    let done: Replicated = match socket::ask_within(&args.request.socket, Method::POST, &path, PATIENCE).await {
+    let (peer, terms) = (args.peer(), args.terms());
+    let flag = |is_set: bool| if is_set { "true" } else { "false" };
+    let query = [
+        ("bucket", args.bucket.as_str()),
+        // A process of an earlier version finds no `peer` and refuses, instead of sending the bucket.
+        (if terms.send { "peer" } else { "from" }, peer),
+        ("both", flag(args.with.is_some())),
+        ("version_deletes", flag(terms.version_deletes)),
+        ("copy_settings", &terms.copy_list()),
+    ];
+    let path = socket::with_query("/replicate", &query);
+    let done: Replicated = match socket::ask_within(&args.request.socket, Method::POST, &path, TIMEOUT).await {
         Ok(done) => done,
         Err(e) => return e.report(),
     };
     let is_data = args.request.output.is_data();
-    if is_data {
-        output::data(args.request.output, &done);
-    } else {
+    if !is_data {
         say_files("written here", &done.files);
         say_files(&format!("made at {peer}"), &done.there);
     }
-    if args.no_wait {
-        return exit::OK;
+    let ((word, code, message), notes) = match follow(args, &terms, !args.no_wait && done.run_at_peer.is_none()).await {
+        Ok((verdict, state)) => (summary(args, &done, verdict), state.notes(&terms)),
+        Err(why) => (("UNKNOWN", exit::UNKNOWN, format!("cannot read the result back: {why}")), Vec::new()),
+    };
+    if is_data {
+        output::data(args.request.output, &Outcome { done: &done, verdict: word, message, notes });
+        return code;
     }
-    match follow(args, &done.rule, peer).await {
-        Ok(()) => {
-            if !is_data {
-                say!("REPLICATED  {} is at {peer}, and what is written from now on goes there at once", args.bucket);
-            }
-            exit::OK
+    match word {
+        "HELD" | "UNKNOWN" => eprintln!("{word}  {}", printable(&message)),
+        _ => say!("{word}  {}", printable(&message)),
+    }
+    if let Some(command) = &done.run_at_peer {
+        say!("\n{command}\n");
+    }
+    for note in notes {
+        say!("{}", printable(&note));
+    }
+    code
+}
+
+/// The first word, the exit code and the rest of the verdict's line.
+fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u8, String) {
+    let (bucket, peer) = (&args.bucket, args.peer());
+    if done.run_at_peer.is_some() {
+        let why = done.peer_error.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
+        let message =
+            format!("this site accepts {bucket} from {peer}, but {peer} has not confirmed that it sends it{why}");
+        return ("WAITING", exit::DEGRADED, format!("{message}. Run this at {peer}:"));
+    }
+    match verdict {
+        Verdict::Partial(limits) => {
+            let limits = limits.join("; ");
+            (
+                "PARTIAL",
+                exit::DEGRADED,
+                format!("not all of {bucket} is replicated: {limits}. Edit that to replicate all of it"),
+            )
         }
-        Err(why) => {
-            eprintln!("HELD  {why}; the rule stays, and goes on by itself once that is mended");
-            exit::DEGRADED
+        Verdict::Copying { .. } | Verdict::Blocked(_) if args.no_wait => {
+            ("STARTED", exit::OK, "the command did not wait for the result; to follow it: isthmus status".into())
+        }
+        Verdict::Copying { versions, .. } => ("HELD", exit::DEGRADED, format!("{versions} versions are left")),
+        Verdict::Blocked(why) | Verdict::Parked(why) => {
+            ("HELD", exit::DEGRADED, format!("{why}; replication continues by itself once that is fixed"))
+        }
+        Verdict::Sent => {
+            let unread = "runs an older version, so the result could not be read back from it";
+            ("SENT", exit::OK, format!("{peer} has acknowledged every version of {bucket} from here, but it {unread}"))
+        }
+        Verdict::Replicated => {
+            let message = match (&args.to, &args.from) {
+                (Some(_), _) => format!("{bucket} is at {peer}, and new writes at this site go there"),
+                (_, Some(_)) => format!("{bucket} of {peer} is at this site, and new writes at {peer} come here"),
+                _ => format!("{bucket} is at both sites, and new writes at either site go to the other"),
+            };
+            ("REPLICATED", exit::OK, message)
         }
     }
 }
 
-/// Waits until the link has nothing left to send.
+/// Reads the state back, and with `waits` repeats that until the verdict is final.
 ///
 /// # Errors
-/// What holds it up.
-async fn follow(args: &Args, rule: &str, peer: &str) -> Result<(), String> {
-    let is_shown = std::io::stderr().is_terminal();
-    let since = Instant::now();
-    let end = |result| {
-        if is_shown {
+/// The local site does not answer.
+async fn follow(args: &Args, terms: &Terms, waits: bool) -> Result<(Verdict, ReadBack), String> {
+    let path = socket::with_query("/replicate", &[("bucket", &args.bucket), ("peer", args.peer())]);
+    let shows_progress = std::io::stderr().is_terminal();
+    let (mut since_here, mut since_there) = (None, None);
+    let mut unblocked_at = Instant::now();
+    loop {
+        let state = socket::ask_within::<ReadBack>(&args.request.socket, Method::GET, &path, TIMEOUT).await;
+        if shows_progress {
             eprint!("\r\x1b[K");
         }
-        result
-    };
-    loop {
-        let report: SiteReport = match socket::get(&args.request.socket, "/status").await {
-            Ok(report) => report,
-            Err(e) => return end(Err(format!("{e:#}"))),
-        };
-        let link = report.links.iter().find(|link| link.rule == rule && link.peer == peer);
-        match link {
-            Some(link) if is_drained(link) => return end(Ok(())),
-            Some(link) if link.parked_versions > 0 => {
-                return end(Err("some versions were refused: isthmus backlog --parked".into()));
-            }
-            _ if since.elapsed() < BEGIN_MAX => {}
-            None => return end(Err("the rule has no link: isthmus status".into())),
-            Some(link) => {
-                if let Some(held) = link.conditions.iter().find(|condition| condition.holds) {
-                    return end(Err(held.message.clone()));
-                }
-                if matches!(link.state.as_str(), "peer_down" | "suspended" | "blocked" | "braked") {
-                    return end(Err(format!("the link is {}: isthmus explain --peer {peer}", link.state)));
+        let state = state.map_err(|error| match error {
+            socket::Error::Refused(why) if why.is_empty() => "the running site is an older version; restart it".into(),
+            socket::Error::Refused(why) => why,
+            socket::Error::Unknown(error) => format!("{error:#}"),
+        })?;
+        let (here, there) = state.read_millis();
+        since_there = since_there.or(there);
+        match state.verdict(terms, (*since_here.get_or_insert(here), since_there)) {
+            Verdict::Copying { versions, bytes } if waits => {
+                unblocked_at = Instant::now();
+                if shows_progress {
+                    eprint!("{versions} versions left, {} (Ctrl-C does not stop replication)", output::bytes(bytes));
                 }
             }
+            Verdict::Blocked(_) if waits && unblocked_at.elapsed() < BLOCKED_MAX => {}
+            verdict => return Ok((verdict, state)),
         }
-        if is_shown && let Some(left) = link.and_then(|link| link.backlog_versions) {
-            let bytes = link.and_then(|link| link.backlog_bytes).unwrap_or(0);
-            eprint!("\r\x1b[K{left} versions left, {} (Ctrl-C: it goes on without you)", output::bytes(bytes));
-        }
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(INTERVAL).await;
     }
-}
-
-/// Whether everything that the link has to send is at the peer.
-fn is_drained(link: &LinkReport) -> bool {
-    link.is_pushed_here() && link.state == "live" && link.backlog_versions == Some(0) && link.existing_unread == Some(0)
 }

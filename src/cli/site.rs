@@ -63,6 +63,8 @@ pub struct Args {
 pub struct Prepared {
     /// Its configuration file.
     pub config: PathBuf,
+    /// The listeners of a new site, bound since their ports were chosen.
+    pub reserved: Vec<TcpListener>,
     /// Its folder, if it was named by that.
     dir: Option<PathBuf>,
 }
@@ -94,12 +96,13 @@ fn find_or_make(args: &Args, typed: &Typed) -> Result<Prepared, String> {
         if config.is_dir() {
             return Err(format!("{0} is a folder; type: isthmus site {0}", config.display()));
         }
-        return Ok(Prepared { config, dir: None });
+        return Ok(Prepared { config, reserved: Vec::new(), dir: None });
     };
     if dir.is_file() {
         return Err(format!("{0} is a file; type: isthmus site --config {0}", dir.display()));
     }
     let config = dir.join(CONFIGURATION);
+    let mut reserved = Vec::new();
     match setup::look(dir).map_err(|e| format!("{} cannot be read: {e}", dir.display()))? {
         Found::Site => again::check(args, dir, &config, typed)?,
         Found::Other(files) => {
@@ -111,9 +114,9 @@ fn find_or_make(args: &Args, typed: &Typed) -> Result<Prepared, String> {
                 dir.display()
             ));
         }
-        Found::Nothing => make(args, dir, &config, typed)?,
+        Found::Nothing => reserved = make(args, dir, &config, typed)?,
     }
-    Ok(Prepared { config, dir: Some(dir.clone()) })
+    Ok(Prepared { config, reserved, dir: Some(dir.clone()) })
 }
 
 /// The first of many names.
@@ -123,15 +126,17 @@ fn some(names: &[String]) -> String {
     format!("{}{more}", names[..names.len().min(SHOWN)].join(", "))
 }
 
-/// Makes the folder of a new site, after everything that may be wrong was looked at.
-fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> Result<(), String> {
+/// Makes the folder of a new site, after everything that may be wrong was looked at. Returns its listeners.
+fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> Result<Vec<TcpListener>, String> {
     let full = std::path::absolute(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
     if full.join("admin.sock").as_os_str().len() > SOCKET_CHARS_MAX && dir.is_absolute() {
         return Err(format!("the path {} is too long for a socket; name a folder nearer to the root", dir.display()));
     }
     let name = name(args, &full, typed)?;
     let drives = new_drives(args, &full)?;
-    let [s3_listen, peer_listen, admin_listen] = ports(args, typed)?;
+    let listeners = ports(args, typed)?;
+    let bound = |index: usize| listeners[index].local_addr().map_err(|e| e.to_string());
+    let (s3_listen, peer_listen, admin_listen) = (bound(0)?, bound(1)?, bound(2)?);
     let host = match &args.address {
         Some(host) => checked_host(host, typed)?,
         None if !s3_listen.ip().is_unspecified() => s3_listen.ip().to_string(),
@@ -154,7 +159,8 @@ fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> Result<(), Str
     if !problems.is_empty() {
         return Err(problems.iter().map(in_words_of_options).collect::<Vec<_>>().join("\n  "));
     }
-    new.write().map_err(|e| format!("{e:#}"))
+    new.write().map_err(|e| format!("{e:#}"))?;
+    Ok(listeners.into())
 }
 
 /// A problem of the configuration under the name of the option that it comes from.
@@ -244,7 +250,7 @@ fn given_drives(args: &Args) -> Result<Vec<PathBuf>, String> {
 
 /// Where a new site listens: for S3, for peers, and for people. That of S3 must be free, because clients are told it; the
 /// others take the next free port.
-fn ports(args: &Args, typed: &Typed) -> Result<[SocketAddr; 3], String> {
+fn ports(args: &Args, typed: &Typed) -> Result<[TcpListener; 3], String> {
     let s3 = match &args.listen {
         Some(text) => config::address::listen(text, S3_PORT).map_err(|e| format!("--listen: {e}"))?,
         None => SocketAddr::from(([0, 0, 0, 0], S3_PORT)),
@@ -273,9 +279,7 @@ fn ports(args: &Args, typed: &Typed) -> Result<[SocketAddr; 3], String> {
         let port = if s3.port() == 0 { 0 } else { port };
         free(ip, port).ok_or_else(|| format!("no port from {port} is free on {ip}; end a program that listens there"))
     };
-    let all = [held, other(s3.ip(), PEER_PORT)?, other(local, ADMIN_PORT)?];
-    let address = |listener: &TcpListener| listener.local_addr().map_err(|e| e.to_string());
-    Ok([address(&all[0])?, address(&all[1])?, address(&all[2])?])
+    Ok([held, other(s3.ip(), PEER_PORT)?, other(local, ADMIN_PORT)?])
 }
 
 /// A host name or IP address, without the port and scheme that people may add.

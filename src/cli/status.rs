@@ -1,16 +1,29 @@
 //! `isthmus status`: shows the verdict on a running process, with its peers, links, store and journal.
 //!
 //! `report/health.rs` decides the verdict; this file only lays out the report.
+mod access;
+
 use super::output::{self, Format};
 use super::socket;
 use crate::exit;
+use crate::joining::access::PeerAccess;
 use crate::report::verdict::{verdict, why};
 use crate::report::{
     ConsumerReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, LinkReport, PeerReport,
     SiteReport, StoreReport,
 };
+use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::Path;
+
+/// What the command prints as JSON or YAML.
+#[derive(Serialize)]
+struct Status<'a> {
+    #[serde(flatten)]
+    report: &'a SiteReport,
+    /// `None` if the process does not say.
+    peer_access: Option<Vec<PeerAccess>>,
+}
 
 /// Asks and prints. Exit code: 0 healthy, 1 degraded, 2 not known.
 pub async fn run(path: &Path, format: Format) -> u8 {
@@ -21,10 +34,12 @@ pub async fn run(path: &Path, format: Format) -> u8 {
             return exit::UNKNOWN;
         }
     };
-    match format {
-        format @ (Format::Json | Format::Yaml) => output::data(format, &report),
-        Format::Table => say_all!(text(&report)),
-        Format::Wide => say_all!(render(&report, true)),
+    let peer_access: Option<Vec<PeerAccess>> = socket::get(path, "/peer-access").await.ok();
+    if format.is_data() {
+        output::data(format, &Status { report: &report, peer_access });
+    } else {
+        let access = peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&peers));
+        say_all!(render(&report, format == Format::Wide) + &access);
     }
     if report.is_healthy() { exit::OK } else { exit::DEGRADED }
 }

@@ -1,6 +1,6 @@
 //! The documents that joining writes, as objects at an API server. The CAs of peers stand in one ConfigMap, since the controller
 //! may write no Secret.
-use super::documents::Documents;
+use super::documents::{Documents, Mode, RuleChange};
 use super::message::Introduction;
 use crate::document;
 use crate::rule::refs::Refs;
@@ -38,15 +38,48 @@ impl Documents for Objects {
         Ok(vec![format!("Peer/{site}"), format!("ConfigMap/{PEER_CAS}")])
     }
 
-    async fn add_grant(&self, peer: &str, bucket: &str) -> Result<String, String> {
-        self.cluster.push("Peer", peer, &["spec", "replicator", "inbound"], json!({"bucket": bucket})).await?;
+    async fn put_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String> {
+        let edit = |inbound: &mut Vec<Json>| {
+            if !inbound.iter().any(|entry| entry["bucket"] == bucket) {
+                inbound.push(json!({"bucket": bucket}));
+            }
+            for entry in inbound.iter_mut().filter(|entry| version_deletes && entry["bucket"] == bucket) {
+                entry["versionDeletes"] = "Enabled".into();
+            }
+        };
+        if mode == Mode::Apply {
+            self.cluster.edit_list("Peer", peer, &["spec", "replicator", "inbound"], edit).await?;
+        }
         Ok(format!("Peer/{peer}"))
     }
 
-    async fn add_rule(&self, site: &str, bucket: &str, peer: &str, both: bool) -> Result<(String, String), String> {
-        let name = format!("{bucket}-to-{peer}");
-        self.cluster.create("ReplicationRule", &parsed(&documents::rule(&name, site, bucket, peer, both))).await?;
-        Ok((name.clone(), format!("ReplicationRule/{name}")))
+    async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String> {
+        const KIND: &str = "ReplicationRule";
+        let all = self.cluster.specs(KIND).await?;
+        let name = match rule.existing {
+            Some(name) => name.to_owned(),
+            None => rule.free_name(|name| all.iter().any(|(taken, _)| taken == name)),
+        };
+        let destinations = all.iter().find(|(it, _)| *it == name).and_then(|(_, spec)| spec["destinations"].as_array());
+        if destinations.is_some_and(|all| all.len() > 1) {
+            return Err(format!(
+                "{KIND}/{name} also sends to other peers; set {} there, then try again",
+                rule.by_hand()
+            ));
+        }
+        let manifest = parsed(&rule.manifest(&name));
+        match (mode, rule.existing) {
+            (Mode::DryRun, _) => {}
+            (Mode::Apply, None) => self.cluster.create(KIND, &manifest).await?,
+            (Mode::Apply, Some(_)) => {
+                let mut patch = json!({"spec": {"mode": manifest["spec"]["mode"]}});
+                if rule.version_deletes {
+                    patch["spec"]["replicate"] = json!({"versionDeletes": "Enabled"});
+                }
+                self.cluster.merge(KIND, &name, &patch).await?;
+            }
+        }
+        Ok((name.clone(), format!("{KIND}/{name}")))
     }
 
     async fn check_removal(&self, peer: &str) -> Result<(), String> {
@@ -123,6 +156,15 @@ mod tests {
         assert_eq!(peer["tls"]["caRef"], json!({"kind": "ConfigMap", "name": PEER_CAS, "key": "ams.crt"}));
         let (rule, _) = objects.add_rule("local", "photos", "ams", true).await.unwrap();
         assert_eq!(mock.get("ReplicationRule", &rule)["spec"]["siteRef"]["name"], "local");
+
+        objects.put_grant("ams", "logs", true, Mode::Apply).await.unwrap();
+        let inbound = json!([{"bucket": "photos"}, {"bucket": "logs", "versionDeletes": "Enabled"}]);
+        assert_eq!(mock.get("Peer", "ams")["spec"]["replicator"]["inbound"], inbound);
+        let (site, bucket, peer) = ("local", "photos", "ams");
+        let edit = RuleChange { existing: Some(&rule), site, bucket, peer, active_active: true, version_deletes: true };
+        objects.put_rule(&edit, Mode::Apply).await.unwrap();
+        let spec = mock.get("ReplicationRule", &rule)["spec"].clone();
+        assert_eq!((&spec["replicate"]["versionDeletes"], &spec["bucket"]), (&"Enabled".into(), &"photos".into()));
 
         // A rule that sends elsewhere too is a person's to change.
         mock.put("ReplicationRule", "mesh", json!({"destinations": [{"peer": "ams"}, {"peer": "waw"}]}));

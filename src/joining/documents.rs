@@ -1,6 +1,54 @@
 //! Where the documents of a site are written when it joins others: a folder (`folder.rs`) or an API server (`cluster.rs`).
 use super::message::Introduction;
+use crate::setup::documents;
 use async_trait::async_trait;
+
+/// Whether a change is applied or only checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    DryRun,
+    Apply,
+}
+
+/// A rule that sends a whole bucket to one peer.
+#[derive(Clone, Copy, Debug)]
+pub struct RuleChange<'a> {
+    /// Name of the rule to edit; `None` adds one.
+    pub existing: Option<&'a str>,
+    /// Name of the Site.
+    pub site: &'a str,
+    pub bucket: &'a str,
+    pub peer: &'a str,
+    pub active_active: bool,
+    pub version_deletes: bool,
+}
+
+impl RuleChange<'_> {
+    /// The manifest of the rule.
+    pub fn manifest(&self, name: &str) -> String {
+        let rule = documents::rule(name, self.site, self.bucket, self.peer, self.active_active);
+        if self.version_deletes { rule + "  replicate: {versionDeletes: Enabled}\n" } else { rule }
+    }
+
+    /// The first name for a new rule that is not taken. Bucket `a-to-b` to `c` and bucket `a` to `b-to-c` want the same one.
+    pub fn free_name(&self, is_taken: impl Fn(&str) -> bool) -> String {
+        let name = format!("{}-to-{}", self.bucket, self.peer);
+        // A bucket name may have a hyphen beside a dot, and a resource name may not.
+        let name = if name.contains(".-") || name.contains("-.") { name.replace('.', "-") } else { name };
+        free_name(&name, is_taken)
+    }
+
+    /// What an operator must write into the rule if it cannot be edited.
+    pub fn by_hand(&self) -> &'static str {
+        if self.version_deletes { "replicate.versionDeletes: Enabled" } else { "mode: ActiveActive" }
+    }
+}
+
+/// `name`, or the first of `name-2`, `name-3` and so on that is not taken.
+pub fn free_name(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
+    let numbered = (2..u32::MAX).map(|number| format!("{name}-{number}"));
+    std::iter::once(name.to_owned()).chain(numbered).find(|name| !is_taken(name)).expect("few names are taken")
+}
 
 /// Writes documents about peers. Each answer names what was written, for people.
 #[async_trait]
@@ -9,12 +57,22 @@ pub trait Documents: Send + Sync {
     async fn check(&self) -> Result<(), String>;
     /// Writes the Peer document of a site, and its CA.
     async fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String>;
-    /// Adds a bucket to what a peer may write here.
-    async fn add_grant(&self, peer: &str, bucket: &str) -> Result<String, String>;
-    /// Writes a rule that sends a bucket to a peer; returns its name first.
-    async fn add_rule(&self, site: &str, bucket: &str, peer: &str, both: bool) -> Result<(String, String), String>;
+    /// Lets a peer write to a bucket here: adds an inbound entry, or enables `versionDeletes` in the existing one.
+    async fn put_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String>;
+    /// Adds or edits a rule; returns its name first. An edit that could harm what an operator wrote is refused.
+    async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String>;
     /// Checks that the documents of a peer can be removed whole.
     async fn check_removal(&self, peer: &str) -> Result<(), String>;
     /// Removes them.
     async fn remove_peer(&self, peer: &str) -> Result<Vec<String>, String>;
+
+    /// Adds a bucket to what a peer may write here.
+    async fn add_grant(&self, peer: &str, bucket: &str) -> Result<String, String> {
+        self.put_grant(peer, bucket, false, Mode::Apply).await
+    }
+    /// Writes a rule that sends a bucket to a peer; returns its name first.
+    async fn add_rule(&self, site: &str, bucket: &str, peer: &str, both: bool) -> Result<(String, String), String> {
+        let rule = RuleChange { existing: None, site, bucket, peer, active_active: both, version_deletes: false };
+        self.put_rule(&rule, Mode::Apply).await
+    }
 }

@@ -2,7 +2,7 @@
 //! what a person changed in it stays.
 mod grant;
 
-use super::documents::Documents;
+use super::documents::{Documents, Mode, RuleChange, free_name};
 use super::message::Introduction;
 use crate::certificate;
 use crate::document::{self, Node, Value};
@@ -40,11 +40,18 @@ impl Documents for Folder {
     async fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String> {
         self.told(Folder::add_peer(self, other))
     }
-    async fn add_grant(&self, peer: &str, bucket: &str) -> Result<String, String> {
-        self.told(Folder::add_grant(self, peer, bucket))
+    async fn put_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String> {
+        self.told(self.write_grant(peer, bucket, version_deletes, mode))
     }
-    async fn add_rule(&self, site: &str, bucket: &str, peer: &str, both: bool) -> Result<(String, String), String> {
-        self.told(Folder::add_rule(self, site, bucket, peer, both))
+    async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String> {
+        let (name, file) = match rule.existing {
+            Some(name) => (name.to_owned(), self.generated_rule(name, rule)?),
+            None => self.new_rule(rule)?,
+        };
+        if mode == Mode::Apply {
+            self.told(write(&file, &rule.manifest(&name)))?;
+        }
+        Ok((name, shown(&file)))
     }
     async fn check_removal(&self, peer: &str) -> Result<(), String> {
         Folder::check_removal(self, peer)
@@ -78,10 +85,12 @@ impl Folder {
     /// Writes the Peer document of a site and its CA; returns the files.
     fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String> {
         let site = &other.site;
-        let (ca, file) = (self.ca(site), self.rules.join(format!("peer-{site}.yaml")));
-        if file.exists() {
-            return Err(format!("{} is there already; remove it, then join again", file.display()));
+        if let Ok(place) = self.peer(site) {
+            return Err(format!("{} is there already; remove it, then join again", place.file.display()));
         }
+        // The rule for a bucket whose name begins with `peer` may have the usual file name.
+        let stem = free_name(&format!("peer-{site}"), |stem| self.file(stem).exists());
+        let (ca, file) = (self.ca(site), self.file(&stem));
         let peer = documents::Peer {
             site,
             endpoint: &other.endpoint,
@@ -98,32 +107,64 @@ impl Folder {
         self.refs.join("secrets").join(secret(site)).join("ca.crt")
     }
 
-    /// Adds a bucket to what a peer may write here; returns the file.
-    fn add_grant(&self, peer: &str, bucket: &str) -> Result<String, String> {
+    fn file(&self, stem: &str) -> PathBuf {
+        self.rules.join(format!("{stem}.yaml"))
+    }
+
+    /// Adds or widens an inbound entry; returns the file.
+    fn write_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String> {
         let place = self.peer(peer)?;
         let file = place.file.display();
         let text = read_text(&place.file).map_err(|e| format!("read {file}: {e}"))?;
-        let entry = grant::entry(bucket);
-        let added = grant::add(&text, peer, bucket);
-        let added = added
-            .ok_or_else(|| format!("{file}:{}: add `{entry}` to `inbound` by hand, then type it again", place.line))?;
-        write(&place.file, &added)?;
+        let entry = grant::entry(bucket, version_deletes);
+        let changed = grant::put(&text, peer, bucket, version_deletes).ok_or_else(|| {
+            format!(
+                "{file}:{}: cannot edit `inbound` safely; write `{entry}` there by hand, then try again",
+                place.line
+            )
+        })?;
+        if mode == Mode::Apply {
+            write(&place.file, &changed)?;
+        }
         Ok(shown(&place.file))
     }
 
-    /// Writes a rule that sends a bucket to a peer; returns its name and the file.
-    fn add_rule(&self, site: &str, bucket: &str, peer: &str, both: bool) -> Result<(String, String), String> {
-        let name = format!("{bucket}-to-{peer}");
-        let file = self.rules.join(format!("{name}.yaml"));
-        if file.exists() {
-            return Err(format!(
-                "{} is there already, but not in force; `isthmus check {}` says why",
-                file.display(),
-                self.rules.display()
-            ));
+    /// The name and file of a new rule.
+    fn new_rule(&self, rule: &RuleChange<'_>) -> Result<(String, PathBuf), String> {
+        let all = self.places()?;
+        let rules = || all.iter().filter(|place| place.node.text("kind") == Some("ReplicationRule"));
+        let is_same = |place: &&Place| {
+            sends_elsewhere(&place.node, rule.peer).is_some()
+                && place.node.get("spec").is_some_and(|spec| {
+                    spec.text("bucket") == Some(rule.bucket)
+                        && spec.get("siteRef").and_then(|site| site.text("name")) == Some(rule.site)
+                })
+        };
+        if let Some(place) = rules().find(is_same) {
+            let (file, directory) = (place.file.display(), self.rules.display());
+            return Err(format!("{file} has such a rule, but it is not active; `isthmus check {directory}` says why"));
         }
-        write(&file, &documents::rule(&name, site, bucket, peer, both))?;
-        Ok((name, shown(&file)))
+        let name = rule.free_name(|name| self.file(name).exists() || rules().any(|it| name_of(&it.node) == Some(name)));
+        let file = self.file(&name);
+        Ok((name, file))
+    }
+
+    /// The file of a rule, if it holds nothing but what this program generates, so that rewriting it loses nothing.
+    fn generated_rule(&self, name: &str, rule: &RuleChange<'_>) -> Result<PathBuf, String> {
+        let is_rule =
+            |place: &Place| place.node.text("kind") == Some("ReplicationRule") && name_of(&place.node) == Some(name);
+        let place = self.places()?.into_iter().find(is_rule);
+        let place = place.ok_or_else(|| format!("no file in {} has the rule {name}", self.rules.display()))?;
+        let is_generated = |(active_active, version_deletes)| {
+            let manifest = RuleChange { active_active, version_deletes, ..*rule }.manifest(name);
+            document::parse(&manifest).is_ok_and(|nodes| nodes[0].to_json() == place.node.to_json())
+        };
+        let is_alone = place.among == 1 && read_text(&place.file).is_ok_and(|text| !text.contains('#'));
+        if is_alone && [(false, false), (false, true), (true, false), (true, true)].into_iter().any(is_generated) {
+            return Ok(place.file);
+        }
+        let (file, line, setting) = (place.file.display(), place.line, rule.by_hand());
+        Err(format!("{file}:{line}: rule {name} was edited by hand; set {setting} there, then try again"))
     }
 
     /// Checks that the documents of a peer can be removed whole.
@@ -151,10 +192,12 @@ impl Folder {
 
     /// Removes the documents of a peer, after [`Folder::check_removal`]; returns the files.
     fn remove_peer(&self, peer: &str) -> Result<Vec<String>, String> {
-        let mut files: Vec<PathBuf> = self.naming(peer)?.into_iter().map(|place| place.file).collect();
+        let mut places = self.naming(peer)?;
+        // The Peer's file goes last, so that no rule ever names a peer that is not there.
+        let own_file = self.peer(peer)?.file;
+        places.sort_by_key(|place| place.file == own_file);
+        let mut files: Vec<PathBuf> = places.into_iter().map(|place| place.file).collect();
         files.dedup();
-        // Rules first: so none ever names a peer that is not there.
-        files.sort_by_key(|file| file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("peer-")));
         let ca = self.ca(peer);
         files.extend(ca.is_file().then(|| ca.clone()));
         for file in &files {
@@ -173,23 +216,31 @@ impl Folder {
 
     /// All documents that are the Peer of this name, or rules that send to it.
     fn naming(&self, peer: &str) -> Result<Vec<Place>, String> {
+        Ok(self.places()?.into_iter().filter(|place| sends_elsewhere(&place.node, peer).is_some()).collect())
+    }
+
+    /// All documents in the directory.
+    fn places(&self) -> Result<Vec<Place>, String> {
         let files = list(&self.rules).map_err(|e| format!("read {}: {e}", self.rules.display()))?;
         let mut found = Vec::new();
         for file in files {
             // A file that is no YAML names nobody; `status` shows it.
             let nodes = read_text(&file).ok().and_then(|text| document::parse(&text).ok()).unwrap_or_default();
             let among = nodes.len();
-            let naming = nodes.into_iter().filter(|node| sends_elsewhere(node, peer).is_some());
-            found.extend(naming.map(|node| Place { file: file.clone(), line: node.line, among, node }));
+            found.extend(nodes.into_iter().map(|node| Place { file: file.clone(), line: node.line, among, node }));
         }
         Ok(found)
     }
 }
 
+fn name_of(node: &Node) -> Option<&str> {
+    node.get("metadata")?.text("name")
+}
+
 /// Whether a document that concerns a peer concerns others too; `None`: it does not concern it.
 fn sends_elsewhere(node: &Node, peer: &str) -> Option<bool> {
     match node.text("kind")? {
-        "Peer" => (node.get("metadata")?.text("name")? == peer).then_some(false),
+        "Peer" => (name_of(node)? == peer).then_some(false),
         "ReplicationRule" => {
             let Value::List(to) = &node.get("spec")?.get("destinations")?.value else { return None };
             let count = to.iter().filter(|to| to.text("peer") == Some(peer)).count();

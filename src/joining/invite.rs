@@ -151,6 +151,7 @@ impl Joining {
                 self.documents.add_peer(&Introduction { endpoint: endpoint.clone(), ..other }).await?
             }
         };
+        self.in_force(|snapshot| snapshot.rules.peers.contains_key(&site)).await?;
         tracing::info!(site, endpoint, "A site joined.");
         let proof = proof(&invitation.secret, HOST, &visitor.channel);
         Ok(Answer::Welcome { proof, me, you_at: endpoint, files })

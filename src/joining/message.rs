@@ -1,9 +1,13 @@
 //! What two sites say to each other to become peers, to offer a bucket, and to part; and the checks of what came from
 //! outside. Pure.
+use super::side::Side;
+use super::terms::Terms;
+use super::verdict::Difference;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 use storage_engine::account::Made;
+use storage_engine::s3::provision::settings::{BucketSettings, Fingerprint};
 
 /// A site introduces itself: all that a Peer document needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +24,15 @@ pub struct Introduction {
     pub ca: String,
 }
 
+/// The command that a peer runs, and its bucket. Earlier versions neither send nor read it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Proposal {
+    /// From the asking site's point of view.
+    pub terms: Terms,
+    pub settings: BucketSettings,
+}
+
 /// What is asked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -29,9 +42,22 @@ pub enum Question {
     /// The inviting site calls back, to find out whether it can.
     Ring { proof: Vec<u8> },
     /// A peer wants to send a bucket here: to be made, with a grant to write.
-    Offer { bucket: String, object_lock: bool },
-    /// A peer that has granted the same wants the bucket sent back.
-    SendBack { bucket: String },
+    Offer {
+        bucket: String,
+        object_lock: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        proposal: Option<Proposal>,
+    },
+    /// A peer that has written its grant wants the bucket sent to it.
+    SendBack {
+        bucket: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        proposal: Option<Proposal>,
+    },
+    /// A peer wants this site's side of a bucket's replication.
+    Describe { bucket: String },
+    /// A peer wants to know which of its users, groups, policies and keys differ here.
+    Compare { salt: String, fingerprints: Vec<Fingerprint> },
     /// A peer wants the users that verbs made here, with their secrets.
     Users,
     /// A peer is leaving.
@@ -48,6 +74,12 @@ pub enum Answer {
     Here { proof: Vec<u8> },
     /// To `Users`.
     Users(Made),
+    /// To `Describe`; `None`: the bucket is not shared with the peer, or does not exist.
+    Described(Option<Box<Side>>),
+    /// To `Compare`: the position of each fingerprint that differs.
+    Compared(Vec<(usize, Difference)>),
+    /// To a proposal: the mirrored command must run at the answering site, whose Peer for the asking site has this name.
+    NeedsConsent { known_as: String },
     /// To everything else: what was written or made there.
     Done { files: Vec<String> },
     /// Why not, and what to do.
@@ -61,6 +93,11 @@ pub fn is_site(name: &str) -> bool {
         && name.bytes().all(|b| is_letter(b) || b == b'-')
         && !name.starts_with('-')
         && !name.ends_with('-')
+}
+
+/// Whether a text can be the name of a Peer resource.
+pub fn is_resource_name(name: &str) -> bool {
+    is_host(name) && name.starts_with(|c: char| c.is_ascii_alphanumeric()) && !name.contains([':', '[', ']'])
 }
 
 /// `host:port` with a host name or an IP address.

@@ -1,166 +1,122 @@
-//! Sending a bucket to a peer: the peer makes it and grants it, and a rule is written here; or parting from a peer.
-use super::message::{Answer, Question};
-use super::requests::{Left, Replicated};
-use super::{Joining, bytes, read};
-use crate::drill::is_canary;
-use crate::peer::visit;
-use crate::rule::PeerDoc;
-use crate::store::Error;
-use storage_engine::identity::{self, Identity};
+//! Answers a peer that runs `isthmus replicate`. `decide.rs` decides, and nothing is changed before all checks have passed.
+//!
+//! A command that sends asks with an Offer, which is answered with a bucket and a grant. A command that receives asks with a
+//! SendBack once its own grant is active, which is answered with a rule. Both are decided on the terms of the whole command.
+use super::Joining;
+use super::consent::AFTER_CREATION_MILLIS;
+use super::decide::{Decision, check_compatible, decide, to_copy, with_texts};
+use super::documents::Mode;
+use super::half::Half;
+use super::message::{Answer, Proposal};
+use super::side::Side;
+use super::terms::Terms;
+use storage_engine::s3::provision::settings::BucketSettings;
 
 impl Joining {
-    /// Asks a peer something, as this site.
-    pub(super) async fn ask(&self, peer: &PeerDoc, question: &Question) -> Result<Answer, String> {
-        let site = self.own()?;
-        let files = self.refs.towards(&site, peer).map_err(|e| e.to_string())?;
-        let identity = Identity::load(files).await.map_err(|e| e.to_string())?;
-        let mut settings = (*identity.configs().client).clone();
-        settings.alpn_protocols = vec![visit::ASK.into()];
-        let answer = visit::ask(&peer.endpoint, &peer.server_name, settings, |_| bytes(question)).await;
-        let (answer, host) = answer.map_err(|e| format!("{} does not answer at {}: {e}", peer.name, peer.endpoint))?;
-        let named = identity::subject_of(Some(&host.certificates)).map_err(|e| e.to_string())?;
-        if !peer.identities.contains(&named.uri) {
-            return Err(format!("who answers at {} is {}, not {}", peer.endpoint, named.uri, peer.name));
-        }
-        read(&answer, &peer.name)
+    /// Describes this site's side of a bucket, if a grant, a rule or a consent shares it with the peer.
+    pub(super) async fn describe(&self, peer: &str, bucket: &str) -> Result<Answer, String> {
+        let mut side = self.half(peer, bucket)?.read().await?;
+        let is_shared = side.grant.is_some() || !side.rules.is_empty() || side.consent.is_some();
+        let offered = side.consent.clone().filter(|consent| consent.send && !side.is_suspended).unwrap_or_default();
+        side.bucket = side.bucket.map(|settings| with_texts(&settings, &offered.copy));
+        Ok(Answer::Described(is_shared.then(|| Box::new(side))))
     }
 
-    /// Replicates a bucket to a peer, and with `both` back from there.
-    pub(super) async fn replicate(&self, bucket: &str, peer: &str, both: bool) -> Result<Replicated, String> {
-        let doc = self.peer(peer)?;
-        if let Some(rule) = self.rule_of(bucket, peer) {
-            return Ok(Replicated { rule, files: Vec::new(), there: Vec::new() });
+    /// Answers a peer that wants to send a bucket here. Earlier versions send no proposal.
+    pub(super) async fn take(
+        &self,
+        peer: &str,
+        bucket: &str,
+        object_lock: bool,
+        proposal: Option<Proposal>,
+    ) -> Result<Answer, String> {
+        let _turn = self.turn.lock().await;
+        let half = self.half(peer, bucket)?;
+        let is_older = proposal.is_none();
+        let settings = BucketSettings { object_lock, ..BucketSettings::default() };
+        let Proposal { terms, settings: theirs } = proposal.unwrap_or(Proposal { terms: Terms::default(), settings });
+        let wanted = Terms { receive: true, ..terms.mirrored() };
+        let (decision, here) = judge(&half, &wanted, Some(&theirs), half.peer.offers).await?;
+        match decision {
+            Decision::NeedsConsent => return needs_consent(&half, &wanted, is_older),
+            Decision::AlreadyAgreed => return Ok(Answer::Done { files: Vec::new() }),
+            Decision::Create | Decision::Consented => {}
         }
-        let own = match self.store.bucket(bucket).await {
-            Err(Error::NoSuchBucket(_)) => {
-                return Err(format!(
-                    "there is no bucket {bucket} here; make it first, for example: aws s3 mb s3://{bucket}"
-                ));
-            }
-            own => own.map_err(|e| e.to_string())?,
+        let copied = to_copy(&wanted.copy, &theirs, &here.bucket.clone().unwrap_or_default());
+        let source = with_texts(&theirs, &copied);
+        half.check(&here, &wanted, &source).await?;
+        let mut files = half.change_bucket(&here, &source, Mode::Apply).await?;
+        if decision == Decision::Create {
+            // An earlier version does not say in its Offer whether a SendBack follows.
+            let allowed = Terms { send: wanted.send || is_older, ..wanted.clone() };
+            half.record_consent(&half.read().await?, &allowed, AFTER_CREATION_MILLIS)?;
+        }
+        files.extend(half.change_grant(&here, &wanted, Mode::Apply).await?);
+        // This only switches the mode of an existing rule. A new rule must wait for the SendBack.
+        files.extend(half.change_rules(&here, &Terms { send: false, ..wanted.clone() }, Mode::Apply).await?);
+        let needs_send_back = match is_older {
+            true => here.consent.as_ref().is_none_or(|consent| consent.send),
+            false => wanted.send && !here.sends(wanted.version_deletes),
         };
-        self.documents.check().await?;
-        let Answer::Done { files: mut there } =
-            self.ask(&doc, &Question::Offer { bucket: bucket.into(), object_lock: own.object_lock }).await?
-        else {
-            return Err(format!("{peer} answers something else; upgrade the older site"));
-        };
-        let mut files = Vec::new();
-        if !own.versioned {
-            self.store.keep_versions(bucket, false).await.map_err(|e| e.to_string())?;
-            files.push(format!("versioning of bucket {bucket}"));
+        if !needs_send_back {
+            half.remove_consent()?;
         }
-        if both {
-            files.extend(self.grant(&doc.name, bucket).await?);
-            if let Answer::Done { files } = self.ask(&doc, &Question::SendBack { bucket: bucket.into() }).await? {
-                there.extend(files);
-            }
-        }
-        let (rule, file) = self.documents.add_rule(&self.site, bucket, peer, both).await?;
-        files.push(file);
-        self.in_force(|snapshot| snapshot.rules.rules.contains_key(&rule)).await?;
-        Ok(Replicated { rule, files, there })
-    }
-
-    /// The rule in force that sends a bucket to a peer.
-    fn rule_of(&self, bucket: &str, peer: &str) -> Option<String> {
-        let snapshot = self.rules.borrow();
-        let mut links = snapshot.rules.links_of(&self.site);
-        links.find(|(rule, to)| rule.bucket == bucket && to.peer == peer).map(|(rule, _)| rule.name.clone())
-    }
-
-    /// Lets a peer write into a bucket here; returns the files written, once that is in force.
-    async fn grant(&self, peer: &str, bucket: &str) -> Result<Vec<String>, String> {
-        let granted = |peers: &std::collections::BTreeMap<String, PeerDoc>| {
-            peers.get(peer).is_some_and(|doc| doc.inbound.iter().any(|grant| grant.bucket == bucket))
-        };
-        if granted(&self.rules.borrow().rules.peers) {
-            return Ok(Vec::new());
-        }
-        let file = self.documents.add_grant(peer, bucket).await?;
-        self.in_force(|snapshot| granted(&snapshot.rules.peers)).await?;
-        Ok(vec![file])
-    }
-
-    /// Takes the offer of a peer to send a bucket here.
-    pub(super) async fn take(&self, peer: &str, bucket: &str, object_lock: bool) -> Result<Answer, String> {
-        self.check_offers(peer)?;
-        if is_canary(bucket) {
-            return Err(format!("{bucket} is a bucket of drills"));
-        }
-        self.documents.check().await?;
-        let own = self.own()?.site_id;
-        let mut files = Vec::new();
-        match self.store.bucket(bucket).await {
-            Ok(there) if there.object_lock != object_lock => {
-                let word = |on: bool| if on { "has" } else { "lacks" };
-                return Err(format!(
-                    "bucket {bucket} {} object lock at {own} and {} it there; they must be alike, or a rule written by hand says replicate.objectLock: Disabled",
-                    word(there.object_lock),
-                    word(object_lock)
-                ));
-            }
-            Ok(there) if there.versioned => {}
-            Ok(_) => files.push(format!("versioning of bucket {bucket}")),
-            Err(Error::NoSuchBucket(_)) => files.push(format!("bucket {bucket}")),
-            Err(e) => return Err(e.to_string()),
-        }
-        if !files.is_empty() {
-            self.store.keep_versions(bucket, object_lock).await.map_err(|e| e.to_string())?;
-        }
-        files.extend(self.grant(peer, bucket).await?);
         Ok(Answer::Done { files })
     }
 
-    /// Sends a bucket back to a peer that sends it here.
-    pub(super) async fn send_back(&self, peer: &str, bucket: &str) -> Result<Answer, String> {
-        self.check_offers(peer)?;
-        if self.rule_of(bucket, peer).is_some() {
-            return Ok(Answer::Done { files: Vec::new() });
+    /// Answers a peer that wants this site to send a bucket to it. Earlier versions send no proposal.
+    pub(super) async fn send_back(
+        &self,
+        peer: &str,
+        bucket: &str,
+        proposal: Option<Proposal>,
+    ) -> Result<Answer, String> {
+        let _turn = self.turn.lock().await;
+        let half = self.half(peer, bucket)?;
+        // An earlier version asks for this only as the second half of `--with`.
+        let asked = proposal.as_ref().map_or(Terms { send: true, ..Terms::default() }, |it| it.terms.clone());
+        let wanted = Terms { send: true, ..asked.mirrored() };
+        let (decision, here) = judge(&half, &wanted, proposal.as_ref().map(|it| &it.settings), false).await?;
+        match decision {
+            Decision::NeedsConsent | Decision::Create => return needs_consent(&half, &wanted, proposal.is_none()),
+            Decision::AlreadyAgreed => return Ok(Answer::Done { files: Vec::new() }),
+            Decision::Consented => {}
         }
-        let (_, file) = self.documents.add_rule(&self.site, bucket, peer, true).await?;
-        Ok(Answer::Done { files: vec![file] })
+        let (sending, nothing) = (Terms { receive: false, ..wanted }, BucketSettings::default());
+        half.check(&here, &sending, &nothing).await?;
+        let mut files = half.change_bucket(&here, &nothing, Mode::Apply).await?;
+        files.extend(half.change_rules(&here, &sending, Mode::Apply).await?);
+        half.remove_consent()?;
+        Ok(Answer::Done { files })
     }
+}
 
-    fn check_offers(&self, peer: &str) -> Result<(), String> {
-        if self.peer(peer)?.offers {
-            return Ok(());
-        }
-        let own = self.own()?.site_id;
-        Err(format!(
-            "{own} takes no offers of {peer}: write `offers: Enabled` into its Peer document there, or make the bucket and its `inbound` entry there by hand"
-        ))
+/// Decides about a request. A peer without consent learns nothing about an existing bucket, not even its owner.
+async fn judge(
+    half: &Half<'_>,
+    wanted: &Terms,
+    theirs: Option<&BucketSettings>,
+    may_create: bool,
+) -> Result<(Decision, Side), String> {
+    half.check_active()?;
+    let here = half.read().await?;
+    let decision = decide(wanted, &here, theirs, may_create);
+    // A peer that may create buckets finds out anyway that this name is taken, so it is spared a command that would fail.
+    if decision != Decision::NeedsConsent || may_create {
+        half.check_not_reserved().await?;
     }
+    if let (Some(own), Some(theirs), true) = (&here.bucket, theirs, decision != Decision::NeedsConsent) {
+        check_compatible(half.bucket, [(&half.joining.own()?.site_id, own), (&half.peer.site_id, theirs)])?;
+    }
+    Ok((decision, here))
+}
 
-    /// Parts from a peer: its documents go, here and there. No object is deleted.
-    pub(super) async fn leave(&self, peer: &str) -> Result<Left, String> {
-        let doc = self.peer(peer)?;
-        self.documents.check_removal(peer).await?;
-        let there = match self.ask(&doc, &Question::Leave).await {
-            Ok(Answer::Done { files }) => Ok(files),
-            Ok(_) => Err("it answers something else".into()),
-            Err(why) => Err(why),
-        };
-        let (there, trouble) = there.map_or_else(|why: String| (Vec::new(), Some(why)), |files| (files, None));
-        Ok(Left {
-            peer: doc.site_id.clone(),
-            files: self.forget(&doc).await?,
-            there,
-            trouble,
-            own: self.own()?.site_id,
-        })
+/// The refusal that names the command to run at this site. An earlier version can only print a text.
+fn needs_consent(half: &Half<'_>, wanted: &Terms, is_older: bool) -> Result<Answer, String> {
+    let Half { joining, peer, bucket } = half;
+    if !is_older {
+        return Ok(Answer::NeedsConsent { known_as: peer.name.clone() });
     }
-
-    /// Parts from a peer that leaves.
-    pub(super) async fn let_go(&self, peer: &str) -> Result<Answer, String> {
-        self.check_offers(peer)?;
-        self.documents.check_removal(peer).await?;
-        Ok(Answer::Done { files: self.forget(&self.peer(peer)?).await? })
-    }
-
-    async fn forget(&self, doc: &PeerDoc) -> Result<Vec<String>, String> {
-        // An invitation that was used must not bring the peer back.
-        let _ = std::fs::remove_file(self.invitations.join(format!("{}.json", doc.site_id)));
-        self.documents.remove_peer(&doc.name).await
-    }
+    let (site, command) = (joining.own()?.site_id, wanted.command(bucket, &peer.name));
+    Err(format!("{site} has not shared bucket {bucket} in this way. Run this at {site}, then try again:\n\n{command}"))
 }

@@ -1,9 +1,10 @@
 //! The verbs that join sites, as requests on the local socket, and their answers. What is refused is a sentence, as 400.
-use super::Joining;
+use super::terms::{Terms, copyable};
+use super::{Joining, access};
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::post;
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -33,13 +34,19 @@ pub struct Joined {
 }
 
 /// The answer to `isthmus replicate`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Replicated {
-    /// Name of the rule.
+    /// Name of the rule; empty with `--from`.
     pub rule: String,
     /// What was written here, and made or written there.
     pub files: Vec<String>,
     pub there: Vec<String>,
+    /// The command that is left to run at the peer.
+    #[serde(default)]
+    pub run_at_peer: Option<String>,
+    /// Why the peer could not be asked to send the bucket, or refused for another reason than a missing command.
+    #[serde(default)]
+    pub peer_error: Option<String>,
 }
 
 /// The answer to `isthmus leave`.
@@ -65,6 +72,13 @@ struct JoiningQuery {
     peer: Option<String>,
     #[serde(default)]
     both: bool,
+    /// The peer of `replicate --from`.
+    from: Option<String>,
+    #[serde(default)]
+    version_deletes: bool,
+    /// Names of settings, separated by commas.
+    #[serde(default)]
+    copy_settings: String,
 }
 
 /// Routes of the verbs.
@@ -72,7 +86,9 @@ pub fn routes(joining: Arc<Joining>) -> Router {
     Router::new()
         .route("/invite", post(invite))
         .route("/join", post(join))
-        .route("/replicate", post(replicate))
+        .route("/replicate", post(replicate).get(read_back))
+        .route("/peer-access", get(peer_access))
+        .route("/readiness", get(readiness))
         .route("/leave", post(leave))
         .with_state(joining)
 }
@@ -93,8 +109,28 @@ async fn join(State(joining): State<Arc<Joining>>, Query(query): Query<JoiningQu
 }
 
 async fn replicate(State(joining): State<Arc<Joining>>, Query(query): Query<JoiningQuery>) -> Response {
-    let (bucket, peer) = (query.bucket.unwrap_or_default(), query.peer.unwrap_or_default());
-    answer(joining.replicate(&bucket, &peer, query.both).await)
+    let names = query.copy_settings.split(',').filter(|name| !name.is_empty());
+    let copy = match names.map(copyable).collect() {
+        Ok(copy) => copy,
+        Err(why) => return answer::<()>(Err(why)),
+    };
+    let (send, receive) = (query.from.is_none(), query.both || query.from.is_some());
+    let terms = Terms { send, receive, version_deletes: query.version_deletes, copy };
+    let (bucket, peer) = (query.bucket.unwrap_or_default(), query.from.or(query.peer).unwrap_or_default());
+    answer(joining.replicate(&bucket, &peer, &terms).await)
+}
+
+async fn read_back(State(joining): State<Arc<Joining>>, Query(query): Query<JoiningQuery>) -> Response {
+    answer(joining.read_back(&query.bucket.unwrap_or_default(), &query.peer.unwrap_or_default()).await)
+}
+
+async fn peer_access(State(joining): State<Arc<Joining>>) -> Response {
+    let consents = joining.consents().pending(joining.clock.now_millis());
+    answer(consents.map(|consents| access::of_peers(&joining.rules.borrow().rules, &joining.site, &consents)))
+}
+
+async fn readiness(State(joining): State<Arc<Joining>>, Query(query): Query<JoiningQuery>) -> Response {
+    answer(joining.readiness(&query.peer.unwrap_or_default()).await)
 }
 
 async fn leave(State(joining): State<Arc<Joining>>, Query(query): Query<JoiningQuery>) -> Response {

@@ -198,7 +198,9 @@ pub(super) async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> io::Result<()> {
     let channel = line.get_ref().1.export_keying_material(Channel::default(), EXPORTER, None);
     let channel = channel.map_err(io::Error::other)?;
-    let question = tokio::time::timeout(HANDSHAKE_MAX, read_message(&mut line, QUESTION_BYTES_MAX)).await??;
+    // The offer of a peer may carry the settings of a bucket.
+    let bytes_max = if peer.is_some() { MESSAGE_BYTES_MAX } else { QUESTION_BYTES_MAX };
+    let question = tokio::time::timeout(HANDSHAKE_MAX, read_message(&mut line, bytes_max)).await??;
     let answer = reception.answer(Visitor { from, peer, channel }, question).await;
     write_message(&mut line, &answer).await?;
     line.shutdown().await

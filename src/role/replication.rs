@@ -2,8 +2,8 @@
 //! listeners, links. Used by the roles `site` and `replicator`.
 use super::Failed;
 use super::Failed::{Configuration, Internal};
-use super::bind;
 use super::watching::Watching;
+use super::{bind, take_reserved};
 use crate::config;
 use crate::joining::{self, Folder, Joining};
 use crate::journal::{self, Journal};
@@ -21,7 +21,7 @@ use crate::report::OtherCertificates;
 use crate::rule::SiteDoc;
 use crate::rule::refs::Refs;
 use crate::rule::watch_folder::{self, LoadedFolder, Snapshot};
-use crate::store::{Administration, Cursor, Store};
+use crate::store::{Administration, Cursor, Provisioning, Store};
 use crate::telemetry::exported_spans::SpanMetrics;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::trace;
@@ -61,6 +61,7 @@ pub struct Bound {
     store_end: Option<Cursor>,
     /// Who may sign S3 requests at the store.
     accounts: Option<Arc<dyn Administration>>,
+    provisioning: Option<Arc<dyn Provisioning>>,
     peers: TcpListener,
     public: TcpListener,
     local: UnixListener,
@@ -111,14 +112,26 @@ impl Replication {
     /// # Errors
     /// An address is taken.
     pub async fn bind(self) -> anyhow::Result<Bound> {
-        let peers = bind(self.settings.peer_listen, "peers").await?;
-        let public = bind(self.settings.admin_listen, "admin").await?;
+        self.bind_reserved(Vec::new()).await
+    }
+
+    /// Like [`Replication::bind`], but uses those of `reserved` that are bound to the configured addresses.
+    pub(super) async fn bind_reserved(self, mut reserved: Vec<std::net::TcpListener>) -> anyhow::Result<Bound> {
+        let peers = match take_reserved(&mut reserved, self.settings.peer_listen) {
+            Some(listener) => listener,
+            None => bind(self.settings.peer_listen, "peers").await?,
+        };
+        let public = match take_reserved(&mut reserved, self.settings.admin_listen) {
+            Some(listener) => listener,
+            None => bind(self.settings.admin_listen, "admin").await?,
+        };
         let local = bind_socket(&self.settings.admin_socket)?;
         Ok(Bound {
             opened: self,
             other_certificates: Arc::new(Vec::new),
             store_end: None,
             accounts: None,
+            provisioning: None,
             peers,
             public,
             local,
@@ -146,6 +159,12 @@ impl Bound {
         self
     }
 
+    /// Lets `isthmus replicate` read the settings of the store's buckets and create buckets.
+    pub fn provisioning(mut self, provisioning: Arc<dyn Provisioning>) -> Self {
+        self.provisioning = Some(provisioning);
+        self
+    }
+
     /// Tells where the store ended before it was served to anybody.
     pub fn store_ended_at(mut self, end: Cursor) -> Self {
         self.store_end = Some(end);
@@ -163,7 +182,7 @@ impl Bound {
         ended: CancellationToken,
         neighbours: Arc<Neighbours>,
     ) {
-        let Bound { opened, other_certificates, store_end, accounts, peers, public, local } = self;
+        let Bound { opened, other_certificates, store_end, accounts, provisioning, peers, public, local } = self;
         let Replication { settings, site, refs, source, identity, journal } = opened;
         let counters = Arc::new(Counters::default());
         metrics.collect(crate::telemetry::peer_listener::PeerListenerMetrics(counters.clone()));
@@ -203,6 +222,7 @@ impl Bound {
         replicator.open_drills(settings.admin_socket.with_file_name("drills"));
         // Tells the watch of the folder that a document was written there.
         let written = Arc::new(Notify::new());
+        let reporting = replicator.clone();
         let joining = Arc::new(Joining {
             site: site.name.clone(),
             documents: match &source {
@@ -221,6 +241,9 @@ impl Bound {
             store: replicator.store().clone(),
             accounts: accounts.clone(),
             clock: clock.clone(),
+            provisioning,
+            report: Box::new(move || reporting.report()),
+            comparing: tokio::sync::Mutex::default(),
             expected: Mutex::default(),
             turn: tokio::sync::Mutex::default(),
         });

@@ -3,7 +3,7 @@
 use super::Failed;
 use super::Failed::{Configuration, Internal};
 use super::replication::Replication;
-use super::{attach_services, exit_code, print_problems, write_ports};
+use super::{attach_services, exit_code, print_problems, take_reserved, write_ports};
 use crate::config;
 use crate::replicator::read::neighbour::Neighbours;
 use crate::report::{OtherCertificate, OtherCertificates, Validity};
@@ -12,6 +12,7 @@ use crate::store::bundled::BundledStore;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::trace;
 use anyhow::{Context, anyhow};
+use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 use storage_engine::clock::{Clock, SystemClock};
@@ -23,8 +24,19 @@ use tokio_util::task::TaskTracker;
 /// Runs until a signal; returns the exit code. `new_store`: the drives may be empty although the site had a store.
 /// `listening` is called with the bound addresses once all are bound.
 pub async fn run(file: &Path, new_store: bool, listening: impl FnOnce(&serde_json::Value)) -> u8 {
+    run_on(file, new_store, Vec::new(), listening).await
+}
+
+/// Like [`run`], with listeners that were bound when the ports of a new site were chosen. They stay bound throughout, so that
+/// another site that starts at the same time cannot choose the same ports.
+pub async fn run_on(
+    file: &Path,
+    new_store: bool,
+    reserved: Vec<TcpListener>,
+    listening: impl FnOnce(&serde_json::Value),
+) -> u8 {
     match config::site(file) {
-        Ok(settings) => exit_code(serve(file, settings, new_store, listening).await),
+        Ok(settings) => exit_code(serve(file, settings, new_store, reserved, listening).await),
         Err(problems) => print_problems(&problems),
     }
 }
@@ -33,6 +45,7 @@ async fn serve(
     file: &Path,
     mut settings: config::Site,
     new_store: bool,
+    mut reserved: Vec<TcpListener>,
     listening: impl FnOnce(&serde_json::Value),
 ) -> Result<(), Failed> {
     let stop = shutdown::on_signal().context("listen for signals").map_err(Internal)?;
@@ -48,9 +61,12 @@ async fn serve(
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Site)));
     attach_services(&mut node, &settings.store).await.map_err(Configuration)?;
 
+    if let Some(listener) = take_reserved(&mut reserved, settings.store.s3_listen) {
+        node.use_s3_listener(listener);
+    }
     node.bind().await.map_err(|e| Configuration(e.into()))?;
     let site = replication.site.site_id.clone();
-    let replication = replication.bind().await.map_err(Configuration)?;
+    let replication = replication.bind_reserved(reserved).await.map_err(Configuration)?;
     let mut addresses = replication.addresses();
     addresses["s3"] = serde_json::json!(node.s3_addr());
     tracing::info!(site, %addresses, "Listening.");
@@ -63,7 +79,7 @@ async fn serve(
     metrics.collect(crate::telemetry::store::StoreMetrics::of(&node));
     let (tasks, store_stop) = (TaskTracker::new(), CancellationToken::new());
     let replication = replication.also_showing(store_certificates(&node)).store_ended_at(node.objects().end());
-    let replication = replication.administering(node.accounts());
+    let replication = replication.administering(node.accounts()).provisioning(node.provisioner());
     let bundled = Arc::new(BundledStore(node.objects()));
     let neighbours = Arc::new(Neighbours::default());
     bundled.0.set_neighbour(neighbours.clone());

@@ -3,6 +3,16 @@ use serde_json::json;
 
 const HEAD: &str = "apiVersion: replication.isthmus.dev/v1alpha1\nkind: ";
 
+/// A name as a YAML string. It is quoted if any YAML version could read it as something else, such as `123`, `1e3` or `no`.
+pub fn scalar(name: &str) -> String {
+    const KEYWORDS: [&str; 12] =
+        ["y", "n", "yes", "no", "on", "off", "true", "false", "null", "nan", "inf", "infinity"];
+    let is_plain = name.starts_with(|c: char| c.is_ascii_lowercase())
+        && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'.')
+        && !KEYWORDS.contains(&name);
+    if is_plain { name.into() } else { json!(name).to_string() }
+}
+
 /// The trust domain of a site with a CA of its own. It is a DNS name in its certificate too: so peers recognise the site
 /// at whatever address they reach it by.
 pub fn trust_domain(site: &str) -> String {
@@ -29,6 +39,8 @@ spec:
     apiEndpoint: https://127.0.0.1:9001   # used only where the store is a process of its own
     apiTlsSecretRef: {{name: own-tls}}
 ",
+        name = scalar(name),
+        trust_domain = scalar(trust_domain),
         endpoint = json!(endpoint),
     )
 }
@@ -52,20 +64,21 @@ pub fn peer(peer: &Peer<'_>) -> String {
     let Peer { site, endpoint, server_name, identity, secret } = peer;
     format!(
         "{HEAD}Peer
-metadata: {{name: {site}}}
+metadata: {{name: {name}}}
 spec:
   type: Replicator
   replicator:
-    siteID: {site}
+    siteID: {name}
     endpoint: {endpoint}
     tls:
       caRef: {{kind: Secret, name: {secret}}}
       serverName: {server_name}
       identities: [{identity}]
-    offers: Enabled   # `isthmus replicate` at {site} may make buckets here
+    offers: Enabled   # `isthmus replicate` at {site} may create new buckets here
     inbound: []   # what {site} may write here
 ",
         endpoint = json!(format!("https://{endpoint}")),
+        name = scalar(site),
         server_name = json!(server_name),
         identity = json!(identity),
     )
@@ -84,6 +97,9 @@ spec:
   destinations:
     - {{peer: {peer}}}
 ",
+        name = scalar(name),
+        site = scalar(site),
+        peer = scalar(peer),
         bucket = json!(bucket),
     )
 }

@@ -5,12 +5,14 @@ pub mod network;
 use super::{
     AccountAnswer, AccountRequest, Accounts, Administration, Applied, Backlog, Body, BucketDocument, BucketInfo,
     Client, ConsumerUsage, Cursor, DrillReply, DrillRequest, Error, FeedBatch, Interest, LifecycleAnswer,
-    LifecycleQuestion, PieceLayout, Pieces, Store, StoreHealth, Stretch,
+    LifecycleQuestion, PieceLayout, Pieces, ProvisionAnswer, ProvisionRequest, Provisioning, Store, StoreHealth,
+    Stretch,
 };
 use async_trait::async_trait;
 use std::ops::Range;
 use storage_engine::feed::delivery::{Destinations, Progress};
 use storage_engine::object::{Objects, Versioning};
+use storage_engine::s3::provision::Provisioner;
 use storage_engine::version::{Hlc, Version, VersionId};
 
 /// A store in this process, reached by function calls.
@@ -20,6 +22,13 @@ pub struct BundledStore(pub Objects);
 impl Administration for Accounts {
     async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
         self.carry_out(request).await
+    }
+}
+
+#[async_trait]
+impl Provisioning for Provisioner {
+    async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error> {
+        self.answer(request).await.map(Some)
     }
 }
 

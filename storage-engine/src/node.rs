@@ -197,7 +197,8 @@ impl StoreNode {
         let (objects, metrics) = (self.objects.clone(), self.metrics());
         let server = api::ApiServer::new(objects, identity, settings.clients.clone(), metrics, self.clock.clone())
             .with_s3_certificate(self.certificate.clone())
-            .with_accounts(self.accounts.clone());
+            .with_accounts(self.accounts.clone())
+            .with_provisioner(self.provisioner());
         self.api = Some(Api { server: Arc::new(server), listen: settings.listen, listener: None });
         Ok(())
     }
@@ -235,6 +236,10 @@ impl StoreNode {
     pub fn accounts(&self) -> Arc<Accounts> {
         self.accounts.clone()
     }
+    /// Describes and creates buckets, for a replicator in the same process.
+    pub fn provisioner(&self) -> Arc<s3::provision::Provisioner> {
+        self.gate.provisioner.clone()
+    }
     /// What this store counts.
     pub fn metrics(&self) -> Arc<Metrics> {
         self.objects.metrics().clone()
@@ -252,12 +257,19 @@ impl StoreNode {
         &self.drives
     }
 
+    /// Serves S3 on a listener that is already bound to the configured address.
+    pub fn use_s3_listener(&mut self, listener: TcpListener) {
+        self.listener = Some(listener);
+    }
+
     /// Binds the listeners. Clients can connect from now on; they are served once [`run`](Self::run) is called.
     ///
     /// # Errors
     /// An address is in use or not local; the error names it.
     pub async fn bind(&mut self) -> io::Result<()> {
-        self.listener = Some(bind("S3", self.listen).await?);
+        if self.listener.is_none() {
+            self.listener = Some(bind("S3", self.listen).await?);
+        }
         if let Some(api) = &mut self.api {
             api.listener = Some(bind("the private API", api.listen).await?);
         }

@@ -35,6 +35,7 @@ mod notification;
 mod pace;
 mod policy;
 mod preflight;
+pub mod provision;
 mod public;
 mod read;
 mod replication;
@@ -104,6 +105,8 @@ pub fn gate(
         ownership: settings.object_ownership,
         takes_keys_over_http: settings.customer_keys_over_http,
     };
+    let audit_bucket = settings.audit_bucket.as_ref().map(|bucket| bucket.name.clone());
+    let provisioner = Arc::new(provision::Provisioner { door: door.clone(), audit_bucket });
     let mut second = builder(door.clone(), &domains);
     second.set_auth(auth::Secrets::new(None, objects.clone()));
     second.set_access(Guard { is_second: true, ..guard.clone() });
@@ -113,7 +116,7 @@ pub fn gate(
     let detour = detour::Detour { second: second.build() };
     builder.set_route(sts::StsRoute { accounts, objects: objects.clone(), detour });
     let failures = Arc::new(failures::Failures::new(settings.limits.failed_logins_per_minute_max));
-    RequestGate { codec: builder.build(), region, domains, failures, audit, metrics, objects }
+    RequestGate { codec: builder.build(), region, domains, failures, audit, metrics, objects, provisioner }
 }
 
 /// A codec for the operations, without authentication yet.

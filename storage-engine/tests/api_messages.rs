@@ -18,6 +18,7 @@ use storage_engine::metrics::kept::KeptBytes;
 use storage_engine::object::{
     Applied, BucketDocument, ConsumerUsage, DocumentKind, Error, LifecycleQuestion, PieceLayout,
 };
+use storage_engine::s3::provision::settings::ProvisionRequest;
 use storage_engine::version::{Birth, Encryption, Hlc, Order, Origin, Stamp, Tags, Version, VersionId, VersionKind};
 use storage_engine::wire::Fields;
 
@@ -109,6 +110,7 @@ fn calls() -> Vec<ApiCall> {
                 overlap_millis: 3_600_000,
             },
         },
+        ApiCall::Provision { request: ProvisionRequest::Change(Box::default()) },
         ApiCall::Lifecycle { question: LifecycleQuestion { bucket: bucket.clone(), ..LifecycleQuestion::default() } },
         ApiCall::Backlog { bucket, cursor: None, interest: Interest::under("a/") },
     ]
@@ -212,6 +214,7 @@ fn answers() -> Vec<(&'static str, ApiAnswer)> {
                 ..StoreHealth::default()
             }),
         ),
+        ("provision", ApiAnswer::Provision(Box::default())),
         ("accounts", ApiAnswer::Accounts(AccountAnswer { key: Some(new_key()), ..AccountAnswer::default() })),
         ("lifecycle", ApiAnswer::Lifecycle(Box::default())),
         ("wanted", ApiAnswer::Wanted(Some(remote_read(Some(8..16))))),

@@ -1,26 +1,35 @@
 //! Adds a bucket to `inbound` in the text of a Peer document, and changes nothing else: neither comments nor order. Pure.
 use crate::document::{self, Node, Value};
+use crate::setup::documents::scalar;
 use serde_json::Value as Json;
 
 /// The entry of a bucket, as it is written.
-pub fn entry(bucket: &str) -> String {
-    format!("- {{bucket: {bucket}}}")
+pub fn entry(bucket: &str, version_deletes: bool) -> String {
+    let deletes = if version_deletes { ", versionDeletes: Enabled" } else { "" };
+    format!("- {{bucket: {}{deletes}}}", scalar(bucket))
 }
 
-/// The text with the entry; `None`: it is written in a way that this cannot change, and a person must.
-pub fn add(text: &str, peer: &str, bucket: &str) -> Option<String> {
+/// The text with the entry, which replaces a generated one for the same bucket; `None`: the text is written in a way that
+/// cannot be edited safely.
+pub fn put(text: &str, peer: &str, bucket: &str, version_deletes: bool) -> Option<String> {
     let before = document::parse(text).ok()?;
     let index = before.iter().position(|node| is_peer(node, peer))?;
     let replicator = before[index].get("spec")?.get("replicator")?;
     let mut lines: Vec<String> = text.lines().map(String::from).collect();
     let at = |line: u64| usize::try_from(line).ok()?.checked_sub(1);
-    let entry = entry(bucket);
+    let entry = entry(bucket, version_deletes);
+    let is_generated = |item: &Json| *item == serde_json::json!({"bucket": bucket});
     match replicator.get("inbound").map(|inbound| &inbound.value) {
         Some(Value::List(items)) if items.is_empty() => {
             let line = at(replicator.line_of("inbound"))?;
             let (indent, old) = (indent(&lines[line]).to_owned(), lines[line].clone());
             lines[line] = old.replacen(" []", "", 1);
             lines.insert(line + 1, format!("{indent}  {entry}"));
+        }
+        Some(Value::List(items)) if let Some(item) = items.iter().find(|item| is_generated(&item.to_json())) => {
+            let line = lines.get_mut(at(item.line)?)?;
+            let (start, end) = (line.find("- {")?, line.find('}')?);
+            line.replace_range(start..=end.max(start), &entry);
         }
         Some(Value::List(items)) => {
             let line = at(items[0].line)?;
@@ -40,7 +49,7 @@ pub fn add(text: &str, peer: &str, bucket: &str) -> Option<String> {
     let (mut old, mut new) = (json(&before), json(&after));
     // Without the entry it must be what it was.
     let taken = inbound(new.get_mut(index)?)?.extract_if(.., |item| item["bucket"] == bucket).count();
-    inbound(old.get_mut(index)?)?;
+    inbound(old.get_mut(index)?)?.retain(|item| !is_generated(item));
     (taken == 1 && old == new).then_some(added)
 }
 
@@ -61,6 +70,18 @@ fn indent(line: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn add(text: &str, peer: &str, bucket: &str) -> Option<String> {
+        put(text, peer, bucket, false)
+    }
+
+    #[test]
+    fn version_deletes_are_enabled_only_in_a_generated_entry() {
+        let enable = |entry: &str| put(&format!("{HEAD}    inbound:\n      {entry}\n"), "ams", "logs", true);
+        let enabled = enable("- {bucket: logs}  # ours").unwrap();
+        assert!(enabled.ends_with("inbound:\n      - {bucket: logs, versionDeletes: Enabled}  # ours\n"), "{enabled}");
+        assert_eq!(enable("- {bucket: logs, documents: Enabled}"), None);
+    }
 
     const HEAD: &str = "# mine\nkind: Peer\nmetadata: {name: ams}\nspec:\n  replicator:\n    siteID: ams   # theirs\n";
 
@@ -92,7 +113,7 @@ mod tests {
             format!("{HEAD}    inbound: [{{bucket: a}}]\n"),
             "kind: Peer\nmetadata: {name: ams}\nspec: {replicator: {siteID: ams}}\n".into(),
             format!("{HEAD}    inbound: none\n"),
-            format!("{HEAD}    inbound:\n      - {{bucket: logs}}\n"),
+            format!("{HEAD}    inbound:\n      - {{bucket: logs, prefix: a}}\n"),
             "not: [yaml".into(),
         ] {
             assert_eq!(add(&text, "ams", "logs"), None, "{text}");

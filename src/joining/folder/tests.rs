@@ -21,16 +21,16 @@ fn in_force(folder: &Folder) -> crate::rule::watch_folder::Snapshot {
     crate::rule::watch_folder::read(&folder.rules, None).snapshot
 }
 
-#[test]
-fn what_is_written_is_in_force_and_goes_whole() {
+#[tokio::test]
+async fn what_is_written_is_in_force_and_goes_whole() {
     let dir = tempfile::tempdir().unwrap();
     let folder = folder(dir.path());
     folder.check().unwrap();
     assert_eq!(folder.add_peer(&other()).unwrap().len(), 2);
     assert!(folder.add_peer(&other()).unwrap_err().contains("there already"));
-    folder.add_grant("ams", "photos").unwrap();
-    folder.add_grant("ams", "a.b").unwrap();
-    folder.add_rule("fra", "photos", "ams", true).unwrap();
+    folder.add_grant("ams", "photos").await.unwrap();
+    folder.add_grant("ams", "a.b").await.unwrap();
+    folder.add_rule("fra", "photos", "ams", true).await.unwrap();
 
     let snapshot = in_force(&folder);
     assert_eq!(snapshot.problems, []);
@@ -60,4 +60,50 @@ fn what_a_person_wrote_about_others_too_is_not_removed() {
     let why = folder.check_removal("ams").unwrap_err();
     assert!(why.contains("mesh.yaml:1"), "{why}");
     assert!(folder.check_removal("waw").unwrap_err().contains("no file"));
+}
+
+#[tokio::test]
+async fn every_legal_name_is_accepted_and_none_collides() {
+    let (long_site, long_bucket) = ("s".repeat(32), "b".repeat(63));
+    let sites = ["123", "true", "null", "1e3", "no", "0x1f", "y", "c", "b-to-c", "to-c", &long_site];
+    let buckets = ["123", "null", "1e3", "1.5", "0x1f", "aaa", "aaa-to-b", "peer", "a.-b", "a--b", &long_bucket];
+    let dir = tempfile::tempdir().unwrap();
+    let folder = folder(dir.path());
+    folder.check().unwrap();
+    let mut count = 0;
+    for site in sites {
+        let identity = format!("spiffe://{site}.isthmus.internal/site/{site}/replicator");
+        folder.add_peer(&Introduction { site: site.into(), identity, ..other() }).unwrap();
+        for bucket in buckets.iter().filter(|bucket| site.ends_with('c') || **bucket == long_bucket) {
+            folder.add_grant(site, bucket).await.unwrap();
+            folder.add_rule("007", bucket, site, false).await.unwrap();
+            count += 1;
+        }
+    }
+    let site = documents::site("007", &documents::trust_domain("007"), "https://10.0.0.4:8443");
+    std::fs::write(folder.rules.join("site.yaml"), site).unwrap();
+    let snapshot = crate::rule::watch_folder::read(&folder.rules, None).snapshot;
+    assert_eq!(snapshot.problems, []);
+    let grants: usize = snapshot.rules.peers.values().map(|peer| peer.inbound.len()).sum();
+    assert_eq!((snapshot.rules.peers.len(), snapshot.rules.rules.len(), grants), (sites.len(), count, count));
+}
+
+#[tokio::test]
+async fn only_a_generated_rule_is_edited() {
+    let dir = tempfile::tempdir().unwrap();
+    let folder = folder(dir.path());
+    folder.check().unwrap();
+    folder.add_peer(&other()).unwrap();
+    let (name, file) = folder.add_rule("fra", "photos", "ams", false).await.unwrap();
+    let (site, bucket, peer) = ("fra", "photos", "ams");
+    let change = RuleChange { existing: Some(&name), site, bucket, peer, active_active: true, version_deletes: true };
+    let generated = std::fs::read_to_string(&file).unwrap();
+    for addition in ["# ours\n", "  recoveryPointObjective: 5m\n"] {
+        std::fs::write(&file, generated.clone() + addition).unwrap();
+        assert!(folder.put_rule(&change, Mode::Apply).await.unwrap_err().contains("versionDeletes: Enabled"));
+    }
+    std::fs::write(&file, generated).unwrap();
+    folder.put_rule(&change, Mode::Apply).await.unwrap();
+    let rule = &in_force(&folder).rules.rules[&name];
+    assert!(rule.active_active && rule.replicate.version_deletes);
 }

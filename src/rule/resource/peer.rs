@@ -86,7 +86,8 @@ pub struct ReplicatorPeer {
     /// Whether the other site may inject a drill's fault here.
     #[serde(default = "off")]
     pub drills: Switch,
-    /// Whether `isthmus replicate` at the other site may create buckets here and add them to inbound.
+    /// Whether `isthmus replicate` at the other site may create new buckets here, with their inbound entries. An existing
+    /// bucket is shared only by a command or resource at this site.
     #[serde(default = "off")]
     pub offers: Switch,
     /// Whether the other site may fetch the users, groups and policies that verbs made here, with their secret keys.

@@ -51,17 +51,39 @@ impl Cluster {
     /// # Errors
     /// The server refuses it, for example because the document was changed at the same time.
     pub async fn push(&self, kind: &str, name: &str, path: &[&str], entry: Json) -> Result<(), String> {
+        self.edit_list(kind, name, path, |list| list.push(entry)).await
+    }
+
+    /// Edits the list at `path` of a resource.
+    ///
+    /// # Errors
+    /// As [`Cluster::push`].
+    pub async fn edit_list(
+        &self,
+        kind: &str,
+        name: &str,
+        path: &[&str],
+        edit: impl FnOnce(&mut Vec<Json>),
+    ) -> Result<(), String> {
         let object = self.api(kind).get(name).await.map_err(said)?;
         let pointer: String = path.iter().map(|part| format!("/{part}")).collect();
         let mut list = object.data.pointer(&pointer).and_then(Json::as_array).cloned().unwrap_or_default();
-        list.push(entry);
+        edit(&mut list);
         let mut patch = json!(list);
         for part in path.iter().rev() {
             patch = json!({ *part: patch });
         }
         // The server refuses it if the list is not the one that was read.
         patch["metadata"] = json!({"resourceVersion": object.metadata.resource_version});
-        self.api(kind).patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await.map(drop).map_err(said)
+        self.merge(kind, name, &patch).await
+    }
+
+    /// Applies a JSON merge patch to a resource.
+    ///
+    /// # Errors
+    /// The server refuses it.
+    pub async fn merge(&self, kind: &str, name: &str, patch: &Json) -> Result<(), String> {
+        self.api(kind).patch(name, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop).map_err(said)
     }
 
     /// Deletes a document; one that is gone is fine.

@@ -10,7 +10,7 @@ mod readers;
 use crate::store::{
     AccountAnswer, AccountRequest, Administration, Applied, Backlog, Body, BucketDocument, BucketInfo, Client,
     ConsumerUsage, Cursor, DrillReply, DrillRequest, Error, FeedBatch, Interest, LifecycleAnswer, LifecycleQuestion,
-    Pieces, Readers, Store, StoreHealth, Stretch,
+    Pieces, ProvisionAnswer, ProvisionRequest, Provisioning, Readers, Store, StoreHealth, Stretch,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -183,6 +183,19 @@ impl Administration for NetworkStore {
         match self.ask_with_body(ApiCall::Accounts { request }, stream::empty().boxed()).await? {
             ApiAnswer::Accounts(answer) => Ok(answer),
             other => Err(unexpected(&other)),
+        }
+    }
+}
+
+#[async_trait]
+impl Provisioning for NetworkStore {
+    async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error> {
+        // Sent only once: a repeated request would find the bucket that the first one created.
+        match self.ask_with_body(ApiCall::Provision { request }, stream::empty().boxed()).await {
+            Ok(ApiAnswer::Provision(answer)) => Ok(Some(*answer)),
+            Ok(other) => Err(unexpected(&other)),
+            Err(Error::Invalid(why)) if why.contains("Provision is no operation of this store") => Ok(None),
+            Err(error) => Err(error),
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::account::{AccountAnswer, AccountRequest};
 use crate::feed::delivery::{Destinations, Progress};
 use crate::feed::{Backlog, Cursor, Interest};
 use crate::object::{Applied, BucketDocument, ConsumerUsage, DocumentKind, LifecycleAnswer, LifecycleQuestion};
+use crate::s3::provision::settings::{ProvisionAnswer, ProvisionRequest};
 use crate::version::{Hlc, Origin, Stamp, Version, VersionId};
 use crate::wire::Fields;
 pub use error::{error_from_bytes, error_to_bytes, status_of};
@@ -147,6 +148,10 @@ pub enum ApiCall {
         is_incomplete: bool,
         wait_millis: u64,
     },
+    /// Describes, creates or changes a bucket.
+    Provision {
+        request: ProvisionRequest,
+    },
     /// Shows or changes who may sign S3 requests.
     Accounts {
         request: AccountRequest,
@@ -214,6 +219,7 @@ pub enum ApiAnswer {
     /// A read for the replicator to answer; `None`: none came in time.
     Wanted(Option<RemoteRead>),
     Health(StoreHealth),
+    Provision(Box<ProvisionAnswer>),
     Consumers(Vec<ConsumerUsage>),
     Accounts(AccountAnswer),
     Lifecycle(Box<LifecycleAnswer>),
@@ -260,6 +266,7 @@ impl ApiCall {
             ApiCall::Scratch { .. } => "Scratch",
             ApiCall::Piece { request, .. } => request.operation(),
             ApiCall::Wanted { .. } => "Wanted",
+            ApiCall::Provision { .. } => "Provision",
             ApiCall::Accounts { .. } => "Accounts",
             ApiCall::Lifecycle { .. } => "Lifecycle",
             ApiCall::Lend { .. } => "Lend",

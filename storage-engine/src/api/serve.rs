@@ -17,6 +17,7 @@ use crate::identity::{self, Identity, ServerCertificate};
 use crate::listen::{ACCEPT_PAUSE, DRAIN_MAX, HANDSHAKE_MAX, propagate_panic};
 use crate::metrics::Metrics;
 use crate::object::{Applied, Body, Error, Objects};
+use crate::s3::provision::Provisioner;
 use answer::{HttpAnswer, Payload, RequestOutcome, follow, listed, respond};
 use futures::StreamExt;
 use futures::stream;
@@ -78,6 +79,7 @@ pub struct ApiServer {
     s3: Option<Arc<ServerCertificate>>,
     /// Changed by the verbs of people.
     accounts: Option<Arc<Accounts>>,
+    provisioner: Option<Arc<Provisioner>>,
     clients: BTreeSet<String>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
@@ -101,6 +103,7 @@ impl ApiServer {
             identity,
             s3: None,
             accounts: None,
+            provisioner: None,
             clients: clients.into_iter().collect(),
             metrics,
             clock,
@@ -116,6 +119,12 @@ impl ApiServer {
     /// Also lets callers change who may sign S3 requests.
     pub fn with_accounts(mut self, accounts: Arc<Accounts>) -> Self {
         self.accounts = Some(accounts);
+        self
+    }
+
+    /// Also lets callers describe and create buckets.
+    pub fn with_provisioner(mut self, provisioner: Arc<Provisioner>) -> Self {
+        self.provisioner = Some(provisioner);
         self
     }
 
@@ -339,6 +348,10 @@ impl ApiServer {
             ApiCall::Accounts { request } => match &self.accounts {
                 Some(accounts) => ApiAnswer::Accounts(accounts.carry_out(request).await?),
                 None => return Err(Error::Invalid("this store has no accounts".into())),
+            },
+            ApiCall::Provision { request } => match &self.provisioner {
+                Some(provisioner) => ApiAnswer::Provision(Box::new(provisioner.answer(request).await?)),
+                None => return Err(Error::Invalid("Provision is no operation of this store".into())),
             },
             ApiCall::Lifecycle { question } => ApiAnswer::Lifecycle(Box::new(objects.lifecycle(&question).await?)),
             ApiCall::Lend { number, found } => {

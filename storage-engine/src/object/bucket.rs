@@ -34,7 +34,7 @@ impl Objects {
     /// # Errors
     /// [`Error::InvalidBucketName`], [`Error::BucketExists`], [`Error::Unavailable`] (it may exist later).
     pub async fn create_bucket(&self, name: &str, versioning: Versioning) -> Result<Bucket, Error> {
-        self.make_bucket(name, versioning, None, None).await
+        self.make_bucket(name, versioning, None, None, None).await
     }
 
     /// Creates a bucket with versioning and object lock on.
@@ -42,7 +42,7 @@ impl Objects {
     /// # Errors
     /// As [`Objects::create_bucket`].
     pub async fn create_locked_bucket(&self, name: &str) -> Result<Bucket, Error> {
-        self.make_bucket(name, Versioning::Enabled, Some(BucketLock::default()), None).await
+        self.make_bucket(name, Versioning::Enabled, Some(BucketLock::default()), None, None).await
     }
 
     /// Creates a bucket that belongs to a user, as clients do: with object lock or without versioning.
@@ -54,15 +54,17 @@ impl Objects {
             true => (Versioning::Enabled, Some(BucketLock::default())),
             false => (Versioning::Unversioned, None),
         };
-        self.make_bucket(name, versioning, lock, Some(owner.to_owned())).await
+        self.make_bucket(name, versioning, lock, Some(owner.to_owned()), None).await
     }
 
-    async fn make_bucket(
+    /// Creates a bucket with all of these settings in one write. The caller has validated them.
+    pub(crate) async fn make_bucket(
         &self,
         name: &str,
         versioning: Versioning,
         lock: Option<BucketLock>,
         owner: Option<String>,
+        encryption: Option<DefaultEncryption>,
     ) -> Result<Bucket, Error> {
         name::check(name)?;
         let created_millis = self.0.clock.now_millis();
@@ -73,7 +75,7 @@ impl Objects {
             versioning,
             lock,
             quota: Quota::default(),
-            encryption: None,
+            encryption,
             owner,
             created_millis,
             is_only_here: true,

@@ -33,6 +33,8 @@ use tokio::time::{Instant, sleep};
 #[derive(Clone)]
 pub struct RequestGate {
     pub(super) codec: S3Service,
+    /// Shares its cache of bucket policies with `codec`.
+    pub(crate) provisioner: Arc<super::provision::Provisioner>,
     pub(super) region: Arc<str>,
     pub(super) domains: Domains,
     pub(super) failures: Arc<Failures>,

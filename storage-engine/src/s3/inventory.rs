@@ -53,6 +53,11 @@ impl Inventory {
     }
 }
 
+/// The destination buckets of the inventories in a bucket's stored configuration.
+pub(super) fn destinations(text: Option<&str>) -> Vec<String> {
+    named::read::<Inventory>(text).into_values().map(|inventory| inventory.destination).collect()
+}
+
 pub async fn get(
     door: &FrontDoor,
     request: S3Request<dto::GetBucketInventoryConfigurationInput>,

@@ -36,16 +36,21 @@ pub async fn set(
 ) -> S3Result<S3Response<PutBucketLifecycleConfigurationOutput>> {
     let input = request.input;
     let mut asked = input.lifecycle_configuration.ok_or_else(malformed)?;
-    check(&asked)?;
-    asked.rules.iter().try_for_each(check_filter)?;
-    let rules = Lifecycle::of(asked.clone()).map_err(Error::Invalid);
-    rules.and_then(|rules| door.objects.check_tiers(&rules)).map_err(|e| door.fail(e))?;
+    check_new(door, &asked)?;
     for rule in asked.rules.iter_mut().filter(|rule| rule.id.as_ref().is_none_or(String::is_empty)) {
         rule.id = Some(entropy::id().as_simple().to_string());
     }
     let done = door.objects.set_bucket_document(&input.bucket, DocumentKind::Lifecycle, Some(to_xml(&asked)?)).await;
     done.map_err(|e| door.fail(e))?;
     Ok(S3Response::new(PutBucketLifecycleConfigurationOutput::default()))
+}
+
+/// Validates a configuration that is about to be set in this store.
+pub(super) fn check_new(door: &FrontDoor, asked: &BucketLifecycleConfiguration) -> S3Result<()> {
+    check(asked)?;
+    asked.rules.iter().try_for_each(check_filter)?;
+    let rules = Lifecycle::of(asked.clone()).map_err(Error::Invalid);
+    rules.and_then(|rules| door.objects.check_tiers(&rules)).map_err(|e| door.fail(e))
 }
 
 pub async fn clear(

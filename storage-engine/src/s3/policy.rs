@@ -56,7 +56,7 @@ pub async fn clear(
 }
 
 /// Checks a policy. Returns whether it lets strangers in.
-fn check(text: &str, bucket: &str, users: &Users) -> S3Result<bool> {
+pub(super) fn check(text: &str, bucket: &str, users: &Users) -> S3Result<bool> {
     if text.len() > POLICY_BYTES_MAX {
         return Err(malformed("Policies must not be larger than 20 KiB."));
     }

@@ -152,6 +152,10 @@ impl ApiReply {
                 f.put(tag::CONSUMERS, &consumers.iter().map(consumer_row).collect::<Vec<_>>());
                 17
             }
+            ApiAnswer::Provision(answer) => {
+                tag::put_json(&mut f, answer);
+                30
+            }
             ApiAnswer::Accounts(answer) => {
                 tag::put_json(&mut f, answer);
                 20
@@ -246,6 +250,7 @@ impl ApiReply {
                 let rows: Vec<ConsumerRow> = f.need(tag::CONSUMERS)?;
                 ApiAnswer::Consumers(rows.into_iter().map(consumer).collect())
             }
+            30 => ApiAnswer::Provision(Box::new(tag::take_json(&mut f)?)),
             20 => ApiAnswer::Accounts(tag::take_json(&mut f)?),
             21 => ApiAnswer::Lifecycle(Box::new(tag::take_json(&mut f)?)),
             other => return Err(wire::Error::Malformed(format!("answer {other} is unknown"))),

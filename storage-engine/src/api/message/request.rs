@@ -109,6 +109,7 @@ impl ApiRequest {
                 f.put(tag::WAIT_MILLIS, wait_millis);
                 f.put_some(tag::INCOMPLETE, &is_incomplete.then_some(true));
             }
+            ApiCall::Provision { request } => tag::put_json(&mut f, request),
             ApiCall::Accounts { request } => tag::put_json(&mut f, request),
             ApiCall::Lifecycle { question } => tag::put_json(&mut f, question),
             ApiCall::Lend { number, found } => {
@@ -216,6 +217,7 @@ impl ApiRequest {
                 is_incomplete: f.take(tag::INCOMPLETE)?.unwrap_or_default(),
                 wait_millis: f.need(tag::WAIT_MILLIS)?,
             },
+            "Provision" => ApiCall::Provision { request: tag::take_json(&mut f)? },
             "Accounts" => ApiCall::Accounts { request: tag::take_json(&mut f)? },
             "Lifecycle" => ApiCall::Lifecycle { question: tag::take_json(&mut f)? },
             "Lend" => ApiCall::Lend { number: f.need(tag::QUESTION)?, found: RemoteAnswer::take(&mut f)? },

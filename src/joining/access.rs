@@ -1,0 +1,93 @@
+//! What each peer may read and write at this site, for `isthmus status`. Pure.
+use super::consent::Consent;
+use crate::rule::{Grant, PeerDoc, RuleSet};
+use serde::{Deserialize, Serialize};
+
+/// What one peer may do at this site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PeerAccess {
+    pub peer: String,
+    /// Nothing below applies while the Peer or the Site is suspended.
+    pub is_suspended: bool,
+    /// Its inbound grants.
+    pub writes: Vec<Writable>,
+    /// What rules send to it, and the keys that it may write.
+    pub reads: Vec<Readable>,
+    /// It may fetch the users that were created with the CLI, with their secret keys.
+    pub reads_users: bool,
+    /// The users that were created at the peer can sign requests here.
+    pub provides_users: bool,
+    pub creates_buckets: bool,
+    pub runs_drills: bool,
+    pub consents: Vec<PendingConsent>,
+}
+
+/// An inbound grant.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Writable {
+    pub bucket: String,
+    pub prefix: String,
+    pub deletes: bool,
+    pub version_deletes: bool,
+    /// It may set lifecycle, tags and CORS.
+    pub documents: bool,
+}
+
+/// Keys that a peer may read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Readable {
+    pub bucket: String,
+    pub prefix: String,
+}
+
+/// A command that waits for the mirrored one at the peer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PendingConsent {
+    pub bucket: String,
+    /// The command that the peer may run to complete it.
+    pub command: String,
+    /// Unix milliseconds.
+    pub until_millis: u64,
+}
+
+/// The access of every peer of the Site named `site`.
+pub fn of_peers(rules: &RuleSet, site: &str, consents: &[Consent]) -> Vec<PeerAccess> {
+    let Some(own) = rules.sites.get(site) else { return Vec::new() };
+    let access = |peer: &PeerDoc| {
+        let sent = rules.links_of(site).filter(|(_, to)| to.peer == peer.name);
+        let sent = sent.map(|(rule, _)| (&rule.bucket, &rule.filter.prefix));
+        let keys = sent.chain(peer.inbound.iter().map(|grant| (&grant.bucket, &grant.prefix)));
+        let mut reads: Vec<_> =
+            keys.map(|(bucket, prefix)| Readable { bucket: bucket.clone(), prefix: prefix.clone() }).collect();
+        reads.sort();
+        reads.dedup_by(|later, earlier| later.bucket == earlier.bucket && later.prefix.starts_with(&earlier.prefix));
+        let pending = |consent: &Consent| PendingConsent {
+            bucket: consent.bucket.clone(),
+            command: consent.terms.mirrored().command(&consent.bucket, &own.site_id),
+            until_millis: consent.until_millis,
+        };
+        let mut writes: Vec<_> = peer.inbound.iter().map(writable).collect();
+        writes.sort_by(|a, b| a.bucket.cmp(&b.bucket));
+        PeerAccess {
+            peer: peer.name.clone(),
+            is_suspended: peer.suspend || own.suspend,
+            writes,
+            reads,
+            reads_users: peer.give_users,
+            provides_users: peer.take_users,
+            creates_buckets: peer.offers,
+            runs_drills: peer.drills,
+            consents: consents.iter().filter(|consent| consent.peer == peer.name).map(pending).collect(),
+        }
+    };
+    rules.peers.values().map(access).collect()
+}
+
+fn writable(grant: &Grant) -> Writable {
+    let Grant { bucket, prefix, deletes, version_deletes, documents, .. } = grant.clone();
+    Writable { bucket, prefix, deletes, version_deletes, documents }
+}

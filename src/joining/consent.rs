@@ -1,0 +1,98 @@
+//! Pending consents: `isthmus replicate` commands that ran at this site and wait for the mirrored command at the peer.
+//!
+//! They are kept in one file beside the invitations. The caller serializes changes.
+use super::terms::Terms;
+use crate::certificate;
+use serde::{Deserialize, Serialize};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+/// How long a command waits for the one at the other site, whose administrator may work in another time zone.
+pub const VALID_MILLIS: u64 = 24 * 3_600_000;
+/// How long a peer may take to finish the command that created a bucket here.
+pub const AFTER_CREATION_MILLIS: u64 = 120_000;
+
+/// Permission for one peer to complete one replication, once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Consent {
+    /// Name of the Peer.
+    pub peer: String,
+    pub bucket: String,
+    /// The consent does not apply to a later bucket of the same name.
+    pub bucket_id: String,
+    pub terms: Terms,
+    /// Unix milliseconds.
+    pub until_millis: u64,
+}
+
+/// The file of consents.
+pub struct Consents(PathBuf);
+
+impl Consents {
+    /// The file in the directory of invitations. Its name has a dot, so it is never that of a site's invitation.
+    pub fn in_directory(invitations: &Path) -> Consents {
+        Consents(invitations.join("pending.consents.json"))
+    }
+
+    /// The consents that have not expired. A file that cannot be parsed allows nothing.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn pending(&self, now_millis: u64) -> Result<Vec<Consent>, String> {
+        let mut all: Vec<Consent> = match std::fs::read(&self.0) {
+            Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or_default(),
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            Err(error) => return Err(format!("cannot read {}: {error}", self.0.display())),
+        };
+        all.retain(|consent| now_millis < consent.until_millis);
+        Ok(all)
+    }
+
+    /// Records a consent in place of an earlier one for the same peer and bucket.
+    ///
+    /// # Errors
+    /// The file cannot be read or written.
+    pub fn record(&self, new: Consent, now_millis: u64) -> Result<(), String> {
+        let mut all = self.pending(now_millis)?;
+        all.retain(|old| (&old.peer, &old.bucket) != (&new.peer, &new.bucket));
+        all.push(new);
+        self.write(&all)
+    }
+
+    /// Removes a peer's consent for one bucket, or for all.
+    ///
+    /// # Errors
+    /// The file cannot be read or written.
+    pub fn remove(&self, peer: &str, bucket: Option<&str>, now_millis: u64) -> Result<(), String> {
+        let mut all = self.pending(now_millis)?;
+        let count = all.len();
+        all.retain(|consent| consent.peer != peer || bucket.is_some_and(|bucket| bucket != consent.bucket));
+        if all.len() == count { Ok(()) } else { self.write(&all) }
+    }
+
+    fn write(&self, all: &[Consent]) -> Result<(), String> {
+        let new = self.0.with_extension("new");
+        let text = serde_json::to_string(all).expect("a consent has plain fields");
+        certificate::write(&new, &text, 0o600).map_err(|error| format!("{error:#}"))?;
+        std::fs::rename(&new, &self.0).map_err(|error| format!("cannot write {}: {error}", self.0.display()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_consent_is_replaced_expires_and_is_removed_with_its_peer() {
+        let dir = tempfile::tempdir().unwrap();
+        let consents = Consents::in_directory(&dir.path().join("invitations"));
+        for (peer, bucket, until_millis) in [("ams", "a", 5), ("ams", "a", 20), ("ams", "b", 10), ("waw", "a", 20)] {
+            let (peer, bucket, bucket_id) = (peer.into(), bucket.into(), String::new());
+            consents.record(Consent { peer, bucket, bucket_id, terms: Terms::default(), until_millis }, 0).unwrap();
+        }
+        let count = |now| consents.pending(now).unwrap().len();
+        assert_eq!((count(0), count(10), count(20)), (3, 2, 0));
+        consents.remove("ams", None, 0).unwrap();
+        assert_eq!(count(0), 1);
+    }
+}

@@ -1,0 +1,219 @@
+//! This site's half of a replication: reads it, and changes its bucket, grant and rule. The local command
+//! (`replicate.rs`) and the answers to a peer (`offer.rs`) both use it, after they have decided that the change is allowed.
+use super::Joining;
+use super::consent::{Consent, Consents};
+use super::documents::{Mode, RuleChange};
+use super::side::{self, Side};
+use super::terms::Terms;
+use crate::drill::is_canary;
+use crate::rule::PeerDoc;
+use crate::store::{Error, ProvisionAnswer, ProvisionRequest};
+use storage_engine::object::bucket::name;
+use storage_engine::s3::provision::settings::{BucketChange, BucketSettings};
+
+/// One bucket and one peer at this site.
+pub(super) struct Half<'a> {
+    pub joining: &'a Joining,
+    pub peer: PeerDoc,
+    pub bucket: &'a str,
+}
+
+impl Joining {
+    /// # Errors
+    /// There is no such peer, or the bucket name is invalid.
+    pub(super) fn half<'a>(&'a self, peer: &str, bucket: &'a str) -> Result<Half<'a>, String> {
+        let peer = self.peer(peer)?;
+        name::check(bucket).map_err(|error| error.to_string())?;
+        Ok(Half { joining: self, peer, bucket })
+    }
+
+    pub(super) fn consents(&self) -> Consents {
+        Consents::in_directory(&self.invitations)
+    }
+
+    /// Asks the local store; `None`: it is too old for the request.
+    pub(super) async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, String> {
+        let Some(store) = &self.provisioning else { return Ok(None) };
+        store.provision(request).await.map_err(|error| error.to_string())
+    }
+
+    /// The settings of a local bucket; `None`: it does not exist.
+    pub(super) async fn settings(&self, bucket: &str) -> Result<Option<BucketSettings>, String> {
+        if let Some(answer) = self.provision(ProvisionRequest::Describe { bucket: bucket.into() }).await? {
+            return Ok(answer.settings);
+        }
+        match self.store.bucket(bucket).await {
+            Ok(info) => Ok(Some(BucketSettings {
+                id: info.id,
+                versioned: info.versioned,
+                object_lock: info.object_lock,
+                ..BucketSettings::default()
+            })),
+            Err(Error::NoSuchBucket(_)) => Ok(None),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
+impl Half<'_> {
+    /// Reads the present state.
+    pub async fn read(&self) -> Result<Side, String> {
+        let Half { joining, bucket: name, .. } = *self;
+        let read_millis = joining.clock.now_millis();
+        let bucket = joining.settings(name).await?;
+        let (peer, site) = (joining.peer(&self.peer.name)?, joining.own()?);
+        let applies = |consent: &Consent| {
+            consent.peer == peer.name && bucket.as_ref().is_some_and(|bucket| bucket.id == consent.bucket_id)
+        };
+        let consent = joining.consents().pending(read_millis)?.into_iter().find(applies).map(|consent| consent.terms);
+        let links = (joining.report)().links;
+        let has_lock = bucket.as_ref().is_some_and(|bucket| bucket.object_lock);
+        let rules = side::rules(&joining.rules.borrow().rules, (&site.name, &peer.name), (name, has_lock), &links);
+        let is_suspended = site.suspend || peer.suspend;
+        Ok(Side { bucket, grant: side::grant(&peer, name), rules, consent, is_suspended, read_millis })
+    }
+
+    /// # Errors
+    /// The Site or the Peer is suspended.
+    pub fn check_active(&self) -> Result<(), String> {
+        let site = self.joining.own()?;
+        let suspended = match (site.suspend, self.peer.suspend) {
+            (true, _) => format!("Site {}", site.name),
+            (_, true) => format!("Peer {}", self.peer.name),
+            _ => return Ok(()),
+        };
+        Err(format!("{suspended} is suspended at {}; remove `suspend: true` from it first", site.site_id))
+    }
+
+    /// # Errors
+    /// The bucket is one that the store or a drill writes to.
+    pub async fn check_not_reserved(&self) -> Result<(), String> {
+        let (bucket, site) = (self.bucket, self.joining.own()?.site_id);
+        let purpose = match is_canary(bucket) {
+            true => Some("failover drills".into()),
+            false => {
+                self.joining.provision(ProvisionRequest::List).await?.and_then(|mut all| all.reserved.remove(bucket))
+            }
+        };
+        purpose.map_or(Ok(()), |purpose: String| {
+            Err(format!(
+                "bucket {bucket} is reserved for {purpose} at {site}, and `isthmus replicate` does not share such buckets"
+            ))
+        })
+    }
+
+    /// Records that the peer may complete these terms within `valid_millis`.
+    pub fn record_consent(&self, here: &Side, terms: &Terms, valid_millis: u64) -> Result<(), String> {
+        let Some(settings) = &here.bucket else { return Ok(()) };
+        let now = self.joining.clock.now_millis();
+        let consent = Consent {
+            peer: self.peer.name.clone(),
+            bucket: self.bucket.into(),
+            bucket_id: settings.id.clone(),
+            terms: terms.clone(),
+            until_millis: now + valid_millis,
+        };
+        self.joining.consents().record(consent, now)
+    }
+
+    pub fn remove_consent(&self) -> Result<(), String> {
+        self.joining.consents().remove(&self.peer.name, Some(self.bucket), self.joining.clock.now_millis())
+    }
+
+    /// Checks that the bucket, the grant and the rule can be changed as the terms need, and changes nothing.
+    pub async fn check(&self, here: &Side, terms: &Terms, source: &BucketSettings) -> Result<(), String> {
+        self.change_bucket(here, source, Mode::DryRun).await?;
+        if !here.fulfils(terms) {
+            self.joining.documents.check().await?;
+        }
+        self.change_grant(here, terms, Mode::DryRun).await?;
+        self.change_rules(here, terms, Mode::DryRun).await.map(drop)
+    }
+
+    /// Creates the bucket like `source` or enables its versioning, and sets the texts of `source`. Returns what changed.
+    pub async fn change_bucket(&self, here: &Side, source: &BucketSettings, mode: Mode) -> Result<Vec<String>, String> {
+        let bucket = self.bucket;
+        let mut changed = match &here.bucket {
+            None => vec![format!("bucket {bucket}")],
+            Some(own) if !own.versioned => vec![format!("versioning of bucket {bucket}")],
+            Some(_) => Vec::new(),
+        };
+        changed.extend(source.texts.keys().map(|setting| format!("{} of bucket {bucket}", setting.name())));
+        if changed.is_empty() {
+            return Ok(changed);
+        }
+        let change = BucketChange {
+            bucket: bucket.into(),
+            existing_id: here.bucket.as_ref().map(|own| own.id.clone()),
+            source: source.clone(),
+            is_dry_run: mode == Mode::DryRun,
+        };
+        let site = self.joining.own()?.site_id;
+        match self.joining.provision(ProvisionRequest::Change(Box::new(change))).await? {
+            Some(_) => Ok(changed),
+            None => Err(format!(
+                "the store of {site} runs an older version and cannot set up {}; upgrade it, or do that with an S3 client",
+                changed.join(", ")
+            )),
+        }
+    }
+
+    /// Adds or widens the grant if the terms need that, and waits until it is active. Returns what was written.
+    pub async fn change_grant(&self, here: &Side, terms: &Terms, mode: Mode) -> Result<Vec<String>, String> {
+        let is_enough = |grant: &side::GrantState| grant.version_deletes || !terms.version_deletes;
+        if !terms.receive || here.grant.as_ref().is_some_and(is_enough) {
+            return Ok(Vec::new());
+        }
+        let Half { joining, peer, bucket } = self;
+        let written = joining.documents.put_grant(&peer.name, bucket, terms.version_deletes, mode).await?;
+        if mode == Mode::Apply {
+            let grant = |peer: &PeerDoc| side::grant(peer, bucket);
+            joining
+                .in_force(|now| now.rules.peers.get(&peer.name).and_then(grant).is_some_and(|it| is_enough(&it)))
+                .await?;
+        }
+        Ok(vec![written])
+    }
+
+    /// Adds or widens the rule if the terms need that, and waits until it is active. Returns what was written.
+    pub async fn change_rules(&self, here: &Side, terms: &Terms, mode: Mode) -> Result<Vec<String>, String> {
+        let Half { joining, peer, bucket } = self;
+        let wanted = RuleChange {
+            existing: None,
+            site: &joining.site,
+            bucket,
+            peer: &peer.name,
+            active_active: terms.receive || here.grant.is_some(),
+            version_deletes: terms.send && terms.version_deletes,
+        };
+        let mut written = Vec::new();
+        if terms.send && here.rules.is_empty() {
+            written.push(self.put_rule(&wanted, mode).await?);
+        }
+        for rule in &here.rules {
+            let change = RuleChange {
+                existing: Some(&rule.name),
+                active_active: wanted.active_active || rule.active_active,
+                version_deletes: wanted.version_deletes || rule.version_deletes,
+                ..wanted
+            };
+            if change.version_deletes != rule.version_deletes {
+                written.push(self.put_rule(&change, mode).await?);
+            } else if change.active_active != rule.active_active {
+                // The mode does not change what is sent. If it cannot be edited, the read-back tells the user.
+                written.extend(self.put_rule(&change, mode).await.ok());
+            }
+        }
+        Ok(written)
+    }
+
+    async fn put_rule(&self, change: &RuleChange<'_>, mode: Mode) -> Result<String, String> {
+        let (name, written) = self.joining.documents.put_rule(change, mode).await?;
+        if mode == Mode::Apply {
+            let wanted = (change.active_active, change.version_deletes);
+            let is_wanted = |rule: &crate::rule::Rule| (rule.active_active, rule.replicate.version_deletes) == wanted;
+            self.joining.in_force(|now| now.rules.rules.get(&name).is_some_and(is_wanted)).await?;
+        }
+        Ok(written)
+    }
+}

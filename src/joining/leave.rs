@@ -1,0 +1,41 @@
+//! `isthmus leave` at both sites: removes the Peer, the rules that send to it and its consents. No object is deleted.
+use super::Joining;
+use super::message::{Answer, Question};
+use super::requests::Left;
+use crate::rule::PeerDoc;
+
+impl Joining {
+    /// Removes a peer here, and asks it to remove this site.
+    pub(super) async fn leave(&self, peer: &str) -> Result<Left, String> {
+        let doc = self.peer(peer)?;
+        self.documents.check_removal(peer).await?;
+        let (there, trouble) = match self.ask(&doc, &Question::Leave).await {
+            Ok(Answer::Done { files }) => (files, None),
+            Ok(_) => (Vec::new(), Some("it sent an unexpected answer".into())),
+            Err(why) => (Vec::new(), Some(why)),
+        };
+        let files = self.forget(&doc).await?;
+        Ok(Left { peer: doc.site_id, files, there, trouble, own: self.own()?.site_id })
+    }
+
+    /// Removes a peer that leaves, if its Peer resource lets it change resources here.
+    pub(super) async fn let_go(&self, peer: &str) -> Result<Answer, String> {
+        let doc = self.peer(peer)?;
+        if !doc.offers {
+            return Err(format!("Peer {peer} at {} does not have `offers: Enabled`", self.own()?.site_id));
+        }
+        self.documents.check_removal(peer).await?;
+        Ok(Answer::Done { files: self.forget(&doc).await? })
+    }
+
+    /// Removes everything about a peer, and waits until that is active, so that the peer can be invited again at once.
+    async fn forget(&self, doc: &PeerDoc) -> Result<Vec<String>, String> {
+        let _turn = self.turn.lock().await;
+        // An invitation that was used must not bring the peer back.
+        let _ = std::fs::remove_file(self.invitations.join(format!("{}.json", doc.site_id)));
+        self.consents().remove(&doc.name, None, self.clock.now_millis())?;
+        let removed = self.documents.remove_peer(&doc.name).await?;
+        self.in_force(|now| !now.rules.peers.contains_key(&doc.name)).await?;
+        Ok(removed)
+    }
+}

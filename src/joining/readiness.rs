@@ -1,0 +1,210 @@
+//! Finds what a peer lacks to take over from this site: buckets, bucket settings, users, groups, policies and keys.
+//!
+//! Accounts are compared by salted digests, and the peer answers only which of the names it was sent differ there.
+use super::Joining;
+use super::message::{Answer, Question};
+use super::side::{self, Remote};
+use super::verdict::{Difference, differences};
+use crate::drill::is_canary;
+use crate::rule::PeerDoc;
+use crate::store::{ProvisionAnswer, ProvisionRequest};
+use futures::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use storage_engine::s3::provision::settings::{BucketSettings, Fingerprint, FingerprintKind};
+
+/// A site answers one comparison in this time, with one digest for each key, so a peer can test one guess of a secret key a
+/// second.
+const COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
+/// Fingerprints in one question; so many fit into a message.
+const FINGERPRINTS_MAX: usize = 1500;
+/// Buckets that are compared at the same time.
+const BUCKETS_AT_ONCE: usize = 4;
+/// Longest wait for the peer's answers.
+pub const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// What a peer lacks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Readiness {
+    pub gaps: Vec<Gap>,
+    /// The local buckets that no rule sends to the peer.
+    pub unreplicated_buckets: Vec<String>,
+    /// The ways in which rules send only a part of their bucket.
+    pub partial_rules: Vec<String>,
+    /// What could not be compared, and why.
+    pub unknown: Vec<String>,
+}
+
+/// Something that this site has, and the peer lacks or has differently.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gap {
+    /// bucket, bucket setting, user, group, policy, access key or encryption key.
+    pub kind: String,
+    pub name: String,
+    /// The bucket of a bucket setting.
+    pub bucket: Option<String>,
+    pub state: Difference,
+}
+
+impl Joining {
+    /// Compares this site with a peer.
+    pub(super) async fn readiness(&self, peer: &str) -> Result<Readiness, String> {
+        let rules = self.rules.borrow().rules.clone();
+        let links = rules.links_of(&self.site).filter(|(rule, to)| to.peer == peer && !is_canary(&rule.bucket));
+        let sent: BTreeSet<(String, String)> =
+            links.map(|(rule, to)| (rule.bucket.clone(), to.bucket.clone())).collect();
+        let mut found = Readiness::default();
+        let Some(list) = self.provision(ProvisionRequest::List).await? else {
+            found.unknown.push("the local store runs an older version".into());
+            return Ok(found);
+        };
+        for bucket in list.buckets.iter().filter(|name| !list.reserved.contains_key(*name) && !is_canary(name)) {
+            let sending = side::rules(&rules, (&self.site, peer), (bucket, false), &[]);
+            if sending.is_empty() {
+                found.unreplicated_buckets.push(bucket.clone());
+            }
+            found.partial_rules.extend(sending.into_iter().flat_map(|rule| rule.limits));
+        }
+        let is_up = (self.report)().peers.iter().any(|it| it.peer == peer && it.is_up);
+        match rules.peers.get(peer) {
+            None => found.unknown.push(format!("{peer} is not an isthmus site")),
+            Some(_) if sent.is_empty() => found.unknown.push(format!("no rule sends to {peer}")),
+            Some(_) if !is_up => found.unknown.push(format!("{peer} is down")),
+            Some(doc) => {
+                if tokio::time::timeout(TIMEOUT, self.find_gaps(doc, sent, &mut found)).await.is_err() {
+                    found.unknown.push(format!("{peer} did not answer within {}s", TIMEOUT.as_secs()));
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    async fn find_gaps(&self, peer: &PeerDoc, sent: BTreeSet<(String, String)>, found: &mut Readiness) {
+        let buckets = stream::iter(sent).map(|(here, there)| self.bucket_gaps(peer, here, there));
+        let mut results = buckets.buffered(BUCKETS_AT_ONCE).chain(stream::once(self.account_gaps(peer))).boxed();
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(gaps) => found.gaps.extend(gaps),
+                Err(why) if !found.unknown.contains(&why) => found.unknown.push(why),
+                Err(_) => {}
+            }
+        }
+    }
+
+    async fn bucket_gaps(&self, peer: &PeerDoc, bucket: String, there: String) -> Result<Vec<Gap>, String> {
+        let Some(own) = self.settings(&bucket).await? else { return Ok(Vec::new()) };
+        let name = &peer.name;
+        match self.remote_side(peer, &there).await {
+            Remote::Shared(side) if side.bucket.as_ref().is_some_and(|theirs| theirs.owner.is_none()) => {
+                Err(format!("the store of {name} runs an older version"))
+            }
+            Remote::Shared(side) => Ok(bucket_gaps(&bucket, &own, side.bucket.as_ref())),
+            Remote::Unshared => Err(format!("{name} has no grant for bucket {there}")),
+            Remote::Older => Err(format!("{name} runs an older version")),
+            Remote::Unreachable(why) => Err(why),
+        }
+    }
+
+    async fn account_gaps(&self, peer: &PeerDoc) -> Result<Vec<Gap>, String> {
+        let salt = storage_engine::entropy::id().to_string();
+        let mut own = self.fingerprints(&salt).await?;
+        own.retain(|fingerprint| fingerprint.digest.is_some());
+        let mut gaps = Vec::new();
+        for asked in own.chunks(FINGERPRINTS_MAX) {
+            let question = Question::Compare { salt: salt.clone(), fingerprints: asked.to_vec() };
+            let Some(Answer::Compared(states)) = self.ask_if_known(peer, &question).await? else {
+                return Err(format!("{} runs an older version", peer.name));
+            };
+            gaps.extend(states.into_iter().filter_map(|(index, state)| {
+                let Fingerprint { kind, name, .. } = asked.get(index)?;
+                Some(Gap { kind: kind_name(*kind).into(), name: name.clone(), bucket: None, state })
+            }));
+        }
+        Ok(gaps)
+    }
+
+    async fn fingerprints(&self, salt: &str) -> Result<Vec<Fingerprint>, String> {
+        let answer = self.provision(ProvisionRequest::Fingerprints { salt: salt.into() }).await?;
+        let site = self.own()?.site_id;
+        let answer: ProvisionAnswer = answer.ok_or_else(|| format!("the store of {site} runs an older version"))?;
+        Ok(answer.fingerprints)
+    }
+
+    /// Tells a peer that has a grant which of its fingerprints differ here.
+    pub(super) async fn compare(&self, peer: &str, salt: &str, asked: &[Fingerprint]) -> Result<Answer, String> {
+        let (doc, site) = (self.peer(peer)?, self.own()?);
+        if doc.inbound.is_empty() || doc.suspend || site.suspend {
+            return Err(format!("{peer} has no active grant at {}", site.site_id));
+        }
+        let mut next_at = self.comparing.lock().await;
+        if let Some(at) = *next_at {
+            tokio::time::sleep_until(at).await;
+        }
+        *next_at = Some(tokio::time::Instant::now() + COMPARISON_INTERVAL);
+        drop(next_at);
+        compare(asked, &self.fingerprints(salt).await?).map(Answer::Compared)
+    }
+}
+
+/// The positions of the `asked` fingerprints that differ from the `own` ones.
+///
+/// # Errors
+/// A name is asked twice, which would test two guesses at once.
+fn compare(asked: &[Fingerprint], own: &[Fingerprint]) -> Result<Vec<(usize, Difference)>, String> {
+    if asked.iter().map(|it| (it.kind, &it.name)).collect::<BTreeSet<_>>().len() < asked.len() {
+        return Err("invalid comparison: a name is listed twice".into());
+    }
+    let own: BTreeMap<_, _> = own.iter().map(|it| ((it.kind, &it.name), &it.digest)).collect();
+    let state = |it: &Fingerprint| match own.get(&(it.kind, &it.name)) {
+        None => Some(Difference::Missing),
+        Some(None) => Some(Difference::Disabled),
+        Some(digest) => (**digest != it.digest).then_some(Difference::Different),
+    };
+    Ok(asked.iter().enumerate().filter_map(|(index, it)| Some((index, state(it)?))).collect())
+}
+
+fn bucket_gaps(bucket: &str, own: &BucketSettings, theirs: Option<&BucketSettings>) -> Vec<Gap> {
+    let Some(theirs) = theirs else {
+        return vec![Gap { kind: "bucket".into(), name: bucket.into(), bucket: None, state: Difference::Missing }];
+    };
+    let has_other_owner = own.owner.as_ref().zip(theirs.owner.as_ref()).is_some_and(|(a, b)| !a.is_same(b));
+    let basic = [
+        (has_other_owner, "owner", Difference::Different),
+        (!theirs.versioned, "versioning", Difference::Missing),
+        (own.object_lock && !theirs.object_lock, "Object Lock", Difference::Missing),
+    ];
+    let basic = basic.into_iter().filter(|(differs, ..)| *differs).map(|(_, name, state)| (name.to_owned(), state));
+    let gap = |(name, state)| Gap { kind: "bucket setting".into(), name, bucket: Some(bucket.into()), state };
+    basic.chain(differences(own, theirs)).map(gap).collect()
+}
+
+fn kind_name(kind: FingerprintKind) -> &'static str {
+    match kind {
+        FingerprintKind::User => "user",
+        FingerprintKind::Group => "group",
+        FingerprintKind::Policy => "policy",
+        FingerprintKind::AccessKey => "access key",
+        FingerprintKind::EncryptionKey => "encryption key",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comparison_answers_only_what_was_asked_and_one_guess_for_each_key() {
+        let key = |name: &str, digest: Option<&str>| Fingerprint {
+            kind: FingerprintKind::AccessKey,
+            name: name.into(),
+            digest: digest.map(String::from),
+        };
+        let own = [key("same", Some("x")), key("other", Some("y")), key("off", None), key("unasked", Some("x"))];
+        let asked = ["same", "other", "off", "absent"].map(|name| key(name, Some("x")));
+        let expected = [(1, Difference::Different), (2, Difference::Disabled), (3, Difference::Missing)];
+        assert_eq!(compare(&asked, &own).unwrap(), expected);
+        assert!(compare(&[key("other", Some("x")), key("other", Some("y"))], &own).is_err());
+    }
+}

@@ -1,0 +1,255 @@
+//! `isthmus replicate` at the site that runs it: asks the peer for its half, and sets up this site's half.
+//!
+//! Everything is checked before the peer is asked, and the peer is asked before anything changes here. The exception is
+//! `--from`, which opens the local bucket whatever the peer answers. A grant is always active before the rule that needs it.
+use super::Joining;
+use super::consent::VALID_MILLIS;
+use super::decide::{check_compatible, to_copy, with_texts};
+use super::documents::Mode;
+use super::half::Half;
+use super::message::{Answer, Proposal, Question, is_resource_name};
+use super::requests::Replicated;
+use super::side::{Remote, Side};
+use super::terms::Terms;
+use super::verdict::ReadBack;
+use crate::rule::PeerDoc;
+use crate::store::Store;
+use storage_engine::s3::provision::settings::BucketSettings;
+
+/// Versions on one page of the search for null versions, and the most pages that it reads within a command's timeout.
+const PAGE_VERSIONS: usize = 1000;
+const PAGES_MAX: usize = 100;
+
+impl Joining {
+    /// Reads the state of a bucket's replication from both sites.
+    pub(super) async fn read_back(&self, bucket: &str, peer: &str) -> Result<ReadBack, String> {
+        let half = self.half(peer, bucket)?;
+        let (here, there) = tokio::join!(half.read(), self.remote_side(&half.peer, bucket));
+        Ok(ReadBack { bucket: bucket.into(), peer: peer.into(), here: here?, there })
+    }
+
+    /// Asks a peer for its side of a bucket.
+    pub(super) async fn remote_side(&self, peer: &PeerDoc, bucket: &str) -> Remote {
+        match self.ask_if_known(peer, &Question::Describe { bucket: bucket.into() }).await {
+            Ok(Some(Answer::Described(side))) => side.map_or(Remote::Unshared, Remote::Shared),
+            Ok(Some(_)) => Remote::Unreachable(unexpected(peer)),
+            Ok(None) => Remote::Older,
+            Err(why) => Remote::Unreachable(why),
+        }
+    }
+
+    /// Sets up the replication of a bucket with a peer, as far as the peer agrees.
+    pub(super) async fn replicate(&self, bucket: &str, peer: &str, terms: &Terms) -> Result<Replicated, String> {
+        let half = self.half(peer, bucket)?;
+        half.check_active()?;
+        half.check_not_reserved().await?;
+        let state = self.read_back(bucket, peer).await?;
+        let mut command = Command::new(half, terms, &state)?;
+        // Resources that cover only a part are an administrator's decision. The read-back reports them.
+        if state.limits(terms).is_empty() {
+            command.run().await?;
+        }
+        let rule = command.half.read().await?.rules.into_iter().next().filter(|_| terms.send);
+        Ok(Replicated { rule: rule.map(|rule| rule.name).unwrap_or_default(), ..command.done })
+    }
+}
+
+/// One run of the command.
+struct Command<'a> {
+    half: Half<'a>,
+    terms: &'a Terms,
+    /// Both sides before the command.
+    here: &'a Side,
+    there: &'a Remote,
+    /// The peer's bucket, with the texts that are copied from it.
+    pulled: BucketSettings,
+    /// The local bucket as it will be, with the texts that are offered to the peer.
+    offered: BucketSettings,
+    done: Replicated,
+}
+
+impl<'a> Command<'a> {
+    fn new(half: Half<'a>, terms: &'a Terms, state: &'a ReadBack) -> Result<Self, String> {
+        let ReadBack { bucket, peer, here, there } = state;
+        let peer_sends = |side: &&Side| side.sends(false) || side.consent.as_ref().is_some_and(|it| it.send);
+        let source = there.side().filter(|_| terms.receive).filter(peer_sends).and_then(|side| side.bucket.as_ref());
+        let Some(own) = here.bucket.as_ref().or(source) else {
+            return Err(match terms.send {
+                true => {
+                    format!("there is no bucket {bucket} here; create it first, for example: aws s3 mb s3://{bucket}")
+                }
+                false => {
+                    let command = terms.mirrored().command(bucket, &half.joining.own()?.site_id);
+                    format!("there is no bucket {bucket} here. To create it from {peer}, run this there:\n\n{command}")
+                }
+            });
+        };
+        // The site that ran its command first is the source of settings; what only this site has goes the other way.
+        let pulled = source.map_or_else(BucketSettings::default, |source| {
+            with_texts(source, &to_copy(&terms.copy, source, &here.bucket.clone().unwrap_or_default()))
+        });
+        let mut offered = with_texts(own, &terms.copy);
+        for setting in pulled.texts.keys() {
+            offered.texts.remove(setting);
+            offered.digests.extend(pulled.digests.get_key_value(setting.name()).map(|(k, v)| (k.clone(), v.clone())));
+        }
+        Ok(Command { half, terms, here, there, pulled, offered, done: Replicated::default() })
+    }
+
+    async fn run(&mut self) -> Result<(), String> {
+        let (terms, peer) = (self.terms, self.half.peer.name.clone());
+        let site = self.half.joining.own()?.site_id;
+        match self.there {
+            Remote::Shared(there) => {
+                if let Some(theirs) = &there.bucket {
+                    check_compatible(self.half.bucket, [(&site, &self.offered), (&peer, theirs)])?;
+                }
+            }
+            Remote::Unreachable(_) if terms.send && self.here.fulfils(terms) => return Ok(()),
+            Remote::Unreachable(why) if terms.send => return Err(why.clone()),
+            Remote::Older if terms.send && terms.version_deletes && !self.here.fulfils(terms) => {
+                return Err(format!(
+                    "{peer} runs an older version and cannot be asked to accept permanent deletes; upgrade it, or set versionDeletes in the rule and in its inbound entry by hand"
+                ));
+            }
+            Remote::Older if terms.send && self.here.fulfils(terms) && !terms.receive => return Ok(()),
+            _ => {}
+        }
+        self.half.check(self.here, terms, &self.pulled).await?;
+        if terms.send {
+            self.offer().await?;
+        }
+        self.open().await?;
+        if terms.receive {
+            self.ask_to_send().await?;
+        }
+        let _turn = self.half.joining.turn.lock().await;
+        let here = self.half.read().await?;
+        self.done.files.extend(self.half.change_rules(&here, terms, Mode::Apply).await?);
+        if self.done.run_at_peer.is_some() && !terms.copy.is_empty() {
+            // The grant alone lets the peer send; copying settings needs a consent.
+            self.half.record_consent(&here, terms, VALID_MILLIS)
+        } else {
+            self.half.remove_consent()
+        }
+    }
+
+    /// Asks the peer for a bucket and a grant.
+    async fn offer(&mut self) -> Result<(), String> {
+        let Half { joining, peer, bucket } = &self.half;
+        let proposal = self.proposal(self.offered.clone());
+        let offer = Question::Offer { bucket: (*bucket).into(), object_lock: self.offered.object_lock, proposal };
+        match joining.ask(peer, &offer).await? {
+            Answer::Done { files } => self.done.there = files,
+            Answer::NeedsConsent { known_as } => return Err(self.wait_for_peer(&known_as).await?),
+            _ => return Err(unexpected(peer)),
+        }
+        if *self.there == Remote::Older && self.here.rules.is_empty() {
+            self.check_older_peer().await?;
+        }
+        Ok(())
+    }
+
+    /// Records this site's consent, and returns the refusal that names the command for the peer.
+    async fn wait_for_peer(&self, known_as: &str) -> Result<String, String> {
+        let Half { joining, peer, bucket } = &self.half;
+        let _turn = joining.turn.lock().await;
+        self.half.record_consent(self.here, self.terms, VALID_MILLIS)?;
+        let (peer, command) = (&peer.name, self.mirrored_command(known_as)?);
+        Ok(match self.here.bucket {
+            Some(_) => format!(
+                "{peer} has not agreed to this for bucket {bucket}, so nothing was changed. To complete it at both sites, run this at {peer} within 24 hours:\n\n{command}"
+            ),
+            None => {
+                format!("{peer} has not agreed to this for bucket {bucket}. Run this at {peer} first:\n\n{command}")
+            }
+        })
+    }
+
+    /// An earlier version overwrites its object if both buckets hold the key from before versioning.
+    async fn check_older_peer(&self) -> Result<(), String> {
+        let Half { joining, peer, bucket } = &self.half;
+        let (peer, changed) = (&peer.name, &self.done.there);
+        if changed.contains(&format!("bucket {bucket}")) {
+            return Ok(());
+        }
+        let was_versioned = self.here.is_versioned() && !changed.contains(&format!("versioning of bucket {bucket}"));
+        if was_versioned && !may_have_null_versions(&*joining.store, bucket).await? {
+            return Ok(());
+        }
+        let changed = if changed.is_empty() { "nothing".into() } else { changed.join(", ") };
+        Err(format!(
+            "bucket {bucket} already exists at {peer}, which runs an older version that overwrites objects written before versioning was enabled. No rule was written; upgrade {peer} first. Changed at {peer}: {changed}"
+        ))
+    }
+
+    /// Prepares the local bucket and its grant.
+    async fn open(&mut self) -> Result<(), String> {
+        let _turn = self.half.joining.turn.lock().await;
+        // The bucket must still be the one that was checked, but the peer's command may have written the grant meanwhile.
+        let here = Side { bucket: self.here.bucket.clone(), ..self.half.read().await? };
+        self.done.files.extend(self.half.change_bucket(&here, &self.pulled, Mode::Apply).await?);
+        self.done.files.extend(self.half.change_grant(&here, self.terms, Mode::Apply).await?);
+        Ok(())
+    }
+
+    /// Asks the peer for a rule that sends the bucket here.
+    async fn ask_to_send(&mut self) -> Result<(), String> {
+        let Half { joining, peer, bucket } = &self.half;
+        let mut known_as = joining.own()?.site_id;
+        // An earlier version would send any bucket without its administrator's consent, so `--from` does not ask it.
+        if self.terms.send || !matches!(self.there, Remote::Older | Remote::Unreachable(_)) {
+            let proposal = self.proposal(with_texts(&self.offered, &Default::default()));
+            let why = match joining.ask(peer, &Question::SendBack { bucket: (*bucket).into(), proposal }).await {
+                Ok(Answer::Done { files }) => {
+                    self.done.there.extend(files);
+                    return Ok(());
+                }
+                Ok(Answer::NeedsConsent { known_as: name }) => {
+                    known_as = name;
+                    None
+                }
+                Ok(_) => Some(unexpected(peer)),
+                Err(why) => Some(why),
+            };
+            self.done.peer_error = why;
+        } else if let Remote::Unreachable(why) = self.there {
+            self.done.peer_error = Some(why.clone());
+        }
+        self.done.run_at_peer = Some(self.mirrored_command(&known_as)?);
+        Ok(())
+    }
+
+    fn proposal(&self, settings: BucketSettings) -> Option<Proposal> {
+        (*self.there != Remote::Older).then(|| Proposal { terms: self.terms.clone(), settings })
+    }
+
+    /// The command for the peer. The user pastes it into a shell, so the name that the peer supplied is validated.
+    fn mirrored_command(&self, known_as: &str) -> Result<String, String> {
+        let name = if is_resource_name(known_as) { known_as.into() } else { self.half.joining.own()?.site_id };
+        let mut terms = self.terms.mirrored();
+        if *self.there == Remote::Older {
+            // An earlier version has neither flag.
+            terms = Terms { version_deletes: false, copy: Default::default(), ..terms };
+        }
+        Ok(terms.command(self.half.bucket, &name))
+    }
+}
+
+/// Whether a bucket holds versions written without versioning; also true if it is too large to find out quickly.
+async fn may_have_null_versions(store: &dyn Store, bucket: &str) -> Result<bool, String> {
+    let mut after = None;
+    for _ in 0..PAGES_MAX {
+        let page = store.list_versions(bucket, after, PAGE_VERSIONS).await.map_err(|error| error.to_string())?;
+        if page.iter().any(|version| version.id.is_null()) {
+            return Ok(true);
+        }
+        let Some(last) = page.last() else { return Ok(false) };
+        after = Some((last.key.clone(), last.id));
+    }
+    Ok(true)
+}
+
+fn unexpected(peer: &PeerDoc) -> String {
+    format!("{} sent an unexpected answer; upgrade the older site", peer.name)
+}

@@ -1,0 +1,185 @@
+//! The state of one bucket's replication with one peer, at one site: the bucket, the grant, the rules and their links. Pure.
+use super::terms::Terms;
+use crate::report::LinkReport;
+use crate::rule::{Destination, PeerDoc, Rule, RuleSet};
+use serde::{Deserialize, Serialize};
+use storage_engine::s3::provision::settings::BucketSettings;
+
+/// One site's side of a bucket's replication. It is sent to the peer, so every field has a default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Side {
+    /// `None`: the bucket does not exist.
+    pub bucket: Option<BucketSettings>,
+    /// What lets the peer write to the bucket.
+    pub grant: Option<GrantState>,
+    /// The rules that send the bucket to the peer.
+    pub rules: Vec<RuleState>,
+    /// The terms of a command that ran at this site and waits for the peer's.
+    pub consent: Option<Terms>,
+    /// The Site or the Peer is suspended.
+    pub is_suspended: bool,
+    /// The site's clock when this was read, in Unix milliseconds.
+    pub read_millis: u64,
+}
+
+/// An inbound grant.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GrantState {
+    pub version_deletes: bool,
+    /// The ways in which it admits less than the whole bucket.
+    pub limits: Vec<String>,
+}
+
+/// A rule and its link to the peer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RuleState {
+    pub name: String,
+    pub active_active: bool,
+    pub version_deletes: bool,
+    /// The ways in which it sends less than the whole bucket.
+    pub limits: Vec<String>,
+    pub link: LinkState,
+}
+
+/// How far a link is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LinkState {
+    /// The link has not started.
+    #[default]
+    Absent,
+    /// It had nothing left to send at this time, by its site's clock.
+    Drained { at_millis: u64 },
+    /// It is sending; the backlog is zero while it is unknown.
+    Copying { versions: u64, bytes: u64 },
+    /// The peer refused versions.
+    Parked,
+    /// It cannot send, for this reason.
+    Blocked(String),
+}
+
+/// What is known about the peer's side.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Remote {
+    Shared(Box<Side>),
+    /// The peer has no grant, rule or consent for the bucket, and does not say whether it exists.
+    Unshared,
+    /// The peer runs a version that cannot describe its side.
+    Older,
+    /// The peer did not answer, for this reason.
+    Unreachable(String),
+}
+
+impl Remote {
+    /// The peer's side, if it is known.
+    pub fn side(&self) -> Option<&Side> {
+        match self {
+            Remote::Shared(side) => Some(side),
+            _ => None,
+        }
+    }
+}
+
+impl Side {
+    /// Whether the bucket exists and has versioning enabled.
+    pub fn is_versioned(&self) -> bool {
+        self.bucket.as_ref().is_some_and(|bucket| bucket.versioned)
+    }
+
+    /// Whether a grant admits the peer's versions, and its permanent deletes if those are wanted.
+    pub fn receives(&self, version_deletes: bool) -> bool {
+        self.is_versioned() && self.grant.as_ref().is_some_and(|grant| grant.version_deletes || !version_deletes)
+    }
+
+    /// Whether rules send the bucket to the peer, and its permanent deletes if those are wanted.
+    pub fn sends(&self, version_deletes: bool) -> bool {
+        self.is_versioned()
+            && !self.rules.is_empty()
+            && self.rules.iter().all(|rule| rule.version_deletes || !version_deletes)
+    }
+
+    /// Whether this side has every grant and rule that the terms need.
+    pub fn fulfils(&self, terms: &Terms) -> bool {
+        (!terms.send || self.sends(terms.version_deletes)) && (!terms.receive || self.receives(terms.version_deletes))
+    }
+
+    /// The limits of the grant and rules that the terms need.
+    pub fn limits(&self, terms: &Terms) -> Vec<String> {
+        let of_rules = self.rules.iter().filter(|_| terms.send).flat_map(|rule| &rule.limits);
+        let of_grant = self.grant.iter().filter(|_| terms.receive).flat_map(|grant| &grant.limits);
+        of_rules.chain(of_grant).cloned().collect()
+    }
+}
+
+/// The peer's grant for a bucket.
+pub fn grant(peer: &PeerDoc, bucket: &str) -> Option<GrantState> {
+    let grant = peer.inbound.iter().find(|grant| grant.bucket == bucket)?;
+    let admits_peer = grant.origins.is_empty() || grant.origins.iter().any(|site| *site == peer.site_id || site == "*");
+    let limits = [
+        (!grant.prefix.is_empty(), format!("has prefix {:?}", grant.prefix)),
+        (!grant.deletes, "has deletes: Disabled".into()),
+        (!admits_peer, format!("does not list {} in origins", peer.site_id)),
+    ];
+    let limits = applying(&format!("the inbound entry of Peer {}", peer.name), limits);
+    Some(GrantState { version_deletes: grant.version_deletes, limits })
+}
+
+/// The rules of `site` that decide what of a bucket is sent to a peer. A rule without a filter hides those of lower priority.
+pub fn rules(
+    set: &RuleSet,
+    (site, peer): (&str, &str),
+    (bucket, has_object_lock): (&str, bool),
+    links: &[LinkReport],
+) -> Vec<RuleState> {
+    let all: Vec<_> = set.links_of(site).filter(|(rule, to)| rule.bucket == bucket && to.peer == peer).collect();
+    let is_unfiltered = |rule: &Rule| rule.filter.prefix.is_empty() && rule.filter.tags.is_empty();
+    let unfiltered = all.iter().filter(|(rule, _)| is_unfiltered(rule)).map(|(rule, _)| rule.priority).max();
+    let state = |(rule, to): &(&Rule, &Destination)| {
+        let (filter, replicate) = (&rule.filter, &rule.replicate);
+        let limits = [
+            (unfiltered.is_none() && !filter.prefix.is_empty(), format!("has filter.prefix {:?}", filter.prefix)),
+            (unfiltered.is_none() && !filter.tags.is_empty(), "has filter.tags".into()),
+            (to.bucket != bucket, format!("sends to another bucket, {}", to.bucket)),
+            (!replicate.delete_markers, "has replicate.deleteMarkers: Disabled".into()),
+            (!replicate.existing_objects, "has replicate.existingObjects: Disabled".into()),
+            (!replicate.tags, "has replicate.tags: Disabled".into()),
+            (!replicate.object_lock && has_object_lock, "has replicate.objectLock: Disabled".into()),
+            (rule.suspend || to.suspend, "has suspend: true".into()),
+        ];
+        let link = links.iter().find(|link| link.rule == rule.name && link.peer == peer);
+        RuleState {
+            name: rule.name.clone(),
+            active_active: rule.active_active,
+            version_deletes: replicate.version_deletes,
+            limits: applying(&format!("rule {}", rule.name), limits),
+            link: link.map_or(LinkState::Absent, link_state),
+        }
+    };
+    all.iter().filter(|(rule, _)| unfiltered.is_none_or(|priority| rule.priority >= priority)).map(state).collect()
+}
+
+fn applying(subject: &str, limits: impl IntoIterator<Item = (bool, String)>) -> Vec<String> {
+    limits.into_iter().filter(|(applies, _)| *applies).map(|(_, limit)| format!("{subject} {limit}")).collect()
+}
+
+fn link_state(link: &LinkReport) -> LinkState {
+    // A link that leaves out the objects of a recreated bucket still sends, but it does not replicate the whole bucket.
+    let is_blocking = |reason: &str| reason == crate::report::link::BUCKET_RECREATED;
+    if link.parked_versions > 0 {
+        LinkState::Parked
+    } else if let Some(condition) = link.conditions.iter().find(|it| it.holds || is_blocking(&it.reason)) {
+        LinkState::Blocked(condition.message.clone())
+    } else if link.state == "standby" {
+        LinkState::Blocked("another replicator process owns the link; ask that one with `isthmus status`".into())
+    } else if matches!(link.state.as_str(), "peer_down" | "suspended" | "blocked" | "braked") {
+        LinkState::Blocked(format!("the link is {}: isthmus explain --peer {}", link.state, link.peer))
+    } else if link.state == "live" && link.backlog_versions == Some(0) && link.existing_unread == Some(0) {
+        LinkState::Drained { at_millis: link.measured_at }
+    } else {
+        LinkState::Copying { versions: link.backlog_versions.unwrap_or(0), bytes: link.backlog_bytes.unwrap_or(0) }
+    }
+}

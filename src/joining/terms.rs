@@ -1,0 +1,63 @@
+//! What an `isthmus replicate` command asks for, from the point of view of the site that runs it. Pure.
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+pub use storage_engine::s3::provision::settings::Copyable;
+
+/// The terms on which a site replicates a bucket with a peer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Terms {
+    /// This site sends the bucket, by a rule.
+    pub send: bool,
+    /// This site receives the bucket, by a grant.
+    pub receive: bool,
+    /// Permanent deletes of versions are replicated.
+    pub version_deletes: bool,
+    /// The settings that are copied once.
+    pub copy: BTreeSet<Copyable>,
+}
+
+impl Terms {
+    /// The same terms from the peer's point of view.
+    pub fn mirrored(&self) -> Terms {
+        Terms { send: self.receive, receive: self.send, ..self.clone() }
+    }
+
+    /// Whether these terms allow everything that `other` asks for.
+    pub fn covers(&self, other: &Terms) -> bool {
+        (self.send || !other.send)
+            && (self.receive || !other.receive)
+            && (self.version_deletes || !other.version_deletes)
+            && self.copy.is_superset(&other.copy)
+    }
+
+    /// The command that asks for these terms.
+    pub fn command(&self, bucket: &str, peer: &str) -> String {
+        let direction = match (self.send, self.receive) {
+            (true, true) => "--with",
+            (true, false) => "--to",
+            (false, _) => "--from",
+        };
+        let deletes = if self.version_deletes { " --version-deletes" } else { "" };
+        let copy = match self.copy.len() {
+            0 => String::new(),
+            count if count == Copyable::ALL.len() => " --copy-settings".into(),
+            _ => format!(" --copy-settings={}", self.copy_list()),
+        };
+        format!("isthmus replicate {bucket} {direction} {peer}{deletes}{copy}")
+    }
+
+    /// The value of `--copy-settings`.
+    pub fn copy_list(&self) -> String {
+        self.copy.iter().map(|setting| setting.name().to_lowercase()).collect::<Vec<_>>().join(",")
+    }
+}
+
+/// Parses one value of `--copy-settings`.
+///
+/// # Errors
+/// The name is unknown.
+pub fn copyable(name: &str) -> Result<Copyable, String> {
+    let found = Copyable::ALL.into_iter().find(|setting| setting.name().eq_ignore_ascii_case(name));
+    found.ok_or_else(|| format!("unknown setting {name:?}: expected policy, lifecycle, cors or tags"))
+}

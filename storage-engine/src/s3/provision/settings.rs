@@ -1,0 +1,149 @@
+//! The settings of a bucket as plain values, and the requests that read and apply them. Pure. They cross the private API as
+//! JSON, so every field has a default and none is ever renamed.
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The settings of one bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BucketSettings {
+    /// A bucket that is deleted and created again gets another id.
+    pub id: String,
+    pub versioned: bool,
+    pub object_lock: bool,
+    /// `None`: the store is too old to report its owner, or any setting below.
+    pub owner: Option<BucketOwner>,
+    pub default_retention: Option<RetentionSetting>,
+    pub default_encryption: Option<EncryptionSetting>,
+    /// The public access block keeps anonymous clients from using a public policy.
+    pub restricts_public_policy: bool,
+    /// The text of each setting that can be copied to another bucket.
+    pub texts: BTreeMap<Copyable, String>,
+    /// A digest of every setting that the bucket has, by the setting's name. Equal settings have equal digests in every store.
+    pub digests: BTreeMap<String, String>,
+}
+
+/// The owner of a bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BucketOwner {
+    pub name: String,
+    /// False if the bucket has no recorded owner; `name` is then the first configured user.
+    pub is_recorded: bool,
+    /// Whether it is the first configured user, whose name may differ between stores.
+    pub is_first_user: bool,
+    /// Whether the store has a user of this name.
+    pub is_user: bool,
+}
+
+impl BucketOwner {
+    /// Whether this owner and one in another store count as the same.
+    pub fn is_same(&self, other: &BucketOwner) -> bool {
+        self.name == other.name || self.is_first_user && other.is_first_user
+    }
+}
+
+/// The default retention of a bucket with Object Lock.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RetentionSetting {
+    /// `GOVERNANCE` or `COMPLIANCE`.
+    pub mode: String,
+    pub period: u32,
+    /// The unit of `period` is years; otherwise days.
+    pub is_in_years: bool,
+}
+
+/// The default encryption of a bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EncryptionSetting {
+    /// Name of the master key (SSE-KMS); `None`: SSE-S3.
+    pub key: Option<String>,
+    pub uses_bucket_key: bool,
+}
+
+/// A setting that is copied to another bucket on request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Copyable {
+    Policy,
+    Lifecycle,
+    Cors,
+    Tags,
+}
+
+impl Copyable {
+    /// Every such setting.
+    pub const ALL: [Copyable; 4] = [Copyable::Policy, Copyable::Lifecycle, Copyable::Cors, Copyable::Tags];
+
+    /// Its name in [`BucketSettings::digests`].
+    pub fn name(self) -> &'static str {
+        match self {
+            Copyable::Policy => "policy",
+            Copyable::Lifecycle => "lifecycle",
+            Copyable::Cors => "CORS",
+            Copyable::Tags => "tags",
+        }
+    }
+}
+
+/// Creates a bucket or changes an existing one. Versioning is enabled in both cases.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BucketChange {
+    pub bucket: String,
+    /// The id of the existing bucket to change. `None` creates one with the owner, Object Lock and encryption of `source`.
+    pub existing_id: Option<String>,
+    /// The bucket to copy from. All of its `texts` are set.
+    pub source: BucketSettings,
+    /// Only validates the change.
+    pub is_dry_run: bool,
+}
+
+/// What a [`Fingerprint`] stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FingerprintKind {
+    User,
+    Group,
+    Policy,
+    AccessKey,
+    EncryptionKey,
+}
+
+/// A user, group, policy or key, in a form that can be compared without revealing it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fingerprint {
+    pub kind: FingerprintKind,
+    pub name: String,
+    /// A salted digest of its definition; `None`: it is disabled or has expired.
+    pub digest: Option<String>,
+}
+
+/// A request to the [`Provisioner`](super::Provisioner).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProvisionRequest {
+    /// Asks for [`ProvisionAnswer::settings`].
+    Describe { bucket: String },
+    /// Asks for [`ProvisionAnswer::buckets`] and [`ProvisionAnswer::reserved`].
+    List,
+    /// Answered with the settings after the change, unless it is a dry run.
+    Change(Box<BucketChange>),
+    /// Asks for [`ProvisionAnswer::fingerprints`].
+    Fingerprints { salt: String },
+}
+
+/// The answer to a [`ProvisionRequest`]; only the requested fields are set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProvisionAnswer {
+    /// `None`: the bucket does not exist.
+    pub settings: Option<BucketSettings>,
+    /// The names of all buckets.
+    pub buckets: Vec<String>,
+    /// The buckets that the store itself writes to, whether or not they exist, each with what it writes there.
+    pub reserved: BTreeMap<String, String>,
+    pub fingerprints: Vec<Fingerprint>,
+}
