@@ -9,7 +9,13 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 use tokio::process::Child;
 
+#[path = "own_site/pair.rs"]
+mod pair;
 mod process;
+#[path = "own_site/replicate.rs"]
+mod replicate;
+#[path = "own_site/ungranted.rs"]
+mod ungranted;
 
 /// Longest wait for something that must happen, on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);

@@ -133,9 +133,12 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
     let (bucket, peer) = (&args.bucket, args.peer());
     if done.run_at_peer.is_some() {
         let why = done.peer_error.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-        let message =
-            format!("this site accepts {bucket} from {peer}, but {peer} has not confirmed that it sends it{why}");
-        return ("WAITING", exit::DEGRADED, format!("{message}. Run this at {peer}:"));
+        let message = format!("this site accepts {bucket} from {peer}, but {peer} has not confirmed its half{why}");
+        return (
+            "WAITING",
+            if args.no_wait { exit::OK } else { exit::DEGRADED },
+            format!("{message}. Run this at {peer}:"),
+        );
     }
     match verdict {
         Verdict::Partial(limits) => {

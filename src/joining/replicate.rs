@@ -215,6 +215,8 @@ impl<'a> Command<'a> {
             self.done.peer_error = why;
         } else if let Remote::Unreachable(why) = self.there {
             self.done.peer_error = Some(why.clone());
+        } else {
+            self.done.peer_error = Some("it runs an older version, which cannot report it".into());
         }
         self.done.run_at_peer = Some(self.mirrored_command(&known_as)?);
         Ok(())

@@ -183,3 +183,47 @@ fn link_state(link: &LinkReport) -> LinkState {
         LinkState::Copying { versions: link.backlog_versions.unwrap_or(0), bytes: link.backlog_bytes.unwrap_or(0) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::setup::documents;
+
+    /// The limits of the rules for bucket `photos` that these edits make of a generated one.
+    fn limits(edits: &[(&str, &str)]) -> Vec<String> {
+        let dir = tempfile::tempdir().unwrap();
+        let (endpoint, identity) = ("ams:8443", "spiffe://ams/replicator");
+        let peer = documents::Peer { site: "ams", endpoint, server_name: "ams", identity, secret: "ca" };
+        let mut all = vec![documents::site("fra", "fra", "https://fra:8443"), documents::peer(&peer)];
+        all.extend(edits.iter().enumerate().map(|(number, (from, to))| {
+            documents::rule(&format!("r{number}"), "fra", "photos", "ams", false).replace(from, to)
+        }));
+        std::fs::write(dir.path().join("all.yaml"), all.join("---\n")).unwrap();
+        let snapshot = crate::rule::watch_folder::read(dir.path(), None).snapshot;
+        assert_eq!(snapshot.problems, []);
+        let found = rules(&snapshot.rules, ("fra", "ams"), ("photos", true), &[]);
+        found.into_iter().flat_map(|rule| rule.limits).collect()
+    }
+
+    #[test]
+    fn every_rule_that_sends_less_than_the_whole_bucket_has_a_limit() {
+        const MODE: &str = "mode: OneWay";
+        for (from, to, named) in [
+            (MODE, "filter: {prefix: a/}", "filter.prefix"),
+            (MODE, "filter: {tags: {a: b}}\n  replicate: {deleteMarkers: Disabled}", "filter.tags"),
+            (MODE, "replicate: {deleteMarkers: Disabled}", "deleteMarkers"),
+            (MODE, "replicate: {existingObjects: Disabled}", "existingObjects"),
+            (MODE, "replicate: {tags: Disabled}", "replicate.tags"),
+            (MODE, "replicate: {objectLock: Disabled}", "objectLock"),
+            (MODE, "suspend: true", "suspend"),
+            ("{peer: ams}", "{peer: ams, suspend: true}", "suspend"),
+            ("{peer: ams}", "{peer: ams, bucket: other}", "another bucket"),
+        ] {
+            assert!(limits(&[(from, to)]).iter().any(|limit| limit.contains(named)), "{to}");
+        }
+        let whole = (MODE, "priority: 1");
+        assert!(limits(&[whole, (MODE, "priority: 2\n  filter: {prefix: a/}")]).is_empty());
+        assert!(limits(&[whole, (MODE, "suspend: true")]).is_empty(), "the rule of higher priority applies");
+        assert_eq!(limits(&[whole, (MODE, "priority: 2\n  filter: {prefix: a/}\n  suspend: true")]).len(), 1);
+    }
+}

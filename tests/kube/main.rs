@@ -135,7 +135,11 @@ async fn kube_sites_join_by_a_token_share_a_bucket_and_part() {
     for (site, peer) in [(a, "b"), (b, "a")] {
         api.until(&site.namespace, "Peer", peer, |s| condition(s, "Connected") == "True Connected").await;
     }
-    a.isthmus(&["replicate", BUCKET, "--with", "b"]);
+    // Both sites have the bucket, so each opens its own before the other may send.
+    a.isthmus(&["replicate", BUCKET, "--from", "b", "--no-wait"]);
+    b.isthmus(&["replicate", BUCKET, "--from", "a", "--no-wait"]);
+    a.isthmus(&["replicate", BUCKET, "--to", "b"]);
+    b.isthmus(&["replicate", BUCKET, "--with", "a"]);
     a.put("there", 5).await;
     b.until_holds("there", 5).await;
     b.put("back", 5).await;
