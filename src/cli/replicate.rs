@@ -42,7 +42,7 @@ pub struct Args {
     /// Replicate the bucket in both directions: clients may write at both sites.
     #[arg(long, value_name = "PEER", group = "direction")]
     with: Option<String>,
-    /// Also replicate permanent deletes of versions.
+    /// Also replicate permanent deletes of versions, including those made before this command.
     #[arg(long)]
     version_deletes: bool,
     /// Copy these bucket settings once: policy, lifecycle, cors, tags. Without a value, copy all four.

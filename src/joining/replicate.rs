@@ -156,9 +156,13 @@ impl<'a> Command<'a> {
         let _turn = joining.turn.lock().await;
         self.half.record_consent(self.here, self.terms, VALID_MILLIS)?;
         let (peer, command) = (&peer.name, self.mirrored_command(known_as)?);
+        let warning = match self.terms.version_deletes {
+            true => " Versions that were permanently deleted earlier will then be deleted at the other site too.",
+            false => "",
+        };
         Ok(match self.here.bucket {
             Some(_) => format!(
-                "{peer} has not agreed to this for bucket {bucket}, so nothing was changed. To complete it at both sites, run this at {peer} within 24 hours:\n\n{command}"
+                "{peer} has not agreed to this for bucket {bucket}, so nothing was changed. To complete it at both sites, run the following at {peer} within 24 hours.{warning}\n\n{command}"
             ),
             None => {
                 format!("{peer} has not agreed to this for bucket {bucket}. Run this at {peer} first:\n\n{command}")

@@ -137,7 +137,7 @@ impl ReadBack {
         let mut notes = vec![self.note_on_deletes(terms)];
         let there = self.there.side();
         if !terms.receive && here.receives(false) && there.is_none_or(|there| there.sends(false)) {
-            notes.push(format!("The reverse direction stays: {peer} still writes to {bucket} at this site."));
+            notes.push(format!("The reverse direction stays: {peer} may still write to {bucket} at this site."));
         }
         if !terms.send && here.sends(false) {
             notes.push(format!("The reverse direction stays: this site still sends {bucket} to {peer}."));
@@ -157,7 +157,7 @@ impl ReadBack {
         let with_deletes: Vec<&str> = with_deletes.map(|(_, _, direction)| direction.as_str()).collect();
         let permanent = match with_deletes[..] {
             [] if directions.is_empty() && self.here.fulfils(&Terms { version_deletes: true, ..terms.clone() }) => {
-                format!("are enabled at this site; {} must enable them too", self.peer)
+                format!("are enabled at this site; whether {} has enabled them is unknown", self.peer)
             }
             [] => "are not replicated; add --version-deletes".into(),
             [direction] if directions.len() > 1 => format!("are replicated only {direction}; add --version-deletes"),

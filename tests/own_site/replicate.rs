@@ -123,6 +123,27 @@ async fn sites_with_awkward_names_replicate_again_after_leaving() {
     assert!(has(&ams, &bucket, "of-fra").await && has(&fra, &bucket, "of-ams").await);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn between_existing_buckets_the_settings_of_the_first_command_win() {
+    let pair = Pair::start().await;
+    let (fra, ams) = (pair.fra.client(), pair.ams.client());
+    for (client, team) in [(&fra, "of-fra"), (&ams, "of-ams")] {
+        client.create_bucket().bucket("both").send().await.unwrap();
+        tag(client, "both", team).await;
+    }
+    deny_reads(&ams, "both", "admin").await;
+    let refusal = pair.run("fra", "replicate both --with ams --copy-settings", 64);
+    assert!(!pair.run("ams", last_command(&refusal), 0).contains("Bucket settings"));
+    assert_eq!(ams.get_bucket_tagging().bucket("both").send().await.unwrap().tag_set[0].value, "of-fra");
+    assert!(fra.get_bucket_policy().bucket("both").send().await.is_ok(), "what only ams had goes to fra");
+    assert!(pair.run("ams", last_command(&refusal), 0).starts_with("REPLICATED"));
+}
+
+async fn tag(client: &Client, bucket: &str, team: &str) {
+    let tags = s3::Tagging::builder().tag_set(s3::Tag::builder().key("team").value(team).build().unwrap());
+    client.put_bucket_tagging().bucket(bucket).tagging(tags.build().unwrap()).send().await.unwrap();
+}
+
 /// Adds a user who may create buckets, with the access key `name`.
 fn add_user(pair: &Pair, site: &str, name: &str, secret: &str) {
     let policy = json!({"Version": "2012-10-17", "Statement": [
@@ -157,8 +178,7 @@ async fn create_vault(owner: &Client, admin: &Client) {
     let lock = s3::ObjectLockConfiguration::builder().object_lock_enabled("Enabled".into()).rule(rule).build();
     admin.put_object_lock_configuration().bucket("vault").object_lock_configuration(lock).send().await.unwrap();
     encrypt_by_default(admin, "vault", "shared").await;
-    let tags = s3::Tagging::builder().tag_set(s3::Tag::builder().key("team").value("red").build().unwrap());
-    admin.put_bucket_tagging().bucket("vault").tagging(tags.build().unwrap()).send().await.unwrap();
+    tag(admin, "vault", "red").await;
     deny_reads(admin, "vault", "red").await;
     put(owner, "vault", "private").await;
 }
