@@ -163,7 +163,8 @@ impl ReadBack {
             [direction] if directions.len() > 1 => format!("are replicated only {direction}; add --version-deletes"),
             _ => "are replicated".into(),
         };
-        let markers = if self.limits(terms).is_empty() { "Delete markers are replicated. " } else { "" };
+        let markers =
+            if self.limits(terms).is_empty() { "Delete markers and their removal are replicated. " } else { "" };
         format!("{markers}Permanent deletes of versions {permanent}.")
     }
 
