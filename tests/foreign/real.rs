@@ -7,6 +7,7 @@ use crate::plain::{all_ids, write_everything};
 use crate::process;
 use crate::site::{PATIENCE, Rule, Site};
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
+use isthmus::report::LinkReport;
 use isthmus::store::s3::Dialect;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -71,7 +72,34 @@ async fn minio_keeps_ids_and_order() {
         assert!(since.elapsed() < PATIENCE, "MinIO does not answer: {e:?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    keeps_ids_and_order(endpoint, "MinIO").await;
+    tokio::join!(its_own_null_version_is_not_overwritten(&endpoint), keeps_ids_and_order(endpoint.clone(), "MinIO"));
+}
+
+/// Both ends hold a key from before versioning. The target would store ours under the same ID as its own.
+async fn its_own_null_version_is_not_overwritten(endpoint: &Endpoint) {
+    let dir = tempfile::tempdir().expect("make a directory");
+    let mut fra = Site::write(dir.path(), "fra", "{name: orders, versioning: false}");
+    fra.start().await;
+    let (here, there) = (fra.s3().client().await, endpoint.client().await);
+    there.create_bucket().bucket("orders").send().await.expect("create the bucket");
+    for (s3, key, content) in [(&there, "both", "theirs"), (&here, "both", "ours"), (&here, "only-here", "ours")] {
+        s3.put_object().bucket("orders").key(key).body(content.as_bytes().to_vec().into()).send().await.expect("put");
+    }
+    let enabled = VersioningConfiguration::builder().status(BucketVersioningStatus::Enabled).build();
+    for s3 in [&here, &there] {
+        let request = s3.put_bucket_versioning().bucket("orders").versioning_configuration(enabled.clone());
+        request.send().await.expect("enable versioning");
+    }
+    fra.peer("real", endpoint, "Auto");
+    fra.rule(Rule { name: "to-real", bucket: "orders", peer: "real", target: "orders", more: "" });
+    let is_refused = |link: &LinkReport| {
+        link.backlog_versions == Some(1) && link.last_error.as_ref().is_some_and(|why| why.contains("own null version"))
+    };
+    fra.shows("to-real", "one refused version", is_refused).await;
+    for (key, content) in [("both", "theirs"), ("only-here", "ours")] {
+        let got = there.get_object().bucket("orders").key(key).version_id("null").send().await.expect("it is there");
+        assert_eq!(got.body.collect().await.expect("its content").to_vec(), content.as_bytes());
+    }
 }
 
 async fn keeps_ids_and_order(endpoint: Endpoint, dialect: &str) {

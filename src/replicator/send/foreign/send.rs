@@ -8,7 +8,7 @@ use crate::link::Settings;
 use crate::replicator::send::push::Route;
 use crate::store;
 use crate::store::s3;
-use crate::store::s3::send::{BodyReader, PutOptions};
+use crate::store::s3::send::{BodyReader, NULL, PutOptions};
 use crate::store::s3::upload::Parts;
 use storage_engine::object::Body;
 use storage_engine::version::{Birth, Version, VersionKind};
@@ -27,6 +27,9 @@ pub(crate) async fn version(
     if birth.encryption.is_some() && !birth.is_sealed_by_store() {
         let why = "only its client has the key (SSE-C), and no other store may get it; exclude it from the rule";
         return Err(s3::Error::Refused(why.into()).into());
+    }
+    if version.id.is_null() && end.target.dialect().keeps_ids() {
+        check_overwrites_nothing(end, &version.key, birth).await?;
     }
     // An ETag that ends in `-N` belongs to an object uploaded in N parts.
     let is_in_parts = birth.etag.contains('-');
@@ -59,6 +62,18 @@ pub(crate) async fn version(
         update(end, settings, known, version, version).await?;
     }
     Ok(())
+}
+
+/// At a target that keeps IDs, our null version replaces the target's own, which may be the only copy of its content.
+async fn check_overwrites_nothing(end: &End, key: &str, birth: &Birth) -> Result<(), s3::Error> {
+    match end.target.head(key, NULL).await? {
+        Some(own) if own.identity.is_none() && own.etag != birth.etag => Err(s3::Error::Refused(
+            "it would overwrite the target's own null version of this key; copy that one elsewhere, delete it there by the \
+             version ID null, and run `isthmus retry`"
+                .into(),
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// The bytes, charged to the bandwidth limits as they are read; `None` for an empty object.
