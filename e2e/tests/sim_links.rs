@@ -98,6 +98,15 @@ fn sim_seeds_that_once_failed_hold() {
     }
 }
 
+#[test]
+fn sim_seeds_that_once_failed_with_null_versions_hold() {
+    // A lock that arrived before its null version was reported as a difference.
+    run_or_panic(&Options::of(0x5eed_02b9));
+    // A comparison took the peer's deleted null version for the delete of a later write, which was then never sent.
+    run_or_panic(&Options::of(0x5eed_0367));
+    run_or_panic(&Options::of(0x5eed_053c));
+}
+
 /// `SEED=0x… cargo test -p e2e sim_replay -- --nocapture`
 #[test]
 fn sim_replay() {

@@ -136,6 +136,8 @@ impl Item {
         let is_core_there = match (self.core(), there.core()) {
             (Core::State(ours), Core::State(theirs)) => ours == theirs,
             (Core::State(_), Core::Absent | Core::Gone) => false,
+            // The deleted null version may be an earlier write. If it is this one, the twin has a tombstone too.
+            (Core::State(_), Core::Settled) => !self.version_id.is_null(),
             // A purge made here is compared below, with the other purges.
             _ => true,
         };
@@ -145,10 +147,16 @@ impl Item {
     /// The ID under which `there`, ascending by key and ID, holds this write in its other form, with everything it has here.
     pub fn twin_in(&self, there: &[Item]) -> Option<VersionId> {
         let twin = self.twin.as_deref()?;
-        let at = there.binary_search_by(|item| (&item.key, item.version_id).cmp(&(&twin.key, twin.version_id))).ok()?;
+        let theirs = twin.same_id_in(there)?;
         // A deleted null version does not say which write it was.
-        let is_unknown = twin.version_id.is_null() && there[at].core() == Core::Settled;
-        (!is_unknown && twin.is_within(&there[at])).then_some(twin.version_id)
+        let is_unknown = twin.version_id.is_null() && theirs.core() == Core::Settled;
+        (!is_unknown && twin.is_within(theirs)).then_some(twin.version_id)
+    }
+
+    /// The item with this key and ID among `items`, which ascend by both.
+    fn same_id_in<'a>(&self, items: &'a [Item]) -> Option<&'a Item> {
+        let at = items.binary_search_by(|item| (&item.key, item.version_id).cmp(&(&self.key, self.version_id)));
+        items.get(at.ok()?)
     }
 
     fn has_gathered_within(&self, there: &Item) -> bool {
@@ -329,8 +337,12 @@ pub fn between(here: &[Item], there: &[Item]) -> Vec<Difference> {
 fn compare(here: &[Item], there: &[Item], differences: &mut Vec<Difference>) {
     // A null version that is displaced on one side only has another ID there, and neither ID is a difference.
     let ids = |item: &Item| Some([item.version_id, item.twin_in(there)?]);
-    let twins: BTreeSet<(&str, VersionId)> =
+    let mut twins: BTreeSet<(&str, VersionId)> =
         here.iter().flat_map(|item| ids(item).into_iter().flatten().map(|id| (item.key.as_str(), id))).collect();
+    // A change that arrived before its null version stays under the derived ID. The null version includes it, and is compared.
+    let derived = here.iter().filter(|item| item.version_id.is_null()).filter_map(|null| null.twin.as_deref());
+    let included = derived.filter(|twin| twin.same_id_in(here).is_some_and(|early| early.is_within(twin)));
+    twins.extend(included.map(|twin| (twin.key.as_str(), twin.version_id)));
     let mut by_id = Vec::new();
     compare_by_id(here, there, &mut by_id);
     differences.extend(by_id.into_iter().filter(|difference| !twins.contains(&difference.place())));

@@ -90,7 +90,8 @@ impl NullOracle {
                 (true, false) => false,
             };
             if is_wrong {
-                return Err(format!("{copies} of {} sites can read {write:?}: {content:?}", sites.len()));
+                let held: Vec<Vec<_>> = sites.iter().map(|site| site.store.versions_of(&write.0).collect()).collect();
+                return Err(format!("{copies} of {} sites can read {write:?}: {content:?}: {held:?}", sites.len()));
             }
         }
         let mut keys: Vec<&String> = self.contents.keys().map(|(key, ..)| key).filter(|_| is_whole).collect();
