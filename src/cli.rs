@@ -139,9 +139,11 @@ pub enum Verb {
     Man(man::Args),
     /// Compares the version sets of one bucket on two sites.
     Diff {
-        /// Local socket of the first site.
+        /// Local socket or directory of the first site.
+        #[arg(value_parser = socket::find)]
         a: PathBuf,
-        /// Local socket of the second site.
+        /// Local socket or directory of the second site.
+        #[arg(value_parser = socket::find)]
         b: PathBuf,
         /// Bucket to compare.
         #[arg(long)]

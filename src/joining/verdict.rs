@@ -152,6 +152,12 @@ impl ReadBack {
     }
 
     fn note_on_deletes(&self, terms: &Terms) -> String {
+        if self.there == Remote::Older && !self.here.fulfils(&Terms { version_deletes: true, ..terms.clone() }) {
+            let peer = &self.peer;
+            return format!(
+                "Delete markers are replicated. Their removal and permanent deletes of versions are not; upgrade {peer} first."
+            );
+        }
         let directions = self.directions(terms);
         let with_deletes = directions.iter().filter(|(from, to, _)| from.sends(true) && to.receives(true));
         let with_deletes: Vec<&str> = with_deletes.map(|(_, _, direction)| direction.as_str()).collect();
@@ -159,6 +165,7 @@ impl ReadBack {
             [] if directions.is_empty() && self.here.fulfils(&Terms { version_deletes: true, ..terms.clone() }) => {
                 format!("are enabled at this site; whether {} has enabled them is unknown", self.peer)
             }
+            [] if terms.version_deletes => format!("are not replicated until {} has agreed to them", self.peer),
             [] => "are not replicated; add --version-deletes".into(),
             [direction] if directions.len() > 1 => format!("are replicated only {direction}; add --version-deletes"),
             _ => "are replicated".into(),
@@ -175,7 +182,7 @@ impl ReadBack {
             let names = ["owner"].into_iter().chain(own.digests.keys().map(String::as_str));
             let names = names.collect::<Vec<_>>().join(", ");
             return vec![format!(
-                "No settings were copied or compared, because {peer} runs an older version: {names}."
+                "{peer} runs an older version, so these bucket settings were neither copied nor compared: {names}."
             )];
         }
         let Some(theirs) = self.there.side().and_then(|side| side.bucket.as_ref()) else { return Vec::new() };

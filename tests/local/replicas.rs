@@ -135,7 +135,16 @@ async fn objects_that_both_sites_had_before_versioning_survive_and_are_listed_as
     }
 
     // A client resolves the conflict by deleting the newer content at the site that did not write it.
+    let restart_with = async |from, to| {
+        fra.kill().await;
+        rewrite(&fra.dir.join("rules/rule.yaml"), from, to);
+        fra.start().await;
+    };
+    restart_with("versionDeletes: Enabled", "versionDeletes: Disabled").await;
     fra.s3().purge("newer-at-ams", "null").await.expect("delete the null version");
+    fleet.drained(TIMEOUT).await;
+    assert_eq!((contents(&ams, "newer-at-ams").await.len(), verified(&fra).await), (2, 1));
+    restart_with("versionDeletes: Disabled", "versionDeletes: Enabled").await;
     fleet.drained(TIMEOUT).await;
     for site in [&fra, &ams] {
         assert_eq!(contents(site, "newer-at-ams").await, ["older"]);

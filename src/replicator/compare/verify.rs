@@ -14,8 +14,9 @@ use crate::link::reconcile::Difference;
 use crate::link::{Failure, Outcome, Settings, is_delete, weight_of};
 use crate::replicator::links::LinkWatch;
 use crate::replicator::refill::Refill;
+use crate::replicator::send::far_end::FarEnd;
 use crate::replicator::send::limits::JobLimit;
-use crate::replicator::send::push::Pushed;
+use crate::replicator::send::push::{Pushed, is_too_old_for};
 use crate::report::link::PEER_LOST_DATA;
 use crate::report::{LinkReport, LinkVerify, VerifyReport};
 use crate::store::Store;
@@ -336,6 +337,9 @@ impl Comparison {
             self.watch.route.borrow().clone().ok_or("the link is not pushed by this process; ask the one that does")?;
         let Some(line) = self.watch.far_end.borrow().clone() else { return Ok(None) };
         let pushed = match route.current(key, id).await {
+            Ok(version) if matches!(&line, FarEnd::Site(peer) if is_too_old_for(peer, &self.settings, &version)) => {
+                return Err("the peer runs an older version that cannot remove delete markers; upgrade it".into());
+            }
             Ok(version) => line.push_current(&route, &self.settings, &version, None).await,
             Err(pushed) => pushed,
         };

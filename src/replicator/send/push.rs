@@ -113,7 +113,7 @@ impl Route {
         let Some(mut version) = to_send(settings, version) else { return Pushed::Done(Outcome::Superseded) };
         // An older peer would refuse it, and enough refused versions stop the link. The continuous comparison sends it once
         // the peer is upgraded.
-        if !version.purges.is_empty() && !settings.version_deletes && !line.undeletes() {
+        if is_too_old_for(line, settings, &version) {
             return Pushed::Done(Outcome::Superseded);
         }
         let is_encrypted = version.birth.as_ref().is_some_and(|birth| birth.encryption.is_some());
@@ -179,6 +179,11 @@ impl Route {
             relayed,
         }
     }
+}
+
+/// Whether this is the removal of a delete marker that the peer would refuse, because it runs an older version.
+pub(crate) fn is_too_old_for(line: &Connection, settings: &Settings, version: &Version) -> bool {
+    version.purged().is_some() && !settings.version_deletes && !line.undeletes()
 }
 
 /// Translates an error, for a push without an ack.

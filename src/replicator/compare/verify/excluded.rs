@@ -77,8 +77,12 @@ impl Comparison {
         if !matches!(difference, Difference::OnlyHere { .. }) {
             return Ok(true);
         }
-        let is_of_others =
-            |version: &Version| version.birth.as_ref().is_some_and(|b| b.order.origin != self.settings.own_origin);
+        let is_of_others = |version: &Version| {
+            // The record that deletes a null version is this site's own, and names the deleted one as its base.
+            let written =
+                version.birth.as_ref().and_then(|b| if id.is_null() { b.base.as_ref() } else { Some(&b.order) });
+            written.is_some_and(|order| order.origin != self.settings.own_origin)
+        };
         let version = self.store.stat(&self.bucket, key, id).await?;
         Ok(version.is_some_and(|version| version.purged().is_none() || is_of_others(&version)))
     }
