@@ -3,6 +3,7 @@
 use super::Bug;
 use super::fault::Fault;
 use super::nulls::is_null_key;
+use super::options::PREFIXES;
 use super::site::Run;
 use super::world::{Answer, Scheduled, World};
 use isthmus::link::token_bucket::Class;
@@ -236,7 +237,12 @@ impl World {
         let name = self.sites[sender].origin.as_str();
         let grant = Grant {
             bucket: "logs".into(),
-            prefix: if altered.granted_less > 0 { super::options::PREFIXES[0].into() } else { edge.prefix.into() },
+            prefix: match (altered.granted_less > 0, edge.prefix) {
+                (false, prefix) => prefix.into(),
+                (true, prefix) if PREFIXES[0].starts_with(prefix) => PREFIXES[0].into(),
+                // The narrower grant must not admit keys that the usual one refuses.
+                (true, prefix) => format!("{prefix}none/"),
+            },
             origins: if edge.forward_all { vec!["*".into()] } else { Vec::new() },
             deletes: edge.delete_markers,
             version_deletes: edge.version_deletes,
