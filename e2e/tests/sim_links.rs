@@ -105,6 +105,8 @@ fn sim_seeds_that_once_failed_with_null_versions_hold() {
     // A comparison took the peer's deleted null version for the delete of a later write, which was then never sent.
     run_or_panic(&Options::of(0x5eed_0367));
     run_or_panic(&Options::of(0x5eed_053c));
+    // The peer's null version matched a displaced one, which hid that the peer lacked the newer null version.
+    run_or_panic(&Options::of(0x5eed_071a));
 }
 
 /// `SEED=0x… cargo test -p e2e sim_replay -- --nocapture`

@@ -335,17 +335,28 @@ pub fn between(here: &[Item], there: &[Item]) -> Vec<Difference> {
 }
 
 fn compare(here: &[Item], there: &[Item], differences: &mut Vec<Difference>) {
-    // A null version that is displaced on one side only has another ID there, and neither ID is a difference.
-    let ids = |item: &Item| Some([item.version_id, item.twin_in(there)?]);
-    let mut twins: BTreeSet<(&str, VersionId)> =
-        here.iter().flat_map(|item| ids(item).into_iter().flatten().map(|id| (item.key.as_str(), id))).collect();
-    // A change that arrived before its null version stays under the derived ID. The null version includes it, and is compared.
-    let derived = here.iter().filter(|item| item.version_id.is_null()).filter_map(|null| null.twin.as_deref());
-    let included = derived.filter(|twin| twin.same_id_in(here).is_some_and(|early| early.is_within(twin)));
-    twins.extend(included.map(|twin| (twin.key.as_str(), twin.version_id)));
+    // Each side's IDs are kept apart: `null` may be the twin of one write there, and another write here.
+    let (mut matched_here, mut matched_there) = (BTreeSet::new(), BTreeSet::new());
+    for item in here {
+        let key = item.key.as_str();
+        // A null version that is displaced on one side only has another ID there.
+        if let Some(id) = item.twin_in(there) {
+            matched_here.insert((key, item.version_id));
+            matched_there.insert((key, id));
+        }
+        // A change that arrived before its null version stays under the derived ID. The null version includes it.
+        if let Some(twin) = item.twin.as_deref().filter(|_| item.version_id.is_null())
+            && twin.same_id_in(here).is_some_and(|early| early.is_within(twin))
+        {
+            matched_here.insert((key, twin.version_id));
+        }
+    }
     let mut by_id = Vec::new();
     compare_by_id(here, there, &mut by_id);
-    differences.extend(by_id.into_iter().filter(|difference| !twins.contains(&difference.place())));
+    differences.extend(by_id.into_iter().filter(|difference| match difference {
+        Difference::OnlyThere { .. } => !matched_there.contains(&difference.place()),
+        _ => !matched_here.contains(&difference.place()),
+    }));
 }
 
 fn compare_by_id(here: &[Item], there: &[Item], differences: &mut Vec<Difference>) {
