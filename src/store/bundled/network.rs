@@ -194,6 +194,7 @@ impl Provisioning for NetworkStore {
         match self.ask_with_body(ApiCall::Provision { request }, stream::empty().boxed()).await {
             Ok(ApiAnswer::Provision(answer)) => Ok(Some(*answer)),
             Ok(other) => Err(unexpected(&other)),
+            // Released stores answer an unknown operation with exactly these words.
             Err(Error::Invalid(why)) if why.contains("Provision is no operation of this store") => Ok(None),
             Err(error) => Err(error),
         }

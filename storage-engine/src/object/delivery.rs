@@ -121,7 +121,7 @@ impl Objects {
         }
     }
 
-    /// The replication status of a version of this bucket; `None`: it is no replica and is not known to be replicated.
+    /// The replication status of a version of this bucket; `None`: it is not a replica and is not known to be replicated.
     pub async fn replication_status(&self, bucket: &str, opened: &OpenedVersion) -> Option<ReplicationStatus> {
         // A bucket that never had versioning neither sends nor receives versions.
         if !opened.versioned {

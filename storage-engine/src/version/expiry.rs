@@ -50,11 +50,16 @@ impl Version {
 fn marker_id(key: &str, expired: &Order, at: Hlc) -> VersionId {
     let mut hash = Sha256::new();
     hash.update(b"expired");
-    // The origin has no fixed length, so the key comes last and after a zero byte.
     hash.update(expired.hlc.bits().to_be_bytes());
     hash.update(expired.version_id.as_bytes());
     hash.update(at.bits().to_be_bytes());
-    hash.update(expired.origin.as_str().as_bytes());
+    finish_id(hash, &expired.origin, key)
+}
+
+/// Adds an origin and a key to a hash, and takes its first half as a version ID.
+pub(super) fn finish_id(mut hash: Sha256, origin: &Origin, key: &str) -> VersionId {
+    // The origin has no fixed length, so the key comes last and after a zero byte.
+    hash.update(origin.as_str().as_bytes());
     hash.update([0]);
     hash.update(key.as_bytes());
     let digest = hash.finalize();

@@ -6,6 +6,7 @@
 //!
 //! The derived ID also names one particular write of the null version, which `null` cannot. Later changes that another site
 //! makes to that write (tags, retention, its deletion) are replicated under it.
+use super::expiry::finish_id;
 use super::{Birth, Order, Purges, Stamp, Version, VersionId};
 use sha2::{Digest as _, Sha256};
 use std::cmp::Ordering;
@@ -104,13 +105,7 @@ fn derived_id(key: &str, order: &Order) -> VersionId {
     let mut hash = Sha256::new();
     hash.update(b"displaced");
     hash.update(order.hlc.bits().to_be_bytes());
-    // The origin has no fixed length, so the key comes last and after a zero byte.
-    hash.update(order.origin.as_str().as_bytes());
-    hash.update([0]);
-    hash.update(key.as_bytes());
-    let digest = hash.finalize();
-    let (first, _) = digest.split_first_chunk::<16>().expect("a SHA-256 has 32 bytes");
-    VersionId::from_bytes(*first)
+    finish_id(hash, &order.origin, key)
 }
 
 #[cfg(test)]
