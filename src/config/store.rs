@@ -110,6 +110,10 @@ pub struct StoreFile {
     /// are always understood.
     #[serde(default)]
     s3_domains: Vec<String>,
+    /// IP addresses or CIDR networks of the reverse proxies in front of the S3 listener. For requests from them, policies and the
+    /// audit log use the client's address from `X-Forwarded-For` and its protocol from `X-Forwarded-Proto`. Default: none.
+    #[serde(default)]
+    trusted_proxies: Vec<String>,
     /// Region in request signatures.
     #[serde(default = "region")]
     region: String,
@@ -382,6 +386,7 @@ impl StoreFile {
             encryption_vault: self.encryption_vault.map(|vault| vault.resolve(base)),
             customer_keys_over_http,
             s3_domains,
+            trusted_proxies: self.trusted_proxies,
             region,
             users,
             policies: policies.into_iter().map(policy).collect(),
@@ -471,7 +476,7 @@ impl LimitsFile {
 /// catches.
 fn add_contradictions(settings: &engine::Settings, problems: &mut Problems<'_>) {
     // The store reports mistakes as messages without a key. The first word of a message tells which key it belongs to.
-    const KEYS: [(&str, &str); 13] = [
+    const KEYS: [(&str, &str); 14] = [
         ("the tier", "store.tiers"),
         ("limits", "store.limits"),
         ("parity", "store.parity"),
@@ -484,6 +489,7 @@ fn add_contradictions(settings: &engine::Settings, problems: &mut Problems<'_>) 
         ("the receiver", "store.event_receivers"),
         ("the domain", "store.s3_domains"),
         ("the bucket", "store.buckets"),
+        ("trusted proxy", "store.trusted_proxies"),
         ("the drive", "store.drives"),
     ];
     for message in settings.check().err().into_iter().flat_map(|invalid| invalid.0) {

@@ -51,6 +51,9 @@ pub struct Settings {
     /// Domains below which host names begin with a bucket, without ports.
     #[serde(default)]
     pub s3_domains: Vec<String>,
+    /// Addresses or CIDR networks of reverse proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers are believed.
+    #[serde(default)]
+    pub trusted_proxies: Vec<String>,
     /// In how many days everything on the drives is read once to find damage; 0: never.
     #[serde(default = "scrub_days")]
     pub scrub_days: u32,
@@ -292,6 +295,7 @@ impl Settings {
             tiers: Vec::new(),
             customer_keys_over_http: false,
             s3_domains: Vec::new(),
+            trusted_proxies: Vec::new(),
             scrub_days: 0,
             free_locked_after_days: None,
             had_store: false,
@@ -368,6 +372,9 @@ impl Settings {
         problems.extend(self.event_receivers.iter().flat_map(EventReceiverSettings::problems));
         problems.extend(self.tiers.iter().flat_map(TierSettings::problems));
         problems.extend(twice("the tier", self.tiers.iter().map(|tier| tier.class.clone())));
+        for proxy in self.trusted_proxies.iter().filter(|proxy| parse_network(proxy).is_none()) {
+            problems.push(format!("trusted proxy {proxy:?} is not an IP address or a network such as 10.0.0.0/24"));
+        }
         for domain in &self.s3_domains {
             let is_name =
                 |label: &str| !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
@@ -462,6 +469,12 @@ pub fn scrub_days() -> u32 {
 
 fn region() -> String {
     "us-east-1".into()
+}
+
+/// Parses an IP address or a CIDR network.
+pub(crate) fn parse_network(text: &str) -> Option<ipnet::IpNet> {
+    let text = text.trim();
+    text.parse().ok().or_else(|| text.parse::<std::net::IpAddr>().ok().map(|address| address.to_canonical().into()))
 }
 
 #[cfg(test)]

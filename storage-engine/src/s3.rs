@@ -1,9 +1,9 @@
-//! The S3 front door: the operations of the S3 API, one file per family.
+//! The S3 API, with one file per family of operations.
 //!
-//! `listener` accepts connections and hands each request to the `gate`, which authenticates it (`auth`) and lets the
-//! codec, `s3s`, call the operation, once `access` has asked whether the sender may do it. An operation translates between
-//! S3 and the object layer and evaluates what concerns the request alone: ranges, conditions of reads, limits of headers.
-//! The front door decides nothing about versions and never talks to a drive. Only this folder names the codec.
+//! `listener` accepts connections and passes each request to the `gate`. The `s3s` library verifies its signature (`auth`). Requests
+//! whose options are not all headers are then normalized (`detour`, `html_form`), `access` authorizes them, and `s3s` calls the
+//! operation. An operation translates between S3 and the object layer, and evaluates what concerns only the request: ranges, read
+//! conditions and header limits. This module decides nothing about versions and never accesses a drive.
 mod access;
 mod acl;
 mod audit;
@@ -23,6 +23,7 @@ mod gate;
 mod host;
 mod html_form;
 mod inventory;
+mod labels;
 mod lenient;
 mod lifecycle;
 mod list;
@@ -32,10 +33,12 @@ mod lock;
 mod multipart;
 mod named;
 mod notification;
+mod options;
 mod pace;
 mod policy;
 mod preflight;
 pub mod provision;
+mod proxy;
 mod public;
 mod read;
 mod replication;
@@ -46,6 +49,7 @@ mod storage_class;
 mod sts;
 mod tag;
 mod text;
+mod withheld;
 mod write;
 
 #[cfg(test)]
@@ -68,12 +72,12 @@ use door::FrontDoor;
 use host::Domains;
 use rules::KnownRules;
 use s3s::config::{S3Config, StaticConfigProvider};
-use s3s::dto::*; // the codec's types are named after the operations they belong to
+use s3s::dto::*; // s3s's types are named after the operations they belong to
 use s3s::service::S3ServiceBuilder;
 use s3s::{S3, S3Request, S3Response, S3Result};
 use std::sync::Arc;
 
-/// The front door to `objects` for these accounts, with the region and limits of `settings`.
+/// Builds the S3 API for `objects` and `accounts`, with the region and limits of `settings`.
 pub fn gate(
     objects: Objects,
     accounts: Arc<Accounts>,
@@ -110,22 +114,40 @@ pub fn gate(
     let mut second = builder(door.clone(), &domains);
     second.set_auth(auth::Secrets::new(None, objects.clone()));
     second.set_access(Guard { is_second: true, ..guard.clone() });
+    let detour = detour::Detour { inner: second.build(), guard: guard.clone() };
     let mut builder = builder(door, &domains);
     builder.set_auth(auth::Secrets::new(Some(accounts.clone()), objects.clone()));
     builder.set_access(guard);
-    let detour = detour::Detour { second: second.build() };
+    let forms = Arc::new(html_form::FormHandler {
+        inner: detour.inner.clone(),
+        secrets: auth::Secrets::new(Some(accounts.clone()), objects.clone()),
+        objects: objects.clone(),
+    });
     builder.set_route(sts::StsRoute { accounts, objects: objects.clone(), detour });
     let failures = Arc::new(failures::Failures::new(settings.limits.failed_logins_per_minute_max));
-    RequestGate { codec: builder.build(), region, domains, failures, audit, metrics, objects, provisioner }
+    let proxies = proxy::TrustedProxies::new(&settings.trusted_proxies);
+    RequestGate {
+        codec: builder.build(),
+        forms,
+        proxies,
+        region,
+        domains,
+        failures,
+        audit,
+        metrics,
+        objects,
+        provisioner,
+    }
 }
 
-/// A codec for the operations, without authentication yet.
+/// An s3s service for the operations, without authentication and authorization.
 fn builder(door: FrontDoor, domains: &Domains) -> S3ServiceBuilder {
     let mut builder = S3ServiceBuilder::new(door);
     builder.set_host(domains.clone());
     let mut limits = S3Config::default();
     limits.xml_max_body_size = document::DOCUMENT_BYTES_MAX;
-    limits.post_object_max_file_size = checksum::UPLOAD_BYTES_MAX;
+    // Forms are served by `html_form`. s3s would hold their files in memory.
+    limits.post_object_max_file_size = 0;
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(limits))));
     builder
 }

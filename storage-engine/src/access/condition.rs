@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use std::net::IpAddr;
 
 /// What a condition may ask for, in lower case. `s3/access.rs` knows each of them.
-pub const KNOWN: [&str; 28] = [
+pub const KNOWN: [&str; 33] = [
     "aws:currenttime",
     "aws:epochtime",
     "aws:principalarn",
@@ -25,6 +25,10 @@ pub const KNOWN: [&str; 28] = [
     "s3:authtype",
     "s3:delimiter",
     "s3:max-keys",
+    "s3:object-lock-legal-hold",
+    "s3:object-lock-mode",
+    "s3:object-lock-remaining-retention-days",
+    "s3:object-lock-retain-until-date",
     "s3:prefix",
     "s3:requestobjecttagkeys",
     "s3:signatureversion",
@@ -38,6 +42,7 @@ pub const KNOWN: [&str; 28] = [
     "s3:x-amz-grant-write-acp",
     "s3:x-amz-metadata-directive",
     "s3:x-amz-server-side-encryption",
+    "s3:x-amz-server-side-encryption-aws-kms-key-id",
     "s3:x-amz-server-side-encryption-customer-algorithm",
     "s3:x-amz-storage-class",
 ];

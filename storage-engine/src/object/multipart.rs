@@ -96,8 +96,31 @@ impl Objects {
         &self,
         bucket: &str,
         key: &str,
+        put: NewObject,
+        checksum: Option<UploadChecksum>,
+    ) -> Result<Upload, Error> {
+        self.create_upload_with(bucket, key, put, checksum, None).await
+    }
+
+    /// Returns the request options that [`Objects::create_upload_with`] stored with an upload, also after the upload has ended.
+    pub(crate) async fn upload_options(
+        &self,
+        bucket: &str,
+        key: &str,
+        upload: &str,
+    ) -> Result<Option<BTreeMap<String, String>>, Error> {
+        let bucket = self.0.bucket_by_name(bucket).await?;
+        Ok(self.0.upload(bucket.id, key, upload).await?.1.options)
+    }
+
+    /// Like [`Objects::create_upload`], and stores the request's `options` so that later requests can be authorized with them.
+    pub(crate) async fn create_upload_with(
+        &self,
+        bucket: &str,
+        key: &str,
         mut put: NewObject,
         checksum: Option<UploadChecksum>,
+        options: Option<BTreeMap<String, String>>,
     ) -> Result<Upload, Error> {
         let bucket = self.0.bucket_by_name(bucket).await?;
         let customer = put.expect.customer_key.as_ref().map(encryption_of);
@@ -111,7 +134,7 @@ impl Objects {
         let id = entropy::id_at(initiated_millis).as_simple().to_string();
         let (encryption, initiator, access) = (put.encryption.clone(), put.writer.clone(), put.access.clone());
         let upload = Upload { id, key: key.to_owned(), initiated_millis, initiator, access, checksum, encryption };
-        let document = UploadDocument::open(upload, put);
+        let document = UploadDocument { options, ..UploadDocument::open(upload, put) };
         let key = upload_key(bucket.id, key, &document.upload.id);
         self.0.put_document(&key, &document.to_content()).await?;
         Ok(document.upload)

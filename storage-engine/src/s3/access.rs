@@ -1,34 +1,41 @@
-//! The check before every operation: which actions a request needs, and whether its sender may do them.
+//! Authorization of S3 requests: which actions a request needs, and whether its sender may perform them.
 //!
-//! The codec calls [`Guard`] once it knows the operation and who signed. What only the body says, such as the keys to
-//! delete, the operation asks for itself with the [`Sender`] that the guard leaves with the request.
+//! s3s calls [`Guard`] once it knows the operation and the signer. By then every option of the request is a header (`detour.rs`,
+//! `html_form.rs`). An operation that needs further decisions, such as one per key to delete, asks the [`Sender`] that is left in the
+//! request's extensions.
 mod facts;
 mod needs;
+mod options;
 
+use super::audit::CopySource;
 use super::auth::{self, RequestLabels, SessionToken};
+use super::document::XmlBody;
 use super::door::version_id;
+use super::html_form::FormUpload;
 use super::request_metrics::CountedRequest;
 use super::rules::{BucketRules, HeldPolicy, KnownRules};
-use super::tag::TagsInBody;
 use super::text::has_parameter;
 use super::{acl, error};
 use crate::access::{self, AccessRequest, ListKind, Policy, Terms, User, Verdict, action};
 use crate::account::Accounts;
 use crate::object::{Bucket, Error, Fences, Objects, OpenedVersion};
 use crate::version::VersionId;
-use facts::{facts, requested_tags, tag_fact};
+use facts::{facts, tag_fact};
 use hyper::header::HeaderValue;
 use hyper::http::Extensions;
 use hyper::{Method, Uri};
-use needs::{Need, Target, needs};
+use needs::{Need, Target, needs, source_of};
+use options::WriteOptions;
+pub use options::in_headers as write_options;
 use s3s::access::{S3Access, S3AccessContext};
-use s3s::{S3Result, s3_error};
+use s3s::{S3ErrorCode, S3Result, s3_error};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Whom clients may still expect as the owner of a bucket for which no owner was noted.
+/// The owner that clients may still expect for a bucket without a recorded owner.
 const FORMER_OWNER: &str = "isthmus";
 
 /// Where a request came from; the gate puts it into the extensions.
@@ -38,24 +45,33 @@ pub struct Connection {
     pub is_encrypted: bool,
 }
 
-/// Who signed a request, and how. `detour.rs` passes it on to the second codec.
+/// Who signed a request, and how. The inner s3s service finds it in the request's extensions.
 #[derive(Clone, Debug)]
 pub struct Signed {
     access_key: String,
-    is_presigned: bool,
-    /// By version 2.
-    is_old: bool,
+    /// The value of `s3:authType`.
+    auth_type: &'static str,
+    /// The value of `s3:signatureversion`.
+    version: &'static str,
 }
 
 impl Signed {
-    /// A signature that was checked; the query says how it was made.
+    /// A verified signature in the headers or in the query of `uri`.
     pub fn of(access_key: &str, uri: &Uri) -> Signed {
-        let is_old = has_parameter(uri, "Signature");
-        Signed { access_key: access_key.into(), is_presigned: is_old || has_parameter(uri, "X-Amz-Signature"), is_old }
+        let is_version_2 = has_parameter(uri, "Signature");
+        let is_presigned = is_version_2 || has_parameter(uri, "X-Amz-Signature");
+        let auth_type = if is_presigned { "REST-QUERY-STRING" } else { "REST-HEADER" };
+        Signed { auth_type, ..Signed::by_form(access_key, is_version_2) }
+    }
+
+    /// A verified signature in the fields of a form.
+    pub fn by_form(access_key: &str, is_version_2: bool) -> Signed {
+        let version = if is_version_2 { "AWS" } else { "AWS4-HMAC-SHA256" };
+        Signed { access_key: access_key.into(), auth_type: "POST", version }
     }
 }
 
-/// What every check needs.
+/// Authorizes each request against user policies, the bucket policy and ACLs.
 #[derive(Clone)]
 pub struct Guard {
     pub accounts: Arc<Accounts>,
@@ -63,23 +79,23 @@ pub struct Guard {
     pub objects: Objects,
     /// The first user of the store, who owns the buckets for which no owner was noted.
     pub first_user: Arc<str>,
-    /// The signature was checked by the first codec.
+    /// This is the inner service: the signature is already verified, and [`Signed`] is in the extensions.
     pub is_second: bool,
     /// Decisions are kept for the audit log.
     pub is_audited: bool,
 }
 
-/// Who sent a request, with all that policies may ask about it. In its extensions.
+/// The sender of a request and the values of its condition keys. It is stored in the request's extensions.
 #[derive(Clone)]
 pub struct Sender {
     user: Option<Arc<User>>,
     facts: Arc<BTreeMap<String, Vec<String>>>,
-    /// Those of the bucket of the request; `None`: it names none, or one that is to be made.
+    /// The access settings of the request's bucket. `None` if the request names no bucket, or creates it.
     rules: Option<Arc<BucketRules>>,
-    /// The versions that the guard looked at before it let the request pass. Operations use these: what has been written
-    /// since was not judged.
+    /// The versions whose tags or ACLs decided the request. Operations must use these, because a version written since
+    /// then was not authorized.
     seen: Vec<SeenVersion>,
-    /// No policy lets the sender do this, but that the bucket is his, or a list.
+    /// The request is allowed by bucket ownership or an ACL, not by a policy.
     is_at_home: bool,
 }
 
@@ -93,7 +109,7 @@ struct SeenVersion {
 }
 
 impl Sender {
-    /// Whether the sender may do this in the bucket of the request.
+    /// Checks that the sender may perform `action` on an object in the request's bucket.
     ///
     /// # Errors
     /// 403, naming the action.
@@ -101,7 +117,7 @@ impl Sender {
         self.may_under(self.rules.as_deref(), action, bucket, key)
     }
 
-    /// The same in a bucket with these rules.
+    /// Checks that the sender may perform `action` on an object in a bucket with the access settings `rules`.
     ///
     /// # Errors
     /// 403, naming the action.
@@ -111,32 +127,27 @@ impl Sender {
         permit(&AccessRequest { user, action, resource, facts: &*self.facts }, terms).map(drop)
     }
 
-    /// Whether the sender may write an object by form. Only the form names the key and the `tags`, and the sender who comes
-    /// back knows it.
+    /// Authorizes the deletion of one key of DeleteObjects, exactly as DeleteObject would be. Returns the reason for the audit log.
     ///
     /// # Errors
     /// 403, naming the action.
-    pub fn writing(&self, bucket: &str, key: &str, tags: &BTreeMap<String, String>) -> S3Result<Sender> {
-        let mut sender = self.clone();
-        Arc::make_mut(&mut sender.facts).extend(requested_tags(tags));
+    pub fn may_delete(&self, bucket: &str, key: &str, version: Option<&str>) -> S3Result<String> {
+        let version = version.filter(|id| !id.is_empty());
+        let action = if version.is_some() { "s3:DeleteObjectVersion" } else { "s3:DeleteObject" };
         let (user, resource) = (self.user.as_deref(), access::resource(bucket, Some(key)));
-        let request = AccessRequest { user, action: "s3:PutObject", resource, facts: &*sender.facts };
-        let verdict = permit(&request, self.rules()?.terms(user, None)?)?;
-        sender.is_at_home = is_at_home(&verdict);
-        if !tags.is_empty() {
-            sender.may_with_new("s3:PutObjectTagging", bucket, key)?;
-        }
-        Ok(sender)
+        let facts = with_version(&self.facts, version);
+        let request = AccessRequest { user, action, resource, facts: &*facts };
+        permit(&request, self.rules()?.terms(user, None)?).map(|verdict| verdict.to_string())
     }
 
     /// Whether a request bypasses governance retention of this key: it asks for it, and its sender may. From others the
-    /// header has no effect, as in S3: they can still delete what is not guarded.
+    /// header has no effect, as in S3: they can still delete versions without retention.
     pub fn bypasses(&self, asked: Option<bool>, bucket: &str, key: &str) -> bool {
         asked == Some(true) && self.may(action::BYPASS, bucket, key).is_ok()
     }
 
-    /// Whether a list of buckets shows this one to the sender: he may see all, it is his, or his policies let him list it.
-    /// What others open to everybody is not among his buckets.
+    /// Whether ListBuckets shows `bucket` to the sender, who may see all buckets, owns it, or has a policy to list it.
+    /// Public buckets of other users are not shown.
     pub fn sees(&self, bucket: &Bucket) -> bool {
         let may = |action, resource| {
             let request = AccessRequest { user: self.user.as_deref(), action, resource, facts: &*self.facts };
@@ -158,7 +169,7 @@ impl Sender {
         self.user.as_ref().map(|user| user.name.as_str())
     }
 
-    /// What the bucket of the request says about access.
+    /// The access settings of the request's bucket.
     ///
     /// # Errors
     /// 403 for requests without a bucket.
@@ -166,7 +177,7 @@ impl Sender {
         self.rules.as_deref().ok_or_else(|| s3_error!(AccessDenied, "Access Denied"))
     }
 
-    /// Whether the sender may do this with the object that the request writes, such as open it to others.
+    /// Checks that the sender may perform `action`, such as `s3:PutObjectAcl`, on the object that the request writes.
     ///
     /// # Errors
     /// 403, naming the action.
@@ -184,7 +195,7 @@ impl Sender {
         terms.is_ok_and(|terms| access::decide(&request, terms).is_allowed())
     }
 
-    /// The version that the guard looked at, if it did.
+    /// The version that was opened to authorize the request, if any.
     pub fn seen(&self, bucket: &str, key: &str, id: Option<VersionId>) -> Option<OpenedVersion> {
         let found =
             self.seen.iter().find(|seen| (seen.bucket.as_str(), seen.key.as_str(), seen.id) == (bucket, key, id));
@@ -195,7 +206,7 @@ impl Sender {
 /// The sender of a request; every request that reaches an operation has one.
 ///
 /// # Errors
-/// 403 if the guard was not asked.
+/// 403 if the request was never authorized.
 pub fn sender(extensions: &Extensions) -> S3Result<&Sender> {
     extensions.get::<Sender>().ok_or_else(|| s3_error!(AccessDenied, "Access Denied"))
 }
@@ -206,21 +217,27 @@ fn permit<'a>(request: &AccessRequest<'a>, terms: Terms<'a>) -> S3Result<Verdict
         return Ok(verdict);
     }
     Err(match request.user {
-        // Strangers learn nothing about users and policies.
+        // Anonymous clients learn nothing about users and policies.
         None => s3_error!(AccessDenied, "Access Denied"),
         Some(user) => {
-            s3_error!(AccessDenied, "{} may not do {} on {}: {verdict}.", user.name, request.action, request.resource)
+            s3_error!(
+                AccessDenied,
+                "Access denied: {} may not do {} on {}: {verdict}.",
+                user.name,
+                request.action,
+                request.resource
+            )
         }
     })
 }
 
-/// Whether no policy allows it, but that something belongs to the sender, or a list.
+/// Whether ownership or an ACL allowed the request, and not a policy.
 fn is_at_home(verdict: &Verdict<'_>) -> bool {
     matches!(verdict, Verdict::Owned(_) | Verdict::Granted(..))
 }
 
-/// Decides about what a request does with the object that it writes. Who writes because the bucket or a list lets him may tag
-/// it and open it to others, unless something denies that; who writes by a policy needs one for this, too.
+/// Authorizes a further action on the object that a request writes. A bucket owner or ACL grantee may tag and share the object
+/// unless a policy denies it. A user who writes under a policy needs that permission as well.
 fn permit_with_new<'a>(request: &AccessRequest<'a>, terms: Terms<'a>, is_at_home: bool) -> S3Result<Verdict<'a>> {
     let is_in_session = request.user.is_none_or(|user| user.outside_session(request).is_none());
     let may = is_at_home && is_in_session && action::is_of_object(request.action);
@@ -240,16 +257,23 @@ impl S3Access for Guard {
         let operation = context.s3_op().name().to_owned();
         let labels = context.extensions_mut().get::<RequestLabels>().cloned().unwrap_or_default();
         let permitted = self.permit_all(&operation, signed.as_ref(), context, &labels).await;
+        if self.is_audited
+            && let Err(denied) = &permitted
+            && *denied.code() == S3ErrorCode::AccessDenied
+        {
+            let _ = labels.verdict.set(denied.message().unwrap_or_default().to_owned()); // a request is authorized once
+        }
+        // A denied anonymous request gets no name, and so counts as a failed login.
         if signed.is_some() || permitted.is_ok() {
-            // What strangers may not do counts as a failed login.
-            let _ = labels.name.set(operation); // only the first name counts
+            let is_form = context.extensions_mut().get::<FormUpload>().is_some();
+            let _ = labels.name.set(if is_form { "PostObject".to_owned() } else { operation }); // only the first name counts
         }
         permitted?;
         fenced(self.objects.fences(), context)
     }
 }
 
-/// What is known of a request while it is judged.
+/// The state of a request while it is being authorized.
 struct Case<'a> {
     user: Option<&'a User>,
     facts: &'a BTreeMap<String, Vec<String>>,
@@ -264,6 +288,12 @@ impl Guard {
         context: &mut S3AccessContext<'_>,
         labels: &RequestLabels,
     ) -> S3Result<()> {
+        if self.is_audited
+            && matches!(operation, "CopyObject" | "UploadPartCopy")
+            && let Some((bucket, key, version)) = source_of(context.headers())
+        {
+            let _ = labels.source.set(CopySource { bucket, key, version }); // a request is authorized once
+        }
         let token = context.extensions_mut().get::<SessionToken>().cloned();
         let signer = |signed: &Signed| {
             auth::signer(&self.accounts, &signed.access_key, token.as_ref(), self.objects.now_millis())
@@ -286,7 +316,6 @@ impl Guard {
             }
             self.check_owner(rules, context.headers().get("x-amz-expected-bucket-owner"))?;
         }
-        let has_rules = |rules: &BucketRules| rules.has_lists() || !matches!(rules.policy, HeldPolicy::None);
         let is_ruled = rules.as_deref().is_some_and(has_rules);
         if needs.is_empty() && user.is_none() && !is_ruled {
             return Err(s3_error!(AccessDenied, "Access Denied"));
@@ -296,18 +325,17 @@ impl Guard {
             || user.as_ref().is_none_or(|user| !user.is_unrestricted)
             || is_ruled
             || needs.len() > 1;
-        let facts = Arc::new(match is_judged {
-            true => {
-                let connection = context.extensions_mut().get::<Connection>().copied();
-                let now_millis = self.objects.now_millis();
-                let in_body = context.extensions_mut().get::<TagsInBody>().cloned();
-                let said = facts(context.headers(), &target.query, connection, user.as_deref().zip(signed), now_millis);
-                said.into_iter().chain(in_body.iter().flat_map(|TagsInBody(tags)| requested_tags(tags))).collect()
-            }
-            false => BTreeMap::new(),
+        let facts = Arc::new(if is_judged {
+            let options = self.options_of(operation, &target, context).await?;
+            let connection = context.extensions_mut().get::<Connection>().copied();
+            let sender = user.as_deref().zip(signed);
+            facts(context.headers(), &options, &target.query, connection, sender, self.objects.now_millis())
+        } else {
+            BTreeMap::new()
         });
         let mut case = Case { user: user.as_deref(), facts: &facts, seen: Vec::new() };
         let mut is_at_home = false;
+        let mut reasons = Vec::new();
         for need in &needs {
             let rules = match &need.bucket {
                 Some(other) if need.bucket != target.bucket => {
@@ -326,23 +354,54 @@ impl Guard {
                 }
                 _ => self.judge(&mut case, need, rules.as_deref()).await,
             };
-            if self.is_audited {
-                let said = match &permitted {
-                    Ok((_, said)) => said.clone(),
-                    Err(denied) => denied.message().unwrap_or_default().to_owned(),
-                };
-                let _ = labels.verdict.set(said); // the first one is that of the operation itself
-            }
-            is_at_home |= permitted?.0;
+            let (is_owned, reason) = permitted?;
+            is_at_home |= is_owned;
+            reasons.push(reason);
+        }
+        if self.is_audited && !reasons.is_empty() {
+            reasons.dedup();
+            let _ = labels.verdict.set(reasons.join("; ")); // a request is authorized once
         }
         let seen = case.seen;
         if is_judged && matches!(operation, "GetObject" | "HeadObject") {
-            // Who may not list a bucket does not learn either which keys it lacks.
+            // A client that may not list a bucket must not learn which keys are missing from it.
             let lists = may_list(user.as_deref(), &facts, rules.as_deref(), &target);
             labels.hides_absence.store(!lists, Ordering::Relaxed);
         }
         context.extensions_mut().insert(Sender { user, facts, rules, seen, is_at_home });
         Ok(())
+    }
+
+    /// Refuses an anonymous request before its body is read, unless the bucket has a policy or ACLs that could allow it.
+    ///
+    /// # Errors
+    /// 403; 404 if the bucket does not exist.
+    pub async fn check_open_to_anonymous(&self, bucket: &str) -> S3Result<()> {
+        if !bucket.is_empty() && has_rules(&*self.rules_of(bucket).await?) {
+            return Ok(());
+        }
+        Err(s3_error!(AccessDenied, "Access Denied"))
+    }
+
+    /// The options of the object that a request writes. Those of a multipart upload were fixed when it began.
+    async fn options_of(
+        &self,
+        operation: &str,
+        target: &Target,
+        context: &mut S3AccessContext<'_>,
+    ) -> S3Result<WriteOptions> {
+        if matches!(operation, "UploadPart" | "UploadPartCopy" | "CompleteMultipartUpload")
+            && let (Some(bucket), Some(key), Some(id)) = (&target.bucket, &target.key, target.query.get("uploadId"))
+        {
+            match Box::pin(self.objects.upload_options(bucket, key, id)).await {
+                Ok(Some(options)) => return Ok(options),
+                // The operation reports a missing upload, if the sender may know.
+                Ok(None) | Err(Error::NoSuchUpload) => {}
+                Err(error) => return Err(error::from_object(error, false)),
+            }
+        }
+        let body = context.extensions_mut().get::<XmlBody>().map(|XmlBody(body)| body.clone()).unwrap_or_default();
+        Ok(options::of_request(operation, context.headers(), &body))
     }
 
     /// Decides about one need. Returns whether that is because something belongs to the sender or a list grants it, and the
@@ -353,7 +412,9 @@ impl Guard {
     async fn judge(&self, case: &mut Case<'_>, need: &Need, rules: Option<&BucketRules>) -> S3Result<(bool, String)> {
         let (user, action) = (case.user, need.action);
         let resource = access::resource(need.bucket.as_deref().unwrap_or_default(), need.key.as_deref());
-        let request = AccessRequest { user, action, resource, facts: case.facts };
+        // The source of a copy has a version ID of its own.
+        let facts = with_version(case.facts, need.version.as_deref());
+        let request = AccessRequest { user, action, resource, facts: &*facts };
         let Some(rules) = rules else {
             return permit(&request, Terms::default()).map(|verdict| (false, self.in_words(&verdict)));
         };
@@ -389,7 +450,7 @@ impl Guard {
             Err(error) => return Err(error::from_object(error, id.is_some())),
         };
         let list = acl::of_version(opened.version());
-        let mut facts = case.facts.clone();
+        let mut facts = BTreeMap::clone(&facts);
         if let Some(tags) = opened.version().tags.as_ref().filter(|_| reads_tags) {
             facts.extend(tags.set.iter().map(|(key, value)| tag_fact(access::EXISTING_TAG, key, value)));
         }
@@ -414,14 +475,33 @@ impl Guard {
         let owner = rules.owner.as_deref().unwrap_or(&self.first_user);
         match expected {
             Some(expected) if expected != owner && (rules.owner.is_some() || expected != FORMER_OWNER) => {
-                Err(s3_error!(AccessDenied, "The bucket belongs to somebody else than expected."))
+                Err(s3_error!(AccessDenied, "The bucket owner is not the expected bucket owner."))
             }
             _ => Ok(()),
         }
     }
 }
 
-/// Whether the sender may see which keys there are. A policy may let him list only a prefix; the key counts as one.
+/// Whether a bucket has a policy or ACLs.
+fn has_rules(rules: &BucketRules) -> bool {
+    rules.has_lists() || !matches!(rules.policy, HeldPolicy::None)
+}
+
+/// Sets `s3:VersionId` to the version that one decision is about.
+fn with_version<'a>(
+    facts: &'a BTreeMap<String, Vec<String>>,
+    version: Option<&str>,
+) -> Cow<'a, BTreeMap<String, Vec<String>>> {
+    const KEY: &str = "s3:versionid";
+    let mut facts = Cow::Borrowed(facts);
+    if facts.get(KEY).and_then(|ids| ids.first()).map(String::as_str) != version {
+        facts.to_mut().remove(KEY);
+        facts.to_mut().extend(version.map(|id| (KEY.to_owned(), vec![id.to_owned()])));
+    }
+    facts
+}
+
+/// Whether the sender may list the bucket. A policy may allow only a prefix, so the key is passed as the prefix.
 fn may_list(
     user: Option<&User>,
     facts: &BTreeMap<String, Vec<String>>,

@@ -1,9 +1,7 @@
-//! The audit log: one line of JSON for every request, with who sent it, what it asked for, how it ended and which
-//! statement decided.
+//! The audit log: one JSON line per request, with the sender, the objects, the result and the policy statement that decided.
 //!
-//! A line is handed to the system before its request is answered, so it outlives the process. A file that is full or belongs
-//! to an earlier start never changes again: it can be moved to where it is kept (`keep`).
-//! Lines are sent on to a receiver outside as they come (`send`).
+//! A line is written to the file before the response is sent, so it survives a crash of the process. A file that is full, or that an
+//! earlier process wrote, never changes again and can be archived in a bucket (`keep`). `send` forwards lines to a webhook.
 mod file;
 mod keep;
 mod send;
@@ -30,7 +28,7 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 /// A file that goes to a bucket is followed by the next one after this time, so that not much is outside it.
 const FILE_MILLIS_MAX: u64 = 60 * 60 * 1000;
 
-/// The files of one process.
+/// The audit log of one process.
 pub struct AuditLog {
     folder: PathBuf,
     current: Mutex<AuditFile>,
@@ -40,13 +38,36 @@ pub struct AuditLog {
     is_broken: AtomicBool,
 }
 
-/// What is known of a request before it is answered.
+/// The part of an audit line that is known before the request runs.
 pub struct AuditedRequest {
     from: Connection,
     access_key: String,
     bucket: Option<String>,
     key: Option<String>,
     version: Option<String>,
+}
+
+/// The object that CopyObject or UploadPartCopy reads.
+#[derive(Clone, Serialize)]
+pub struct CopySource {
+    pub bucket: String,
+    pub key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+}
+
+/// The outcome for one key of DeleteObjects.
+#[derive(Serialize)]
+pub struct KeyResult {
+    pub key: String,
+    /// The version that was named, or the delete marker that was created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// The S3 error code, if the key was not deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// Why the deletion was allowed or denied.
+    pub decided: String,
 }
 
 #[derive(Serialize)]
@@ -63,10 +84,14 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     bucket: &'a Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    key: &'a Option<String>,
+    key: Option<&'a String>,
     /// Of requests that name their keys in the body.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    keys: Vec<String>,
+    keys: Vec<&'a String>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    results: &'a [KeyResult],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source: Option<CopySource>,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<&'a str>,
     status: u16,
@@ -78,7 +103,7 @@ struct Line<'a> {
 }
 
 impl AuditLog {
-    /// Begins a file in this folder, which is made if it is missing.
+    /// Starts a new audit file in `folder`, and creates the directory if necessary.
     ///
     /// # Errors
     /// The folder cannot be written.
@@ -98,16 +123,21 @@ impl AuditLog {
         (now_millis, elapsed): (u64, Duration),
     ) {
         let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
+        let results = labels.results.get().map_or(&[][..], Vec::as_slice);
+        let read_version = header("x-amz-copy-source-version-id").map(str::to_owned);
+        let source = labels.source.get().cloned();
         let line = Line {
             time: date(now_millis).to_string(),
             request: header("x-amz-request-id").unwrap_or_default(),
             client: request.from.client.to_canonical().to_string(),
             user: labels.user.get().map(String::as_str),
-            access_key: &request.access_key,
+            access_key: labels.form_access_key.get().unwrap_or(&request.access_key),
             operation: labels.name.get().map_or("none", String::as_str),
             bucket: &request.bucket,
-            key: &request.key,
-            keys: std::mem::take(&mut *labels.keys.lock().unwrap_or_else(PoisonError::into_inner)),
+            key: request.key.as_ref().or(labels.form_key.get()),
+            keys: results.iter().map(|result| &result.key).chain(labels.form_key.get()).collect(),
+            results,
+            source: source.map(|source| CopySource { version: source.version.or(read_version), ..source }),
             version: request.version.as_deref().or_else(|| header("x-amz-version-id")),
             status: response.status().as_u16(),
             error,
@@ -119,7 +149,7 @@ impl AuditLog {
         match written {
             Ok(()) => self.is_broken.store(false, Ordering::Relaxed),
             Err(err) if !self.is_broken.swap(true, Ordering::Relaxed) => {
-                tracing::error!(folder = %self.folder.display(), %err, "The audit log cannot be written. Its lines are lost.");
+                tracing::error!(folder = %self.folder.display(), %err, "Writing the audit log failed; entries are lost until it succeeds again.");
             }
             Err(_) => {}
         }
@@ -165,7 +195,7 @@ impl AuditLog {
 }
 
 impl AuditedRequest {
-    /// `path`: with the bucket in it.
+    /// Describes a request. `path` begins with the bucket, also for virtual-hosted requests.
     pub fn new(from: Connection, access_key: &str, path: &str, uri: &Uri) -> AuditedRequest {
         let some = |text: &str| percent_decode(text).filter(|text| !text.is_empty());
         let path = path.strip_prefix('/').unwrap_or(path);

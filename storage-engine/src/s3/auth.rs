@@ -1,23 +1,22 @@
-//! Authentication: the checks before those of the codec, and the secret keys.
+//! Authentication: the checks that precede s3s's signature verification, and the secret keys that it verifies with.
 //!
-//! Every request passes [`admit`] before anything else reads it. It looks at the head only; the codec computes the
-//! signature with a secret from [`Secrets`]. What the sender may do is decided in `access.rs`.
+//! Every request passes [`admit`], which looks only at the request line and the headers. s3s then computes the signature with a secret
+//! from [`Secrets`]. `access.rs` decides what the sender may do.
 use super::encryption;
-use super::request_metrics::CountedRequest;
+pub use super::labels::RequestLabels;
 use super::sts;
 use super::text::query_pairs;
 use crate::access::User;
 use crate::account::{Accounts, SignerError};
 use crate::entropy;
 use crate::object::Objects;
-use hyper::HeaderMap;
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
+use hyper::{HeaderMap, Method};
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::{S3Error, S3Result, s3_error};
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::Arc;
 
 /// Longest validity of a presigned request in seconds: seven days, as in S3.
 const PRESIGNED_SECONDS_MAX: u64 = 604_800;
@@ -96,7 +95,7 @@ enum Mechanism<'a> {
     OldQuery(BTreeMap<String, String>),
 }
 
-/// Checks whether a request may go on to the signature check.
+/// Checks the form of a request before its signature is verified.
 ///
 /// # Errors
 /// 400 for headers that no client may send, for two or unknown mechanisms, and for malformed credentials; 403 for
@@ -106,8 +105,7 @@ enum Mechanism<'a> {
 /// Amazon S3 API Reference, "Authenticating Requests (AWS Signature Version 4)"; Amazon S3 User Guide, "Signing and
 /// authenticating REST requests (AWS signature version 2)".
 pub fn admit(parts: &Parts, region: &str, now_millis: u64) -> S3Result<()> {
-    headers_allowed(&parts.headers)?;
-    encryption::check_header(&parts.method, &parts.headers)?;
+    check_headers(&parts.method, &parts.headers)?;
     let query = query_pairs(parts.uri.query().unwrap_or_default())
         .ok_or_else(|| s3_error!(InvalidURI, "The query string is not valid."))?;
     let service = if sts::is_call(&parts.method, &parts.uri, &parts.headers) { "sts" } else { "s3" };
@@ -119,7 +117,11 @@ pub fn admit(parts: &Parts, region: &str, now_millis: u64) -> S3Result<()> {
     }
 }
 
-fn headers_allowed(headers: &HeaderMap) -> S3Result<()> {
+/// Refuses headers that are reserved, unsupported or too large.
+///
+/// # Errors
+/// 400, or 501 for an unsupported feature.
+pub fn check_headers(method: &Method, headers: &HeaderMap) -> S3Result<()> {
     let bytes: usize = headers.iter().map(|(n, v)| n.as_str().len() + v.len()).sum();
     if bytes > HEADERS_BYTES_MAX {
         return Err(s3_error!(RequestHeaderSectionTooLarge, "The headers are larger than 16 KiB."));
@@ -133,10 +135,10 @@ fn headers_allowed(headers: &HeaderMap) -> S3Result<()> {
             return Err(s3_error!(NotImplemented, "The checksum in {name} cannot be verified here; use CRC64NVME."));
         }
         if UNSUPPORTED.iter().any(|prefix| name.starts_with(prefix)) {
-            return Err(s3_error!(NotImplemented, "The header {name} asks for what is not supported."));
+            return Err(s3_error!(NotImplemented, "The header {name} requests a feature that is not supported."));
         }
     }
-    Ok(())
+    encryption::check_header(method, headers)
 }
 
 fn mechanism(headers: &HeaderMap, query: Vec<(String, String)>) -> S3Result<Mechanism<'_>> {
@@ -150,12 +152,12 @@ fn mechanism(headers: &HeaderMap, query: Vec<(String, String)>) -> S3Result<Mech
             let count = query.len();
             let query: BTreeMap<_, _> = query.into_iter().collect();
             if query.len() != count {
-                return Err(query_error("A query parameter stands twice."));
+                return Err(query_error("A query parameter appears more than once."));
             }
             Ok(if in_query { Mechanism::Query(query) } else { Mechanism::OldQuery(query) })
         }
         (Some(value), false) if in_header.next().is_none() => {
-            let malformed = |_| s3_error!(AuthorizationHeaderMalformed, "The Authorization header is no text.");
+            let malformed = |_| s3_error!(AuthorizationHeaderMalformed, "The Authorization header is not ASCII text.");
             value.to_str().map(Mechanism::Header).map_err(malformed)
         }
         _ => Err(s3_error!(InvalidRequest, "Only one authentication mechanism is allowed.")),
@@ -184,7 +186,7 @@ fn admit_query(query: &BTreeMap<String, String>, headers: &HeaderMap, region: &s
     scope_matches(field("X-Amz-Credential")?, region, "s3").map_err(|why| query_error(&why))?;
     match field("X-Amz-Expires")?.parse::<u64>() {
         Ok(1..=PRESIGNED_SECONDS_MAX) => {}
-        _ => return Err(query_error("X-Amz-Expires must lie between 1 and 604800 seconds.")),
+        _ => return Err(query_error("X-Amz-Expires must be between 1 and 604800 seconds.")),
     }
     headers_signed(field("X-Amz-SignedHeaders")?, headers)
 }
@@ -211,7 +213,7 @@ fn old_signature() -> S3Error {
     )
 }
 
-/// `<access key>/<date>/<region>/<service>/aws4_request`; the codec compares the date with x-amz-date.
+/// `<access key>/<date>/<region>/<service>/aws4_request`; s3s compares the date with x-amz-date.
 fn scope_matches(scope: &str, region: &str, service: &str) -> Result<(), String> {
     let mut from_end = scope.rsplit('/');
     match (from_end.next(), from_end.next(), from_end.next()) {
@@ -246,19 +248,12 @@ fn headers_signed(signed: &str, headers: &HeaderMap) -> S3Result<()> {
     }
 }
 
-impl RequestLabels {
-    /// Notes keys that only the body names, for the audit log.
-    pub fn names_keys(&self, keys: impl IntoIterator<Item = String>) {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner).extend(keys);
-    }
-}
-
 /// The session token of a request; the gate puts it into the extensions.
 #[derive(Clone)]
 pub struct SessionToken(pub String);
 
-/// Finds the session token of a request. For a presigned address of version 2 it becomes a header: there the signature covers
-/// it.
+/// Finds the session token of a request. In a Signature Version 2 presigned URL it is copied to a header, because
+/// the signature covers it as one.
 pub fn note_session_token(parts: &mut Parts) {
     let query = query_pairs(parts.uri.query().unwrap_or_default()).unwrap_or_default();
     let in_query = query.iter().find(|(name, _)| name.eq_ignore_ascii_case(SESSION_TOKEN)).map(|(_, token)| token);
@@ -273,10 +268,10 @@ pub fn note_session_token(parts: &mut Parts) {
     parts.extensions.insert(SessionToken(token));
 }
 
-/// Who signed a request with this access key.
+/// Returns the user to whom an access key and its session token belong.
 ///
 /// # Errors
-/// 400 if the session token is not the right one or has expired; 403 if the keys count for nobody.
+/// 400 if the session token is not the right one or has expired; 403 if the credentials belong to no active user.
 pub fn signer(
     accounts: &Accounts,
     access_key: &str,
@@ -288,9 +283,9 @@ pub fn signer(
         SignerError::Unknown => s3_error!(AccessDenied, "Access Denied"),
         SignerError::Token => s3_error!(
             InvalidToken,
-            "Temporary keys need the session token that was given with them, and other keys none. Forms cannot carry it."
+            "Temporary credentials need the session token that was issued with them. Other access keys must not send a token."
         ),
-        SignerError::Expired => s3_error!(ExpiredToken, "The session has expired; begin another one."),
+        SignerError::Expired => s3_error!(ExpiredToken, "The temporary credentials have expired; request new ones."),
         SignerError::Ended => s3_error!(AccessDenied, "The session was ended: its user or one of its policies is gone."),
     })
 }
@@ -315,9 +310,9 @@ pub fn access_key(parts: &Parts) -> &str {
     scope.split(['/', '%', '&', ',']).next().unwrap_or_default()
 }
 
-/// The secret keys, as the codec asks for them.
+/// Looks up secret keys for signature verification.
 pub struct Secrets {
-    /// `None`: this codec checks no signatures.
+    /// `None` for the inner service, which verifies no signatures.
     accounts: Option<Arc<Accounts>>,
     /// Used for unknown access keys, so that they are treated like a wrong secret. Nobody can sign with it.
     unknown: SecretKey,
@@ -326,7 +321,7 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// The secrets of all users.
+    /// Looks up secrets in `accounts`. Without accounts, every access key is unknown.
     pub fn new(accounts: Option<Arc<Accounts>>, objects: Objects) -> Self {
         let unknown = SecretKey::from(format!("{}{}", entropy::id().as_simple(), entropy::id().as_simple()));
         Secrets { accounts, unknown, objects }
@@ -340,25 +335,6 @@ impl S3Auth for Secrets {
         let known = roster.as_ref().and_then(|roster| roster.secret(access_key, self.objects.now_millis()));
         Ok(known.map_or_else(|| self.unknown.clone(), SecretKey::from))
     }
-}
-
-/// What is found out about a request on its way; in its extensions.
-#[derive(Clone, Default)]
-pub struct RequestLabels {
-    /// Name of the operation, set by the guard.
-    pub name: Arc<OnceLock<String>>,
-    /// Id of its trace, if it is sampled.
-    pub trace_id: Arc<OnceLock<String>>,
-    /// Its sender may not learn which keys the bucket lacks.
-    pub hides_absence: Arc<AtomicBool>,
-    /// Name of the user who signed it.
-    pub user: Arc<OnceLock<String>>,
-    /// The decision about it, for the audit log.
-    pub verdict: Arc<OnceLock<String>>,
-    /// Keys that its body names, for the audit log.
-    pub keys: Arc<Mutex<Vec<String>>>,
-    /// Set if its bucket asks for request metrics that cover it.
-    pub counted: Arc<OnceLock<CountedRequest>>,
 }
 
 #[cfg(test)]

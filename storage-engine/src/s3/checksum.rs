@@ -1,5 +1,5 @@
-//! Additional checksums and Content-MD5: what the object layer must verify for a request, and what a response shows of
-//! a version. Pure.
+//! Content-MD5 and the `x-amz-checksum-*` headers: which checksums the object layer must verify for a request, and which a response
+//! shows. Pure.
 use super::body::AnnouncedTrailers;
 use crate::object::BodyClaims;
 use crate::version::Birth;
@@ -61,7 +61,7 @@ pub fn kind(sums: &BTreeMap<String, String>) -> Option<ChecksumType> {
     Some(ChecksumType::from_static(if composite { ChecksumType::COMPOSITE } else { ChecksumType::FULL_OBJECT }))
 }
 
-/// What the headers state about a body, and the trailers that must follow it.
+/// Reads the length and checksums that the headers state for a body, and the trailers that must follow it.
 ///
 /// # Errors
 /// `InvalidDigest`, `InvalidRequest`: an impossible value, more than one algorithm, or a trailer that cannot follow.
@@ -70,8 +70,16 @@ pub fn expect(
     headers: &HeaderMap,
     trailing: Option<TrailingHeaders>,
 ) -> S3Result<(BodyClaims, Option<AnnouncedTrailers>)> {
-    let size_bytes = body_length(headers)?;
-    let mut expect = BodyClaims { md5: content_md5(headers)?, size_bytes: Some(size_bytes), ..BodyClaims::default() };
+    claims(headers, Some(body_length(headers)?), trailing)
+}
+
+/// Like [`expect`], for a body whose size is known otherwise, or not at all.
+pub fn claims(
+    headers: &HeaderMap,
+    size_bytes: Option<u64>,
+    trailing: Option<TrailingHeaders>,
+) -> S3Result<(BodyClaims, Option<AnnouncedTrailers>)> {
+    let mut expect = BodyClaims { md5: content_md5(headers)?, size_bytes, ..BodyClaims::default() };
     for (name, value) in stated(headers)? {
         expect.checksums.insert(name.into(), Some(value));
     }
@@ -158,7 +166,7 @@ fn body_length(headers: &HeaderMap) -> S3Result<u64> {
         None => text(headers, "content-length")?,
     };
     let stated = stated.ok_or_else(|| s3_error!(MissingContentLength, "Content-Length is missing."))?;
-    let length: u64 = stated.parse().map_err(|_| s3_error!(InvalidArgument, "Content-Length is no number."))?;
+    let length: u64 = stated.parse().map_err(|_| s3_error!(InvalidArgument, "Content-Length is not a number."))?;
     if length > UPLOAD_BYTES_MAX {
         return Err(s3_error!(EntityTooLarge, "A single upload holds at most 5 GiB."));
     }
@@ -213,7 +221,7 @@ pub fn text<'h>(headers: &'h HeaderMap, name: &str) -> S3Result<Option<&'h str>>
     let mut all = headers.get_all(name).iter();
     let Some(value) = all.next() else { return Ok(None) };
     if all.next().is_some() {
-        return Err(s3_error!(InvalidArgument, "The header {name} stands twice."));
+        return Err(s3_error!(InvalidArgument, "The header {name} appears more than once."));
     }
     value.to_str().map(Some).map_err(|_| s3_error!(InvalidArgument, "The header {name} is not ASCII text."))
 }

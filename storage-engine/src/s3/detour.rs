@@ -1,59 +1,50 @@
-//! The way of requests that the codec cannot read as they came: documents in chunks (`document.rs`), headers with which S3 has
-//! more patience (`lenient.rs`), and clients that listen to events (`listen.rs`).
+//! Normalizes authenticated requests that are not yet in the one form that authorization and the operations read.
 //!
-//! The first codec checks their signature. Then they leave it by a route, are put into a form that it reads, and go on to a
-//! second codec that checks no signature. Nothing else reaches the second one.
-use super::access::Signed;
+//! The outer s3s service verifies the signature of a request as it was sent. Requests that need rewriting then leave it through this
+//! route: options in the query become headers (`options.rs`), XML bodies are read and verified (`document.rs`), headers that S3
+//! tolerates are corrected (`lenient.rs`), and event listeners become listings (`listen.rs`). They continue in the inner s3s service,
+//! which verifies no signature. Only this route and forms (`html_form.rs`) can reach the inner service.
+use super::access::{Guard, Signed};
 use super::auth::is_of_signature;
-use super::document::{carries_document, in_one_piece, is_chunked};
-use super::{lenient, listen};
+use super::document::{carries_document, in_one_piece};
+use super::text::query_decode;
+use super::{lenient, listen, options};
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Request, Uri};
 use s3s::route::S3Route;
 use s3s::service::S3Service;
 use s3s::{Body, HttpError, HttpRequest, S3Error, S3ErrorCode, S3Request, S3Response, S3Result, TrailingHeaders};
 
-/// The checksums that follow a body, for the operation behind the second codec.
+/// The trailers of an aws-chunked body. The inner service does not see them, so they travel in the request's extensions.
 #[derive(Clone)]
 pub struct Trailers(pub TrailingHeaders);
 
-/// The route between the two codecs.
+/// The bucket that a request names, percent-decoded. The gate puts it into the extensions of requests with an XML body.
+#[derive(Clone)]
+pub struct NamedBucket(pub String);
+
+/// The route from the outer s3s service to the inner one.
 pub struct Detour {
-    pub second: S3Service,
+    pub inner: S3Service,
+    pub guard: Guard,
 }
 
 #[async_trait::async_trait]
 impl S3Route for Detour {
     fn is_match(&self, method: &Method, uri: &Uri, headers: &HeaderMap, _: &mut Extensions) -> bool {
-        carries_document(method, uri) && is_chunked(headers)
+        carries_document(method, uri)
+            || options::are_in_query(uri)
             || lenient::is_needed(method, headers)
             || listen::is_call(method, uri)
     }
 
-    /// The second codec asks, once it knows the operation.
+    /// The inner service authorizes the request once it knows the operation.
     async fn check_access(&self, _: &mut S3Request<Body>) -> S3Result<()> {
         Ok(())
     }
 
-    async fn call(&self, mut request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        if let Some(signer) = &request.credentials {
-            let signed = Signed::of(&signer.access_key, &request.uri);
-            request.extensions.insert(signed);
-        }
-        let is_listening = listen::is_call(&request.method, &request.uri);
-        request.uri = without_signature(&request.uri);
-        if is_listening {
-            request.uri = listen::as_list(&request.uri);
-        }
-        lenient::apply(&request.method, &mut request.headers);
-        let readable = match carries_document(&request.method, &request.uri) && is_chunked(&request.headers) {
-            true => in_one_piece(request).await,
-            false => Ok(with_stream(request)),
-        };
-        let answered = match readable {
-            Ok(request) => self.second.call(request).await.map_err(unwritable)?,
-            Err(error) => error.to_http_response().map_err(S3Error::internal_error)?,
-        };
+    async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+        let answered = self.inner.call(self.normalize(request).await?).await.map_err(unwritable)?;
         let (parts, body) = answered.into_parts();
         let mut response = S3Response::new(body);
         (response.status, response.headers, response.extensions) =
@@ -62,9 +53,34 @@ impl S3Route for Detour {
     }
 }
 
-/// The same address without a signature in its query, which the second codec could not check.
+impl Detour {
+    async fn normalize(&self, mut request: S3Request<Body>) -> S3Result<HttpRequest> {
+        if let Some(signer) = &request.credentials {
+            let signed = Signed::of(&signer.access_key, &request.uri);
+            request.extensions.insert(signed);
+        }
+        options::merge_query(&request.method, &request.uri, &mut request.headers)?;
+        let is_listening = listen::is_call(&request.method, &request.uri);
+        request.uri = without_signature(&request.uri);
+        if is_listening {
+            request.uri = listen::as_list(&request.uri);
+        }
+        lenient::apply(&request.method, &mut request.headers);
+        if !carries_document(&request.method, &request.uri) {
+            return Ok(with_stream(request));
+        }
+        if request.credentials.is_none() {
+            let bucket = request.extensions.get::<NamedBucket>().map_or("", |NamedBucket(bucket)| bucket);
+            self.guard.check_open_to_anonymous(bucket).await?;
+        }
+        in_one_piece(request).await
+    }
+}
+
+/// Removes the signature and the options from the query. The inner service would try to verify the signature.
 fn without_signature(uri: &Uri) -> Uri {
-    let is_other = |pair: &&str| !is_of_signature(pair.split('=').next().unwrap_or_default());
+    let is_other =
+        |pair: &&str| !is_of_signature(&query_decode(pair.split('=').next().unwrap_or_default()).unwrap_or_default());
     let query: Vec<&str> = uri.query().unwrap_or_default().split('&').filter(is_other).collect();
     format!("{}?{}", uri.path(), query.join("&")).parse().unwrap_or_else(|_| uri.clone())
 }
@@ -73,7 +89,7 @@ fn unwritable(error: HttpError) -> S3Error {
     S3Error::with_source(S3ErrorCode::InternalError, error.into())
 }
 
-/// The same request without a signature. Its body still verifies itself while it is read.
+/// Removes the signature from the headers. The body is still verified while it is read.
 fn with_stream(request: S3Request<Body>) -> HttpRequest {
     let S3Request { input, method, uri, mut headers, mut extensions, trailing_headers, .. } = request;
     for name in ["authorization", "x-amz-content-sha256"] {

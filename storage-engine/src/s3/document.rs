@@ -1,14 +1,13 @@
-//! XML documents in request bodies, such as tags or the list of keys to delete.
+//! XML request bodies, such as a tag set or the list of keys to delete.
 //!
-//! Clients that add a trailing checksum to every request send documents aws-chunked. The codec verifies the chunks,
-//! but then compares the document with a length it no longer has. So after the signature check such a document is read and
-//! verified here, and goes on in one piece (`detour.rs`).
+//! An XML body is read only after its request is authenticated (`detour.rs`). Its length and checksums are verified here, and it goes
+//! to the inner s3s service in one piece.
 use super::body::incoming;
-use super::tag::TagsInBody;
 use super::text::has_parameter;
+use super::withheld::UnsizedBody;
 use super::{checksum, error};
 use crate::object::Body as Bytestream;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt;
 use hyper::{HeaderMap, Method, Request, Uri, header};
 use s3s::dto::StreamingBlob;
@@ -36,19 +35,19 @@ const DOCUMENTS: [&str; 15] = [
     "versioning",
 ];
 
-/// Whether the body of a request is a document and not an object.
+/// Whether the body of a request is XML (or a JSON policy) and not object data.
 pub fn carries_document(method: &Method, uri: &Uri) -> bool {
     method == Method::POST && ["delete", "restore", "uploadId"].iter().any(|name| has_parameter(uri, name))
         || method == Method::PUT && DOCUMENTS.iter().any(|name| has_parameter(uri, name))
 }
 
 /// Whether checksums in the headers cover the document; those of CompleteMultipartUpload cover the object.
-pub fn states_digest_of_document(uri: &Uri) -> bool {
+fn states_digest_of_document(uri: &Uri) -> bool {
     !has_parameter(uri, "uploadId")
 }
 
-pub fn too_large() -> S3Error {
-    s3_error!(MaxMessageLengthExceeded, "The document is larger than 2 MiB.")
+fn too_large() -> S3Error {
+    s3_error!(MaxMessageLengthExceeded, "The XML body is larger than 2 MiB.")
 }
 
 /// Headers about the chunks and the signature, both of which have been checked.
@@ -66,14 +65,27 @@ pub fn is_chunked(headers: &HeaderMap) -> bool {
     headers.get("x-amz-content-sha256").is_some_and(|v| v.as_bytes().starts_with(b"STREAMING-"))
 }
 
-/// The same request with its whole document, verified and without a signature.
+/// The XML body of a request, in its extensions. Policies can test what it contains.
+#[derive(Clone)]
+pub struct XmlBody(pub Bytes);
+
+/// Reads and verifies the XML body of a request, and removes the signature.
+///
+/// # Errors
+/// 400 if the body is too large, incomplete, or does not match its checksums.
 pub async fn in_one_piece(request: S3Request<Body>) -> S3Result<HttpRequest> {
-    let S3Request { input, method, uri, mut headers, extensions, trailing_headers, .. } = request;
-    let (size_bytes, announced) = checksum::announced_length(&headers, trailing_headers.clone())?;
-    if size_bytes > DOCUMENT_BYTES_MAX as u64 {
+    let S3Request { input, method, uri, mut headers, mut extensions, trailing_headers, .. } = request;
+    let (body, size_bytes) = match UnsizedBody::take(&extensions) {
+        Some(body) => (body, stated_length(&headers)),
+        None => {
+            let (size_bytes, announced) = checksum::announced_length(&headers, trailing_headers.clone())?;
+            (incoming(Some(StreamingBlob::from(input)), size_bytes, announced), Some(size_bytes))
+        }
+    };
+    if size_bytes.is_some_and(|size_bytes| size_bytes > DOCUMENT_BYTES_MAX as u64) {
         return Err(too_large());
     }
-    let document = whole(incoming(Some(StreamingBlob::from(input)), size_bytes, announced)).await?;
+    let document = read_all(body).await?;
     let trailers = trailing_headers.and_then(|t| t.take()).unwrap_or_default();
     checksum::verify(&trailers, &document)?;
     if states_digest_of_document(&uri) {
@@ -81,21 +93,24 @@ pub async fn in_one_piece(request: S3Request<Body>) -> S3Result<HttpRequest> {
     }
     OF_THE_TRANSFER.iter().for_each(|name| drop(headers.remove(*name)));
     headers.insert(header::CONTENT_LENGTH, document.len().into());
-    let tags = TagsInBody::of(&method, &uri, &document);
-    let mut whole = Request::new(Body::from(document.freeze()));
+    extensions.insert(XmlBody(document.clone()));
+    let mut whole = Request::new(Body::from(document));
     (*whole.method_mut(), *whole.uri_mut(), *whole.headers_mut()) = (method, uri, headers);
     *whole.extensions_mut() = extensions;
-    if let Some(tags) = tags {
-        whole.extensions_mut().insert(tags);
-    }
     Ok(whole)
 }
 
-/// The whole document; `incoming` ends at the announced length, which is within the limit.
-async fn whole(mut body: Bytestream) -> S3Result<BytesMut> {
+fn stated_length(headers: &HeaderMap) -> Option<u64> {
+    headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
+async fn read_all(mut body: Bytestream) -> S3Result<Bytes> {
     let mut document = BytesMut::new();
     while let Some(bytes) = body.try_next().await.map_err(error::from_body)? {
+        if document.len() + bytes.len() > DOCUMENT_BYTES_MAX {
+            return Err(too_large());
+        }
         document.extend_from_slice(&bytes);
     }
-    Ok(document)
+    Ok(document.freeze())
 }

@@ -1,4 +1,4 @@
-//! [`FrontDoor`]: what the operations of the S3 API have in common, and the values they all read or show.
+//! [`FrontDoor`]: the state and helper functions that all S3 operations share.
 use super::access::sender;
 use super::auth::RequestLabels;
 use super::rules::{BucketRules, KnownRules};
@@ -21,20 +21,20 @@ use std::time::{Duration, SystemTime};
 /// Longest object key in bytes of UTF-8, as in S3.
 pub const KEY_BYTES_MAX: usize = 1024;
 
-/// The state of the front door.
+/// Implements the S3 operations on top of the object layer.
 #[derive(Clone)]
 pub struct FrontDoor {
     pub objects: Objects,
     pub region: Arc<str>,
     pub metrics: Arc<Metrics>,
     pub accounts: Arc<Accounts>,
-    /// Clients may send keys of their own over plain HTTP: a proxy before the store ends TLS, or it is a test.
+    /// Whether SSE-C keys are accepted over plain HTTP.
     pub takes_keys_over_http: bool,
     pub book: Arc<KnownRules>,
     pub events: Arc<EventBook>,
-    /// The first user of the store, who owns what nobody noted an owner for.
+    /// The first user of the store, who is shown as the owner where none is recorded.
     pub first_user: Arc<str>,
-    /// That of buckets whose creator does not say one.
+    /// The object ownership of new buckets whose request does not set one.
     pub ownership: Ownership,
 }
 
@@ -43,7 +43,7 @@ impl FrontDoor {
     pub fn fail(&self, error: Error) -> S3Error {
         self.fail_by_id(error, false)
     }
-    /// The same; `by_id`: the request named a version id.
+    /// The S3 error for a failed write. `by_id` says whether the request named a version ID.
     pub fn fail_by_id(&self, error: Error, by_id: bool) -> S3Error {
         if matches!(error, Error::Unavailable(_)) {
             self.metrics.write_without_quorum();
@@ -54,7 +54,7 @@ impl FrontDoor {
     pub fn unread(&self, error: Error) -> S3Error {
         self.unread_by_id(error, false)
     }
-    /// The same; `by_id`: the request named a version id.
+    /// The S3 error for a failed read. `by_id` says whether the request named a version ID.
     pub fn unread_by_id(&self, error: Error, by_id: bool) -> S3Error {
         if matches!(error, Error::Unavailable(_)) {
             self.metrics.read_without_quorum();
@@ -62,32 +62,32 @@ impl FrontDoor {
         error::from_object(error, by_id)
     }
 
-    /// What a bucket says about access.
+    /// The access settings of a bucket: policy, owner, ACL and public access block.
     pub async fn rules(&self, bucket: &str) -> S3Result<Arc<BucketRules>> {
         self.book.of(&self.objects, bucket).await.map_err(|e| self.unread(e))
     }
-    /// Changes one of the documents it says it with.
+    /// Sets or removes one of a bucket's access settings.
     pub async fn set_rule(&self, bucket: &str, kind: DocumentKind, text: Option<String>) -> S3Result<()> {
         self.book.change(&self.objects, bucket, kind, &|_| text.clone()).await.map_err(|e| self.fail(e))
     }
-    /// Who is shown as the owner of a bucket.
+    /// The user who is shown as the owner of a bucket.
     pub fn owner_of<'a>(&'a self, rules: &'a BucketRules) -> &'a str {
         rules.owner.as_deref().unwrap_or(&self.first_user)
     }
 
-    /// Who is shown as the owner of a version.
+    /// The user who is shown as the owner of a version.
     pub fn owner_of_version<'a>(&'a self, rules: &'a BucketRules, version: &Version) -> Cow<'a, str> {
         let own = if rules.has_lists() { acl::of_version(version).owner.clone() } else { None };
         own.map_or_else(|| Cow::Borrowed(self.owner_of(rules)), Cow::Owned)
     }
 
-    /// Who will own the object of an upload.
+    /// The user who will own the object of a multipart upload.
     pub fn owner_of_upload(&self, rules: &BucketRules, upload: &Upload) -> String {
         let own = upload.access.as_deref().filter(|_| rules.has_lists()).and_then(|list| Acl::of_text(list).owner);
         own.unwrap_or_else(|| self.owner_of(rules).to_owned())
     }
 
-    /// Opens the version that the guard looked at before it let a request pass, or the one that is there by now.
+    /// Opens the version that was used to authorize the request or, if none was, the requested version.
     pub async fn open_seen(
         &self,
         extensions: &Extensions,
@@ -101,7 +101,7 @@ impl FrontDoor {
         }
     }
 
-    /// Opens a version of this store for reading. What is missing is not called so while the store is incomplete.
+    /// Opens a version of this store for reading. While the store is being resynced, a missing version is reported as unavailable.
     pub async fn open(&self, bucket: &str, key: &str, id: Option<&str>) -> S3Result<OpenedVersion> {
         let id = version_id(id)?;
         let opened = self.objects.open(bucket, key, id).await.map_err(|error| match error {
@@ -118,7 +118,7 @@ pub fn version_id(text: Option<&str>) -> S3Result<Option<VersionId>> {
     text.filter(|id| !id.is_empty()).map(parse).transpose()
 }
 
-/// Unix milliseconds as a timestamp of the codec.
+/// Unix milliseconds as an s3s timestamp.
 pub fn timestamp(millis: u64) -> Timestamp {
     Timestamp::from(SystemTime::UNIX_EPOCH + Duration::from_millis(millis))
 }

@@ -1,4 +1,5 @@
-//! Server-side encryption as clients ask for it and are shown it, and the encryption of a bucket: set, get and delete.
+//! Server-side encryption in the S3 API: the request and response headers of SSE-S3, SSE-KMS and SSE-C, and the default encryption of
+//! a bucket.
 //!
 //! Source: Amazon S3 User Guide, "Protecting data with server-side encryption"; API Reference, PutBucketEncryption.
 use super::access::Connection;
@@ -25,11 +26,11 @@ const HEADER: &str = "x-amz-server-side-encryption";
 /// The header by which it names a master key.
 const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 
-/// What the headers with the key of a client begin with, for the object and for the source of a copy.
+/// The prefixes of the SSE-C headers, for the object and for the source of a copy.
 pub const OF_OBJECT: &str = "x-amz-server-side-encryption-customer-";
 pub const OF_SOURCE: &str = "x-amz-copy-source-server-side-encryption-customer-";
 
-/// The key of a client, and its MD5 as S3 shows it again.
+/// An SSE-C key, and its MD5, which the response repeats.
 pub struct GivenKey {
     pub key: CustomerKey,
     pub md5: String,
@@ -46,7 +47,7 @@ macro_rules! show_key {
 }
 pub(super) use show_key;
 
-/// Reads and checks the key of a client in the headers that begin like this; `None`: there is none. Errors never contain it.
+/// Reads and checks the SSE-C key in the headers with this prefix, if there is one. Errors never contain the key.
 ///
 /// # Errors
 /// 400 with the words of S3; also if the connection is not encrypted, unless the settings allow that.
@@ -89,7 +90,7 @@ pub fn given_key(
     Ok(Some(GivenKey { key: CustomerKey::new(bytes), md5: md5.to_owned() }))
 }
 
-/// Opens a version with the key of a client, if it needs one.
+/// Gives an opened version its SSE-C key, if it needs one.
 ///
 /// # Errors
 /// 400 for a key that is missing, or not needed; 403 for a wrong one.
@@ -99,7 +100,7 @@ pub fn unlock(opened: &mut OpenedVersion, given: Option<&GivenKey>) -> S3Result<
         (None, None) => return Ok(()),
         (Some(check), Some(key)) if key.is_of(check) => {}
         (Some(_), Some(_)) => {
-            return Err(s3_error!(AccessDenied, "Access Denied because the key is not that of the object."));
+            return Err(s3_error!(AccessDenied, "Access Denied: the object was encrypted with another customer key."));
         }
         (Some(_), None) => {
             return Err(s3_error!(
@@ -116,7 +117,7 @@ pub fn unlock(opened: &mut OpenedVersion, given: Option<&GivenKey>) -> S3Result<
     Ok(())
 }
 
-/// Refuses to ask for encryption where nothing is written.
+/// Refuses encryption headers on requests that write nothing.
 ///
 /// # Errors
 /// 400 `InvalidArgument`, as S3 has it.
@@ -129,7 +130,7 @@ pub fn check_header(method: &Method, headers: &HeaderMap) -> S3Result<()> {
     Ok(())
 }
 
-/// The encryption that a request asks for; `None`: what the bucket has. `aws:kms` without a key means the newest one.
+/// The encryption that a request asks for; `None` means the bucket's default. `aws:kms` without a key means the newest one.
 ///
 /// # Errors
 /// 400 `InvalidArgument` for what S3 does not know; 501 if the store has no keys.
@@ -166,7 +167,7 @@ fn by_algorithm(
             Ok(Some(Encryption::by_key(&newest)))
         }
         (ServerSideEncryption::AWS_KMS_DSSE, _) => {
-            Err(s3_error!(NotImplemented, "Two layers of encryption are not supported; ask for aws:kms."))
+            Err(s3_error!(NotImplemented, "Dual-layer encryption (aws:kms:dsse) is not supported; use aws:kms."))
         }
         _ => Err(s3_error!(InvalidArgument, "The encryption method specified is not supported")),
     }
@@ -207,8 +208,9 @@ pub async fn get(
         );
         custom(code, StatusCode::NOT_FOUND, why)
     })?;
-    let algorithm = shown(Some(&held.encryption))
-        .ok_or_else(|| s3_error!(NotImplemented, "A later version of the store has set this encryption."))?;
+    let algorithm = shown(Some(&held.encryption)).ok_or_else(|| {
+        s3_error!(NotImplemented, "The default encryption of this bucket was set by a newer version of isthmus.")
+    })?;
     let rule = ServerSideEncryptionRule {
         apply_server_side_encryption_by_default: Some(ServerSideEncryptionByDefault {
             kms_master_key_id: shown_key(Some(&held.encryption)),
@@ -225,7 +227,7 @@ pub async fn set(
     request: S3Request<PutBucketEncryptionInput>,
 ) -> S3Result<S3Response<PutBucketEncryptionOutput>> {
     let input = request.input;
-    let malformed = || s3_error!(MalformedXML, "The configuration has one rule, and the rule has an SSEAlgorithm.");
+    let malformed = || s3_error!(MalformedXML, "The configuration must have exactly one rule, with an SSEAlgorithm.");
     let [rule] = &input.server_side_encryption_configuration.rules[..] else { return Err(malformed()) };
     let wanted = rule.apply_server_side_encryption_by_default.as_ref().ok_or_else(malformed)?;
     let name = wanted.kms_master_key_id.as_deref();

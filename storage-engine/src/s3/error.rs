@@ -1,5 +1,5 @@
 //! Errors of the object layer as S3 errors: code, status and headers. Pure.
-use super::html_form::WrongSize;
+use super::withheld::WrongSize;
 use crate::object::{Error, Fenced};
 use crate::seal::KeyError;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue};

@@ -1,31 +1,34 @@
-//! Checks bucket documents from other sites: what is stored here must be something a client could have set here.
+//! Validates bucket configurations that arrive by replication: only what a client could have set here is stored.
 use super::text::{self, from_xml};
 use super::{cors, lifecycle, tag};
 use crate::object::DocumentKind;
 use s3s::{S3Error, S3Result};
 
-/// Checks that a client could have set this document here.
+/// Checks that a client could have set this bucket configuration here.
 ///
 /// # Errors
 /// The S3 error code and message for what is wrong.
 pub fn check_document(kind: DocumentKind, document: &str) -> Result<(), String> {
     let said = |e: S3Error| format!("{}: {}", e.code().as_str(), e.message().unwrap_or("it is refused"));
     // For a stored document that cannot be parsed the codec reports an internal error.
-    let unread = |_| "MalformedXML: it is not the XML of its schema".to_string();
+    let unread = |_| "MalformedXML: the XML does not match its schema".to_string();
     match kind {
         DocumentKind::Tags => tags(document).map_err(said),
         DocumentKind::Cors => cors::check(&from_xml(document).map_err(unread)?).map_err(said),
         DocumentKind::Lifecycle => lifecycle::check(&from_xml(document).map_err(unread)?).map_err(said),
         DocumentKind::Policy | DocumentKind::PublicAccess | DocumentKind::Acl | DocumentKind::Ownership => {
-            Err("a policy never comes from another site".into())
+            Err("access settings are not accepted from another site".into())
         }
-        DocumentKind::Inventories | DocumentKind::RequestMetrics => Err("reports belong to one site".into()),
-        DocumentKind::Notifications => Err("receivers of events belong to one site".into()),
+        DocumentKind::Inventories | DocumentKind::RequestMetrics => {
+            Err("inventory and request metrics configurations are not replicated".into())
+        }
+        DocumentKind::Notifications => Err("notification configurations are not replicated".into()),
     }
 }
 
 fn tags(document: &str) -> S3Result<()> {
-    let set = text::tags(document).ok_or_else(|| s3s::s3_error!(InvalidTag, "The tags are no set of pairs."))?;
+    let set = text::tags(document)
+        .ok_or_else(|| s3s::s3_error!(InvalidTag, "The tag set is malformed or has a duplicate key."))?;
     tag::within_limits(set, tag::BUCKET_TAGS_MAX).map(|_| ())
 }
 

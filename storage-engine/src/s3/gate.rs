@@ -1,23 +1,24 @@
-//! The gate around the codec: authentication and limits before it, and afterwards corrections that S3 clients need.
-//! The listener calls it once per request. It decides nothing about objects.
+//! The entry point for each S3 request. It runs the checks that precede `s3s`, throttles failed logins, corrects responses where `s3s`
+//! differs from S3, and records metrics and the audit log.
 use super::access::{Connection, is_write};
 use super::audit::{AuditLog, AuditedRequest};
 use super::auth::{self, RequestLabels};
-use super::document::{DOCUMENT_BYTES_MAX, carries_document, is_chunked, states_digest_of_document, too_large};
+use super::detour::NamedBucket;
+use super::document::carries_document;
 use super::door::KEY_BYTES_MAX;
 use super::failures::{Failures, PENALTY};
 use super::host::Domains;
-use super::html_form::{self, is_form};
+use super::html_form::{FormHandler, is_form};
 use super::list::ListRows;
-use super::pace::{PACE_LIMIT, PacedBody, TOO_SLOW};
-use super::tag::TagsInBody;
+use super::pace::{PACE_LIMIT, PacedBody};
+use super::proxy::TrustedProxies;
 use super::text::{self, percent_decode};
-use super::{checksum, error, listen, preflight, sts};
+use super::withheld::withhold;
+use super::{error, listen, preflight, sts};
 use crate::entropy;
 use crate::metrics::Metrics;
 use crate::object::Objects;
 use crate::object::bucket::name;
-use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
@@ -29,10 +30,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The front door as a service.
+/// The S3 API as a service that answers HTTP requests.
 #[derive(Clone)]
 pub struct RequestGate {
     pub(super) codec: S3Service,
+    pub(super) forms: Arc<FormHandler>,
+    pub(super) proxies: TrustedProxies,
     /// Shares its cache of bucket policies with `codec`.
     pub(crate) provisioner: Arc<super::provision::Provisioner>,
     pub(super) region: Arc<str>,
@@ -54,6 +57,8 @@ impl RequestGate {
         let operation = RequestLabels::default();
         let (mut parts, body) = request.into_parts();
         parts.extensions.insert(operation.clone());
+        let client = self.proxies.client_of(from, &parts.headers);
+        let from = client.as_ref().map_or(from, |client| *client);
         parts.extensions.insert(from);
         auth::note_session_token(&mut parts);
         let is_sts = sts::is_call(&parts.method, &parts.uri, &parts.headers);
@@ -68,32 +73,34 @@ impl RequestGate {
         let _writing = is_write(&parts.method).then(|| self.objects.fences().write(&bucket_of(&path)));
         let audited = self.audit.as_ref().map(|log| (log, AuditedRequest::new(from, &access_key, &path, &parts.uri)));
         let for_pages = preflight::of_answer(&self.objects, &parts, &path).await;
-        let is_form = is_form(&parts.method, &parts.headers);
-        let admitted = match self.admit(&parts, &path, body).await {
-            Ok(body) if is_form => Box::pin(html_form::without_file(&mut parts, body)).await,
-            admitted => admitted,
+        let admitted = match client {
+            Ok(_) => self.admit(&parts, &path).await,
+            Err(error) => Err(error),
         };
+        let body = if body.is_end_stream() { Body::empty() } else { Body::http_body_unsync(body) };
         let mut response = match admitted {
-            Ok(body) => {
-                let tags = TagsInBody::of(&parts.method, &parts.uri, &body.bytes().unwrap_or_default());
-                tags.map(|tags| parts.extensions.insert(tags));
+            Ok(()) if is_form(&parts.method, &parts.headers) => {
+                Box::pin(self.forms.upload(parts, &path, body)).await.or_else(refused)?
+            }
+            Ok(()) => {
+                if carries_document(&parts.method, &parts.uri) {
+                    parts.extensions.insert(NamedBucket(bucket_of(&path)));
+                }
+                let body = withhold(&mut parts, &path, body);
                 self.codec.call(Request::from_parts(parts, body)).await?
             }
             Err(error) => refused(error)?,
         };
+        let access_key = operation.form_access_key.get().unwrap_or(&access_key);
         if response.status() == StatusCode::NOT_FOUND && operation.hides_absence.load(Ordering::Relaxed) {
             response = refused(s3_error!(AccessDenied, "Access Denied"))?;
-        }
-        if is_form && is_outside_policy(&response) {
-            response =
-                refused(s3_error!(AccessDenied, "Invalid according to Policy: a condition of it does not hold."))?;
         }
         let name = operation.name.get().map_or("none", String::as_str);
         if operation.name.get().is_none()
             && let Some(reason) = login_failure(&response)
         {
-            match self.failures.wait(from.client, &access_key, start).filter(|_| reason == "signature") {
-                // Only who guesses waits: the holder of the secret may come from the same address.
+            match self.failures.wait(from.client, access_key, start).filter(|_| reason == "signature") {
+                // Only wrong signatures are delayed: the holder of the secret may come from the same address.
                 Some(wait) => {
                     self.metrics.login_failed("too_often");
                     sleep(PENALTY).await;
@@ -102,7 +109,7 @@ impl RequestGate {
                 None => self.metrics.login_failed(reason),
             }
             if reason == "signature" {
-                self.failures.failed(from.client, &access_key, start);
+                self.failures.failed(from.client, access_key, start);
             }
         }
         if is_sts {
@@ -148,8 +155,8 @@ impl RequestGate {
         response
     }
 
-    /// `path`: with the bucket in it.
-    async fn admit(&self, parts: &Parts, path: &str, body: PacedBody<Incoming>) -> S3Result<Body> {
+    /// Refuses requests that are malformed or that the store cannot accept now. `path` begins with the bucket.
+    async fn admit(&self, parts: &Parts, path: &str) -> S3Result<()> {
         auth::admit(parts, &self.region, self.objects.now_millis())?;
         self.domains.check(&self.objects, parts).await?;
         names_fit(path)?;
@@ -158,14 +165,7 @@ impl RequestGate {
         {
             return Err(error::writes_wait(&why));
         }
-        if !carries_document(&parts.method, &parts.uri) || is_chunked(&parts.headers) {
-            return Ok(if body.is_end_stream() { Body::empty() } else { Body::http_body_unsync(body) });
-        }
-        let document = whole(body).await?;
-        if states_digest_of_document(&parts.uri) {
-            checksum::verify(&parts.headers, &document)?;
-        }
-        Ok(Body::from(document))
+        Ok(())
     }
 }
 
@@ -197,13 +197,6 @@ fn code(document: &str) -> &str {
     document.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).map_or("", |(code, _)| code)
 }
 
-/// Whether a form has other fields than its signer allowed. The codec calls that a malformed policy.
-fn is_outside_policy(response: &HttpResponse) -> bool {
-    let document = response.body().bytes().unwrap_or_default();
-    let text = std::str::from_utf8(&document).unwrap_or_default();
-    code(text) == "InvalidPolicyDocument" && text.contains("Policy condition")
-}
-
 /// The bucket in a path; empty if there is none.
 fn bucket_of(path: &str) -> String {
     let path = path.strip_prefix('/').unwrap_or(path);
@@ -214,7 +207,8 @@ fn bucket_of(path: &str) -> String {
 fn names_fit(path: &str) -> S3Result<()> {
     let (bucket, key) = path.strip_prefix('/').and_then(|p| p.split_once('/')).unwrap_or((path.trim_matches('/'), ""));
     if !bucket.is_empty() {
-        let bucket = percent_decode(bucket).ok_or_else(|| s3_error!(InvalidURI, "The bucket is no UTF-8."))?;
+        let bucket =
+            percent_decode(bucket).ok_or_else(|| s3_error!(InvalidURI, "The bucket name is not valid UTF-8."))?;
         name::check(&bucket).map_err(|e| error::from_object(e, false))?;
     }
     // Decoding only makes a key shorter.
@@ -224,19 +218,7 @@ fn names_fit(path: &str) -> S3Result<()> {
     Ok(())
 }
 
-async fn whole(body: PacedBody<Incoming>) -> S3Result<bytes::Bytes> {
-    if body.size_hint().lower() > DOCUMENT_BYTES_MAX as u64 {
-        return Err(too_large());
-    }
-    match Limited::new(body, DOCUMENT_BYTES_MAX).collect().await {
-        Ok(document) => Ok(document.to_bytes()),
-        Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(too_large()),
-        Err(error) if error.to_string() == TOO_SLOW => Err(error::too_slow()),
-        Err(_) => Err(s3_error!(IncompleteBody, "The document ended early.")),
-    }
-}
-
-/// Corrects answers where the codec differs from S3.
+/// Corrects responses where s3s differs from S3.
 fn dress(operation: &str, region: &str, response: &mut HttpResponse) {
     let id = entropy::request_id().as_simple().to_string();
     if response.status().as_u16() >= 400 {
@@ -289,9 +271,9 @@ fn complete(document: &str, region: &str, id: &str) -> String {
         }
         "IncompleteBody" => Some("The body is not as long as Content-Length says."),
         "InvalidURI" => Some("The path or query cannot be decoded."),
-        "MalformedXML" => Some("The XML is not well-formed or not of the schema of this operation."),
+        "MalformedXML" => Some("The XML is not well-formed or does not match the schema of this operation."),
         "MissingContentLength" => Some("Content-Length is missing."),
-        _ => Some("The request was refused before it was looked at."),
+        _ => Some("The request is not valid."),
     };
     let message = message.map(|m| format!("<Message>{m}</Message>")).unwrap_or_default();
     let region = match code(document) {

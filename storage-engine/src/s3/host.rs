@@ -1,10 +1,11 @@
 //! Where a request names its bucket: in the path or, for the domains of the configuration, in the host name.
 //!
 //! Source: Amazon S3 User Guide, "Virtual hosting of general purpose buckets".
+use super::access::Connection;
 use super::auth::is_of_signature;
 use crate::object::Objects;
-use hyper::Method;
 use hyper::http::request::Parts;
+use hyper::{HeaderMap, Method};
 use s3s::host::{S3Host, VirtualHost};
 use s3s::{S3Result, s3_error};
 use std::borrow::Cow;
@@ -88,6 +89,15 @@ impl S3Host for Domains {
             Some(bucket) => named.with_bucket(bucket),
             None => named,
         })
+    }
+}
+
+/// The URL under which the client reaches `path` at this store. Without a `Host` header it is `path` itself.
+pub fn url(connection: Option<&Connection>, headers: &HeaderMap, path: &str) -> String {
+    let scheme = if connection.is_some_and(|connection| connection.is_encrypted) { "https" } else { "http" };
+    match headers.get("host").and_then(|host| host.to_str().ok()) {
+        Some(host) => format!("{scheme}://{host}{path}"),
+        None => path.to_owned(),
     }
 }
 

@@ -1,152 +1,140 @@
-//! Uploads by HTML form: a browser sends fields and a file, and the policy in the form says what the signer allows.
+//! PostObject: uploads from a browser with an HTML form.
 //!
-//! The codec checks the signature and holds the fields against the policy, but it would keep the file in memory. So it gets a
-//! stand-in of the least size that the policy allows, and the operation takes the file as it comes, with its size measured
-//! here.
+//! A form is authenticated here and then rewritten as the PutObject request that it stands for. That request goes to the inner s3s
+//! service, so policies and the operation treat it exactly like a PUT. The file is streamed. s3s's own support for forms is not
+//! used, because it holds the file in memory and rejects a form 15 minutes after it was signed.
 //!
 //! Source: Amazon S3 API Reference, "Browser-Based Uploads Using POST".
+mod fields;
 mod parts;
+mod policy;
+mod response;
+mod signature;
 
-use super::access::sender;
-use super::auth::RequestLabels;
-use super::body::classify;
-use super::error::custom;
-use super::{checksum, tag, text};
-use crate::object::Body as Bytestream;
-use bytes::{Bytes, BytesMut};
+use super::access::{Connection, Signed};
+use super::auth::{RequestLabels, Secrets, SessionToken, check_headers};
+use super::checksum::UPLOAD_BYTES_MAX;
+use super::error::{self, custom};
+use super::text::percent_encode;
+use super::withheld::{UnsizedBody, WrongSize, data_of};
+use crate::object::{Body as Bytestream, Objects};
+use bytes::BytesMut;
+use fields::FormFields;
 use futures::{StreamExt, stream};
-use http_body_util::{BodyStream, StreamBody};
-use hyper::body::Frame;
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE};
-use hyper::http::Extensions;
+use hyper::header::CONTENT_TYPE;
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Method, StatusCode};
+use hyper::{HeaderMap, Method, Request, StatusCode};
 use parts::{FIELDS_BYTES_MAX, FileSplitter, FormHead, boundary, take_head};
-use s3s::dto::PutObjectInput;
-use s3s::post_policy::PostPolicy;
-use s3s::{Body, S3Error, S3Request, S3Result, s3_error};
-use std::fmt::Write;
+use policy::FormPolicy;
+use response::FormResponse;
+use s3s::auth::S3Auth;
+use s3s::service::S3Service;
+use s3s::{Body, HttpResponse, S3Error, S3ErrorCode, S3Result, s3_error};
+use signature::FormSignature;
+use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::ops::RangeInclusive;
 
-/// The bytes of stand-ins. All of them share it, so none takes memory. As a constant it would stand in the binary.
-static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; 1 << 20]);
-/// Most bytes of fields after the file; they mean nothing.
+/// The most bytes that may follow the file. Fields after the file are ignored, as in S3.
 const REST_BYTES_MAX: usize = 1 << 20;
-/// Boundary of the form that the codec gets.
-const BOUNDARY: &str = "isthmus-form";
 
-/// What the operation needs of a form beside what the codec reads.
+/// Marks a PutObject request that was a form. It is stored in the request's extensions.
 #[derive(Clone)]
-struct Form {
-    /// On its way; somebody may have taken it.
-    file: Arc<Mutex<Option<Bytestream>>>,
-    acl: Option<String>,
-    tagging: Option<String>,
+pub struct FormUpload {
+    /// `Content-Type` and the other content headers. They bypass s3s, which accepts only ASCII in headers.
+    pub content_headers: BTreeMap<String, String>,
 }
 
-/// The file is smaller or larger than the policy allows.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-pub enum WrongSize {
-    #[error("Your proposed upload is smaller than the minimum allowed object size.")]
-    TooSmall,
-    #[error("Your proposed upload exceeds the maximum allowed object size.")]
-    TooLarge,
+/// Serves form uploads.
+pub struct FormHandler {
+    /// The s3s service that authorizes and runs requests whose signature is already verified.
+    pub inner: S3Service,
+    pub secrets: Secrets,
+    /// Used for its clock.
+    pub objects: Objects,
 }
 
-impl WrongSize {
-    /// The S3 error, if this is why a body failed.
-    pub fn of(error: &io::Error) -> Option<S3Error> {
-        let size = error.get_ref()?.downcast_ref::<WrongSize>()?;
-        Some(match size {
-            WrongSize::TooSmall => s3_error!(EntityTooSmall, "{size}"),
-            WrongSize::TooLarge => s3_error!(EntityTooLarge, "{size}"),
-        })
+/// Whether the request body is a form.
+pub fn is_form(method: &Method, headers: &HeaderMap) -> bool {
+    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    method == Method::POST && kind.trim_start().to_ascii_lowercase().starts_with("multipart/form-data")
+}
+
+impl FormHandler {
+    /// Stores the file of a form. `path` begins with the bucket, also for virtual-hosted requests.
+    ///
+    /// # Errors
+    /// 400 for a malformed form, 403 for a wrong signature or a form that its policy does not allow.
+    pub async fn upload(&self, mut parts: Parts, path: &str, body: Body) -> S3Result<HttpResponse> {
+        let bucket = path.trim_matches('/');
+        if bucket.is_empty() || bucket.contains('/') {
+            return Err(s3_error!(
+                MethodNotAllowed,
+                "Post a form to the URL of a bucket, with the object key in a field."
+            ));
+        }
+        let mut incoming = data_of(body);
+        let (head, splitter) = read_head(&parts.headers, &mut incoming).await?;
+        let fields = FormFields::new(head)?;
+        let key = fields.key()?;
+        let labels = parts.extensions.get::<RequestLabels>().cloned().unwrap_or_default();
+        let _ = labels.form_key.set(key.clone()); // a request has one form
+        let signed = self.authenticate(&fields, &labels).await?;
+        let sizes = match fields.get("policy") {
+            Some(policy) => FormPolicy::parse(policy)?.check(&fields, bucket, self.objects.now_millis())?,
+            None => 0..=UPLOAD_BYTES_MAX,
+        };
+        let headers = fields.put_headers(&parts.headers)?;
+        check_headers(&Method::PUT, &headers)?;
+
+        let target = format!("{}/{}", parts.uri.path().trim_end_matches('/'), percent_encode(&key));
+        let location = super::host::url(parts.extensions.get::<Connection>(), &parts.headers, &target);
+        let response = FormResponse::new(&fields, bucket, &key, location)?;
+        (parts.method, parts.headers) = (Method::PUT, headers);
+        parts.uri =
+            target.parse().map_err(|_| s3_error!(InvalidArgument, "The field key is not a valid object key."))?;
+        parts.extensions.insert(FormUpload { content_headers: fields.content_headers()? });
+        parts.extensions.insert(UnsizedBody::new(file(incoming, splitter, sizes)));
+        if let Some(signed) = signed {
+            parts.extensions.insert(signed);
+        }
+        if let Some(token) = fields.get("x-amz-security-token") {
+            parts.extensions.insert(SessionToken(token.to_owned()));
+        }
+        let stored = self.inner.call(Request::from_parts(parts, Body::empty())).await;
+        response.after(stored.map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()))?)
+    }
+
+    /// Verifies the signature of a form. Returns `None` for an anonymous form.
+    async fn authenticate(&self, fields: &FormFields, labels: &RequestLabels) -> S3Result<Option<Signed>> {
+        let Some(signature) = FormSignature::of(fields)? else { return Ok(None) };
+        let _ = labels.form_access_key.set(signature.access_key.to_owned()); // a request has one form
+        signature.verify(self.secrets.get_secret_key(signature.access_key).await?.expose())?;
+        Ok(Some(Signed::by_form(signature.access_key, signature.is_version_2())))
     }
 }
 
-/// Reads the fields of a form and returns them as a body for the codec. The file is left with the request.
-///
-/// # Errors
-/// 400 for what is no form.
-pub async fn without_file(parts: &mut Parts, body: Body) -> S3Result<Body> {
-    let malformed = |why: &str| s3_error!(MalformedPOSTRequest, "The body is no form with a file: {why}.");
-    let kind = parts.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+/// Reads everything before the bytes of the file.
+async fn read_head(headers: &HeaderMap, incoming: &mut Bytestream) -> S3Result<(FormHead, FileSplitter)> {
+    let malformed = |why: &str| s3_error!(MalformedPOSTRequest, "The body is not a valid upload form: {why}.");
+    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let boundary = boundary(kind).ok_or_else(|| malformed("its Content-Type has no boundary"))?;
-    let mut incoming = body_stream(body);
     let mut buffer = BytesMut::new();
-    let head = loop {
+    loop {
         if let Some(head) = take_head(&mut buffer, &boundary).map_err(|why| malformed(&why.to_string()))? {
-            break head;
+            return Ok((head, FileSplitter::new(&boundary, buffer)));
         }
         if buffer.len() > FIELDS_BYTES_MAX {
             let why = "Your POST request fields preceding the upload file were too large.";
             return Err(custom("MaxPostPreDataLengthExceeded", StatusCode::BAD_REQUEST, why));
         }
-        let next = incoming.next().await.ok_or_else(|| malformed("it ends early"))?;
-        buffer.extend_from_slice(&next.map_err(super::error::from_body)?);
-    };
-    let policy = head.field("policy").and_then(|policy| PostPolicy::from_base64(policy).ok());
-    let (least, most) = policy.and_then(|policy| policy.content_length_range()).unwrap_or((0, u64::MAX));
-    let (least, most) = (least.min(checksum::UPLOAD_BYTES_MAX), most.min(checksum::UPLOAD_BYTES_MAX));
-    let file = file(incoming, FileSplitter::new(&boundary, buffer), least..=most);
-    parts.extensions.insert(Form {
-        file: Arc::new(Mutex::new(Some(file))),
-        acl: head.field("acl").map(str::to_owned),
-        tagging: head.field("tagging").map(str::to_owned),
-    });
-    let kind = format!("multipart/form-data; boundary={BOUNDARY}");
-    parts.headers.insert(CONTENT_TYPE, kind.parse().expect("it is plain text"));
-    parts.headers.remove(CONTENT_LENGTH);
-    let end = Bytes::from(format!("\r\n--{BOUNDARY}--\r\n"));
-    let chunks = [head.before_file()].into_iter().chain(zeros(least)).chain([end]);
-    Ok(Body::http_body_unsync(StreamBody::new(stream::iter(
-        chunks.map(|bytes| Ok::<_, io::Error>(Frame::data(bytes))),
-    ))))
-}
-
-/// So many zeros.
-fn zeros(count: u64) -> impl Iterator<Item = Bytes> {
-    let (whole, rest) = (count / ZEROS.len() as u64, usize::try_from(count % ZEROS.len() as u64).unwrap_or_default());
-    (0..whole).map(|_| Bytes::from_static(&ZEROS)).chain([Bytes::from_static(&ZEROS[..rest])])
-}
-
-impl FormHead {
-    fn field(&self, wanted: &str) -> Option<&str> {
-        self.fields.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value.as_str())
-    }
-
-    /// The form up to the bytes of its file. A key may name the file of the user.
-    fn before_file(&self) -> Bytes {
-        // Some browsers send the whole path.
-        let filename = self.filename.as_deref().unwrap_or_default().rsplit(['/', '\\']).next().unwrap_or_default();
-        let mut form = String::new();
-        for (name, value) in &self.fields {
-            let value = match name.eq_ignore_ascii_case("key") {
-                true => value.replace("${filename}", filename),
-                false => value.clone(),
-            };
-            let name = name.replace('"', "%22");
-            let part = format!("Content-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n");
-            write!(form, "--{BOUNDARY}\r\n{part}").expect("a String takes every text");
-        }
-        form += &format!("--{BOUNDARY}\r\nContent-Disposition: form-data; name=\"file\"; filename=\"file\"\r\n");
-        form += "Content-Type: application/octet-stream\r\n\r\n";
-        form.into()
+        let next = incoming.next().await.ok_or_else(|| malformed("it ends before the file"))?;
+        buffer.extend_from_slice(&next.map_err(error::from_body)?);
     }
 }
 
-/// The data of a body; trailers of a form mean nothing.
-fn body_stream(body: Body) -> Bytestream {
-    let data = BodyStream::new(body).filter_map(async |frame| match frame {
-        Ok(frame) => frame.into_data().ok().map(Ok),
-        Err(error) => Some(Err(classify(&*error))),
-    });
-    data.boxed()
-}
-
-/// The bytes of the file, and an error at its end if they are too few or too many.
-fn file(incoming: Bytestream, splitter: FileSplitter, allowed: std::ops::RangeInclusive<u64>) -> Bytestream {
+/// Streams the file. The stream fails if the file's size is outside `allowed`.
+fn file(incoming: Bytestream, splitter: FileSplitter, allowed: RangeInclusive<u64>) -> Bytestream {
     let cut = || io::Error::new(io::ErrorKind::UnexpectedEof, "the form ended before its file");
     let state = (incoming, splitter, 0u64, false);
     let bytes = stream::try_unfold(state, move |(mut incoming, mut splitter, mut size, has_ended)| {
@@ -188,59 +176,37 @@ async fn drain(incoming: &mut Bytestream) -> io::Result<()> {
     Ok(())
 }
 
-/// The file of a form; `None`: the request is none, or somebody took it.
-pub fn file_of(extensions: &Extensions) -> Option<Bytestream> {
-    extensions.get::<Form>()?.file.lock().unwrap_or_else(PoisonError::into_inner).take()
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fuzz::fuzz;
+    use base64::Engine as _;
 
-/// Whether the body is a form.
-pub fn is_form(method: &Method, headers: &HeaderMap) -> bool {
-    let kind = headers.get("content-type").and_then(|kind| kind.to_str().ok()).unwrap_or_default();
-    method == Method::POST && kind.trim_start().to_ascii_lowercase().starts_with("multipart/form-data")
-}
-
-/// Makes a request of the codec for a form one that PutObject can carry out: with the headers of the file instead of those
-/// of the form. Its sender must be allowed to write the key, which only the form names.
-///
-/// # Errors
-/// 403 if the sender may not; 501 for fields that would have no effect.
-pub fn as_put(request: &mut S3Request<PutObjectInput>) -> S3Result<()> {
-    let input = &mut request.input;
-    if let Some(labels) = request.extensions.get::<RequestLabels>() {
-        labels.names_keys([input.key.clone()]);
+    /// The first line of an input is the policy, and each further line is a field.
+    #[test]
+    fn fuzz_forms() {
+        let form = r#"{"expiration":"2099-01-01T00:00:00Z","conditions":[{"bucket":"b"},["starts-with","$key","a"],["content-length-range",1,"9"]]}
+key a${filename}
+x-amz-algorithm AWS4-HMAC-SHA256
+x-amz-credential AK/20260101/us-east-1/s3/aws4_request
+x-amz-date 20260101T000000Z
+x-amz-signature 00
+tagging <Tagging><TagSet><Tag><Key>k</Key><Value>v</Value></Tag></TagSet></Tagging>
+redirect https://a.example/?a=1#b"#;
+        fuzz("form-fields", &[form], |bytes| {
+            let text = String::from_utf8_lossy(bytes);
+            let mut lines = text.lines();
+            let policy = base64::prelude::BASE64_STANDARD.encode(lines.next()?);
+            let fields = lines.filter_map(|line| line.split_once(' ')).chain([("policy", policy.as_str())]);
+            let fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+            let fields = FormFields::new(FormHead { fields, filename: Some("f".into()) }).ok()?;
+            let signature = FormSignature::of(&fields).ok().flatten();
+            assert!(signature.is_none_or(|signature| signature.verify("secret").is_err()));
+            Some([
+                FormPolicy::parse(&policy).and_then(|policy| policy.check(&fields, "b", 0)).is_ok(),
+                fields.put_headers(&HeaderMap::new()).is_ok(),
+                FormResponse::new(&fields, "b", "k", String::new()).is_ok(),
+            ])
+        });
     }
-    let form = request.extensions.get::<Form>().ok_or_else(|| s3_error!(MalformedPOSTRequest, "It is no form."))?;
-    // A form has its tags as the document of PutObjectTagging.
-    let tags = form.tagging.as_deref().map(tag::from_form).transpose()?.unwrap_or_default();
-    let sender = sender(&request.extensions)?.writing(&input.bucket, &input.key, &tags)?;
-    input.tagging = (!tags.is_empty()).then(|| text::query(&tags));
-    let canned = form.acl.clone().or_else(|| input.acl.as_ref().map(|canned| canned.as_str().to_owned()));
-    let stated = [
-        ("x-amz-acl", &canned),
-        ("content-md5", &input.content_md5),
-        ("x-amz-checksum-crc32", &input.checksum_crc32),
-        ("x-amz-checksum-crc32c", &input.checksum_crc32c),
-        ("x-amz-checksum-crc64nvme", &input.checksum_crc64nvme),
-        ("x-amz-checksum-sha1", &input.checksum_sha1),
-        ("x-amz-checksum-sha256", &input.checksum_sha256),
-        ("x-amz-server-side-encryption-aws-kms-key-id", &input.ssekms_key_id),
-        ("x-amz-server-side-encryption-customer-algorithm", &input.sse_customer_algorithm),
-        ("x-amz-server-side-encryption-customer-key", &input.sse_customer_key),
-        ("x-amz-server-side-encryption-customer-key-md5", &input.sse_customer_key_md5),
-    ];
-    // The size of the file is not known yet.
-    let mut headers = HeaderMap::from_iter([(CONTENT_LENGTH, 0.into())]);
-    for (name, value) in stated.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?))) {
-        let value = value.parse().map_err(|_| s3_error!(InvalidArgument, "The field {name} is not valid."))?;
-        headers.insert(name, value);
-    }
-    headers.extend(
-        request
-            .headers
-            .remove("traceparent")
-            .map(|value| (hyper::header::HeaderName::from_static("traceparent"), value)),
-    );
-    request.headers = headers;
-    request.extensions.insert(sender);
-    Ok(())
 }

@@ -1,8 +1,7 @@
-//! Headers with which S3 has more patience than the codec: dates in any form or none at all, ranges that are ignored, lists
-//! of entity tags. Pure.
+//! Rewrites headers that S3 accepts but s3s would refuse: dates in other formats, invalid ranges and lists of ETags. Pure.
 //!
-//! What the codec would refuse is written as it reads it, left out if it has no effect, or moved to a header of ours,
-//! which no client can send.
+//! Such a header is converted to the format that s3s reads, removed if S3 ignores it, or moved to a reserved header that no client can
+//! send.
 //!
 //! Source: RFC 9110, sections 5.6.7 (dates), 13.1 (conditions) and 14.2 (Range); Amazon S3 API Reference, GetObject.
 use hyper::header::{HeaderName, HeaderValue};
@@ -10,9 +9,9 @@ use hyper::{HeaderMap, Method};
 use jiff::fmt::strtime;
 use s3s::dto::{ETagCondition, Range, Timestamp, TimestampFormat};
 
-/// `Expires` of an object that is no date: the text of its owner.
+/// Holds an `Expires` value that is not a date.
 pub const EXPIRES: &str = "x-isthmus-expires";
-/// Lists of entity tags.
+/// Hold conditions that list several ETags.
 pub const IF_MATCH: &str = "x-isthmus-if-match";
 pub const IF_NONE_MATCH: &str = "x-isthmus-if-none-match";
 
@@ -35,12 +34,12 @@ enum Change {
     Move(&'static str),
 }
 
-/// Whether the codec would refuse a header that S3 takes with this method.
+/// Whether s3s would refuse a header that S3 accepts with this method.
 pub fn is_needed(method: &Method, headers: &HeaderMap) -> bool {
     changes(method, headers).next().is_some()
 }
 
-/// Changes the headers so that the codec reads them.
+/// Changes the headers so that s3s accepts them.
 pub fn apply(method: &Method, headers: &mut HeaderMap) {
     let all: Vec<_> = changes(method, headers).collect();
     for (name, change) in all {

@@ -1,7 +1,7 @@
 //! Requests and documents that are not what S3 describes: what reads them before and beside the codec answers each with an
 //! S3 error or takes it, and never breaks.
 use super::host::Domains;
-use super::{acl, auth, checksum, form, lenient, rules, tag, text};
+use super::{acl, auth, checksum, form, lenient, options, rules, tag, text};
 use crate::access::Users;
 use crate::fuzz::fuzz;
 use crate::object::DocumentKind;
@@ -18,7 +18,7 @@ const REQUESTS: [&str; 6] = [
      SignedHeaders=host;x-amz-content-sha256;x-amz-date, Signature=00\nx-amz-date: 20260101T000000Z\n\
      x-amz-content-sha256: UNSIGNED-PAYLOAD\nx-amz-tagging: a=b&c=%C3%BC\nx-amz-checksum-crc32c: yZRlqg==\nexpires: 0\n",
     "GET /b/k?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=AK%2F20260101%2Fus-east-1%2Fs3%2Faws4_request&\
-     X-Amz-Date=20260101T000000Z&X-Amz-Expires=60&X-Amz-SignedHeaders=host&X-Amz-Signature=00\nhost: h\n",
+     X-Amz-Date=20260101T000000Z&X-Amz-Expires=60&X-Amz-SignedHeaders=host&x-amz-meta-a=%C3%BC%0A&X-Amz-Signature=00\nhost: h\n",
     "GET /b/k?AWSAccessKeyId=AK&Signature=a%3D&Expires=1767225700\nhost: h\n",
     "POST /b?delete\nhost: h\ncontent-encoding: aws-chunked\nx-amz-trailer: x-amz-checksum-crc32\ncontent-md5: AAAA\n",
     "OPTIONS /b/k\norigin: https://a.example\naccess-control-request-method: PUT\n",
@@ -47,6 +47,7 @@ fn fuzz_requests() {
         let path = domains.path(&parts).into_owned();
         answers.push(text::percent_decode(&path).is_none().then(|| "no path".into()));
         answers.push(said(checksum::of_whole(&parts.headers)));
+        answers.push(said(options::merge_query(&parts.method, &parts.uri, &mut parts.headers)));
         lenient::apply(&parts.method, &mut parts.headers);
         assert!(!lenient::is_needed(&parts.method, &parts.headers), "one change is enough: {:?}", parts.headers);
         let tags = parts.headers.get("x-amz-tagging").and_then(|tags| tags.to_str().ok());

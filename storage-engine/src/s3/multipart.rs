@@ -1,13 +1,12 @@
 //! Multipart uploads: create, upload and copy parts, complete, abort, and list.
-use super::access::sender;
-use super::body::incoming;
+use super::access::{sender, write_options};
 use super::checksum::{self, named_checksums, show_checksums};
 use super::door::{FrontDoor, owner, timestamp, traced};
 use super::encryption::GivenKey;
 use super::list::{Names, limit};
 use super::read::{self, birth};
-use super::write::{bytes_of, conditions, content_headers, metadata, source, source_holds};
-use super::{acl, encryption, lifecycle, lock, storage_class, tag};
+use super::write::{bytes_of, conditions, content_headers, metadata, source, source_holds, uploaded_body};
+use super::{acl, encryption, host, lifecycle, lock, storage_class, tag};
 use crate::object::{BodyClaims, NewObject, PartRef, UploadChecksum, UploadedPart};
 use s3s::dto::{
     AbortMultipartUploadInput, AbortMultipartUploadOutput, ChecksumAlgorithm, ChecksumType,
@@ -47,7 +46,8 @@ pub async fn create(
         ..NewObject::default()
     };
     let upload =
-        door.objects.create_upload(&input.bucket, &input.key, put, checksum).await.map_err(|e| door.fail(e))?;
+        door.objects.create_upload_with(&input.bucket, &input.key, put, checksum, Some(write_options(&headers)));
+    let upload = upload.await.map_err(|e| door.fail(e))?;
     let mut output = CreateMultipartUploadOutput {
         bucket: Some(input.bucket),
         key: Some(input.key),
@@ -74,7 +74,7 @@ fn upload_checksum(
     let Some(algorithm) = algorithm else {
         return match asked {
             None => Ok(None),
-            Some(_) => Err(s3_error!(InvalidRequest, "x-amz-checksum-type needs x-amz-checksum-algorithm beside it.")),
+            Some(_) => Err(s3_error!(InvalidRequest, "x-amz-checksum-type requires x-amz-checksum-algorithm.")),
         };
     };
     let algorithm = checksum::algorithm(algorithm)?;
@@ -82,7 +82,7 @@ fn upload_checksum(
         None => algorithm == "crc64nvme",
         Some(ChecksumType::FULL_OBJECT) => true,
         Some(ChecksumType::COMPOSITE) => false,
-        Some(_) => return Err(s3_error!(InvalidRequest, "x-amz-checksum-type is FULL_OBJECT or COMPOSITE.")),
+        Some(_) => return Err(s3_error!(InvalidRequest, "x-amz-checksum-type must be FULL_OBJECT or COMPOSITE.")),
     };
     if algorithm == "crc64nvme" && !is_of_whole || algorithm.starts_with("sha") && is_of_whole {
         let asked = if is_of_whole { ChecksumType::FULL_OBJECT } else { ChecksumType::COMPOSITE };
@@ -101,8 +101,7 @@ pub async fn upload_part(
 ) -> S3Result<S3Response<UploadPartOutput>> {
     let S3Request { input, headers, trailing_headers, extensions, .. } = request;
     let number = part_number(input.part_number)?;
-    let (expect, announced) = checksum::expect(&headers, trailing_headers)?;
-    let body = incoming(input.body, expect.size_bytes.unwrap_or_default(), announced);
+    let (expect, body) = uploaded_body(input.body, &headers, trailing_headers, &extensions)?;
     let key = encryption::given_key(door, &extensions, &headers, encryption::OF_OBJECT)?;
     let expect = with_key(expect, key.as_ref());
     let done = door.objects.upload_part(&input.bucket, &input.key, &input.upload_id, number, expect, body).await;
@@ -191,12 +190,12 @@ pub async fn complete(
     door: &FrontDoor,
     request: S3Request<CompleteMultipartUploadInput>,
 ) -> S3Result<S3Response<CompleteMultipartUploadOutput>> {
-    let S3Request { input, headers, .. } = request;
+    let S3Request { input, uri, headers, extensions, .. } = request;
     let stated = checksum::of_whole(&headers)?;
     let conditions = conditions(input.if_match, input.if_none_match);
     let named = input.multipart_upload.and_then(|u| u.parts).unwrap_or_default();
     if named.is_empty() {
-        return Err(s3_error!(MalformedXML, "Name at least one part."));
+        return Err(s3_error!(MalformedXML, "The request must list at least one part."));
     }
     let parts = named.into_iter().map(part_ref).collect::<S3Result<Vec<_>>>()?;
     if input.mpu_object_size.is_some() || input.checksum_type.is_some() {
@@ -214,7 +213,7 @@ pub async fn complete(
     let mut output = CompleteMultipartUploadOutput {
         expiration: lifecycle::expiration(door, &input.bucket, &written.version).await,
         e_tag: Some(ETag::Strong(birth.etag.clone())),
-        location: Some(format!("/{}/{}", input.bucket, crate::s3::text::percent_encode(&input.key))),
+        location: Some(host::url(extensions.get(), &headers, uri.path())),
         bucket: Some(input.bucket),
         key: Some(input.key),
         checksum_type: checksum::kind(&birth.checksums),

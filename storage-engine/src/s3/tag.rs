@@ -1,10 +1,10 @@
-//! Tags of buckets and of versions, and their limits.
+//! The tagging operations for buckets and object versions, and the limits on tags.
 use super::door::{FrontDoor, traced, version_id};
 use super::error::{custom, header};
-use super::text::{self, has_parameter};
+use super::text;
 use crate::object::DocumentKind;
 use crate::trace::TracedRequest;
-use hyper::{HeaderMap, Method, StatusCode, Uri};
+use hyper::{HeaderMap, StatusCode};
 use s3s::dto::{
     DeleteBucketTaggingInput, DeleteBucketTaggingOutput, DeleteObjectTaggingInput, DeleteObjectTaggingOutput,
     GetBucketTaggingInput, GetBucketTaggingOutput, GetObjectTaggingInput, GetObjectTaggingOutput,
@@ -29,24 +29,9 @@ pub fn from_header(value: Option<&str>) -> S3Result<BTreeMap<String, String>> {
 
 /// The tag set in the field `tagging` of a form.
 pub fn from_form(document: &str) -> S3Result<BTreeMap<String, String>> {
-    let tagging = text::from_xml(document).map_err(|_| s3_error!(MalformedXML, "The field tagging is no tag set."))?;
+    let tagging = text::from_xml(document)
+        .map_err(|_| s3_error!(MalformedXML, "The field tagging must hold a Tagging XML document."))?;
     from_document(tagging, OBJECT_TAGS_MAX)
-}
-
-/// The tags in the body of PutObjectTagging. The guard needs them before the operation reads the body.
-#[derive(Clone)]
-pub struct TagsInBody(pub BTreeMap<String, String>);
-
-impl TagsInBody {
-    /// `None`: the request has no such body, or one that the operation will refuse.
-    pub fn of(method: &Method, uri: &Uri, document: &[u8]) -> Option<TagsInBody> {
-        if method != Method::PUT || !has_parameter(uri, "tagging") {
-            return None;
-        }
-        let tagging: Tagging = text::from_xml(std::str::from_utf8(document).ok()?).ok()?;
-        let pairs = tagging.tag_set.into_iter().map(|tag| Some((tag.key?, tag.value.unwrap_or_default())));
-        pairs.collect::<Option<_>>().map(TagsInBody)
-    }
 }
 
 fn from_document(document: Tagging, most: usize) -> S3Result<BTreeMap<String, String>> {
@@ -83,7 +68,7 @@ fn as_clients_may(set: BTreeMap<String, String>) -> S3Result<BTreeMap<String, St
     });
     if let Some((key, other)) = other {
         let taken = "letters, digits, spaces and + - = . _ : / @";
-        return Err(s3_error!(InvalidTag, "The tag {key:?} has a {other:?}; S3 takes {taken}."));
+        return Err(s3_error!(InvalidTag, "The tag {key:?} contains {other:?}; only {taken} are allowed."));
     }
     match set.keys().find(|key| key.to_ascii_lowercase().starts_with("aws:")) {
         Some(key) => Err(s3_error!(InvalidTag, "System tags cannot be added/updated by requester: {key}")),

@@ -21,7 +21,10 @@ pub fn percent_encode(text: &str) -> String {
 /// Whether the query names this parameter, with or without a value.
 pub fn has_parameter(uri: &Uri, name: &str) -> bool {
     let query = uri.query().unwrap_or_default();
-    query.split('&').any(|pair| pair.split('=').next() == Some(name))
+    query.split('&').any(|pair| {
+        let sent = pair.split('=').next().unwrap_or_default();
+        sent == name || sent.contains('%') && query_decode(sent).is_some_and(|decoded| decoded == name)
+    })
 }
 
 /// The date of a Unix time in milliseconds; 1970 if it is beyond all dates.

@@ -1,23 +1,27 @@
-//! PUT, copy and delete of objects.
+//! PutObject, CopyObject, DeleteObject and DeleteObjects.
 use super::access::sender;
+use super::audit::KeyResult;
 use super::auth::RequestLabels;
 use super::body::incoming;
 use super::checksum::{self, show_checksums};
 use super::detour::Trailers;
 use super::door::{FrontDoor, KEY_BYTES_MAX, timestamp, traced, version_id};
+use super::html_form::FormUpload;
 use super::read::{self, Unmet, birth};
-use super::{acl, encryption, html_form, lenient, lifecycle, lock, storage_class, tag};
+use super::withheld::UnsizedBody;
+use super::{acl, encryption, lenient, lifecycle, lock, storage_class, tag};
 use crate::object::delete::DeleteOptions;
-use crate::object::{self, Error, NewObject};
+use crate::object::{self, BodyClaims, Error, NewObject};
 use crate::version::MadeBy;
 use futures::{StreamExt, stream};
-use hyper::{HeaderMap, Method};
+use hyper::HeaderMap;
+use hyper::http::Extensions;
 use s3s::dto::{
     CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource, DeleteObjectInput, DeleteObjectOutput,
     DeleteObjectsInput, DeleteObjectsOutput, DeletedObject, ETag, ETagCondition, Metadata, ObjectIdentifier,
-    PutObjectInput, PutObjectOutput, Timestamp,
+    PutObjectInput, PutObjectOutput, StreamingBlob, Timestamp,
 };
-use s3s::{S3Request, S3Response, S3Result, s3_error};
+use s3s::{S3Request, S3Response, S3Result, TrailingHeaders, s3_error};
 use std::collections::BTreeMap;
 
 /// Most bytes of user metadata, names and values together, as in S3.
@@ -46,23 +50,34 @@ macro_rules! content_headers {
 }
 pub(crate) use content_headers;
 
-pub async fn put(door: &FrontDoor, mut request: S3Request<PutObjectInput>) -> S3Result<S3Response<PutObjectOutput>> {
-    let is_form = request.method == Method::POST;
-    if is_form {
-        html_form::as_put(&mut request)?;
+/// The body of PutObject or UploadPart, and what the request claims about it.
+///
+/// # Errors
+/// Those of [`checksum::expect`].
+pub fn uploaded_body(
+    blob: Option<StreamingBlob>,
+    headers: &HeaderMap,
+    trailers: Option<TrailingHeaders>,
+    extensions: &Extensions,
+) -> S3Result<(BodyClaims, object::Body)> {
+    if let Some(body) = UnsizedBody::take(extensions) {
+        return Ok((checksum::claims(headers, None, None)?.0, body));
     }
+    let trailers = trailers.or_else(|| extensions.get::<Trailers>().map(|Trailers(trailers)| trailers.clone()));
+    let (expect, announced) = checksum::expect(headers, trailers)?;
+    let body = incoming(blob, expect.size_bytes.unwrap_or_default(), announced);
+    Ok((expect, body))
+}
+
+pub async fn put(door: &FrontDoor, request: S3Request<PutObjectInput>) -> S3Result<S3Response<PutObjectOutput>> {
     let S3Request { input, headers, trailing_headers, extensions, .. } = request;
-    let trailing_headers = trailing_headers.or_else(|| extensions.get::<Trailers>().map(|Trailers(t)| t.clone()));
+    let form = extensions.get::<FormUpload>();
     let traced = traced("PutObject", &input.bucket, &input.key, &headers, &extensions);
-    let (mut expect, announced) = checksum::expect(&headers, trailing_headers)?;
-    let body = match html_form::file_of(&extensions) {
-        Some(file) => {
-            expect.size_bytes = None;
-            file
-        }
-        None => incoming(input.body, expect.size_bytes.unwrap_or_default(), announced),
+    let (mut expect, body) = uploaded_body(input.body, &headers, trailing_headers, &extensions)?;
+    let mut content = match form {
+        Some(form) => form.content_headers.clone(),
+        None => content_headers!(input, headers),
     };
-    let mut content = content_headers!(input, headers);
     storage_class::set(&mut content, input.storage_class.as_ref())?;
     let key = encryption::given_key(door, &extensions, &headers, encryption::OF_OBJECT)?;
     expect.customer_key = key.as_ref().map(|given| given.key.clone());
@@ -75,7 +90,7 @@ pub async fn put(door: &FrontDoor, mut request: S3Request<PutObjectInput>) -> S3
         encryption: encryption::asked(door, &headers, input.server_side_encryption.as_ref(), key.as_ref())?,
         expect,
         conditions: conditions(input.if_match, input.if_none_match),
-        made_by: if is_form { MadeBy::FORM } else { MadeBy::UPLOAD },
+        made_by: if form.is_some() { MadeBy::FORM } else { MadeBy::UPLOAD },
         traceparent: traced.traceparent(),
         ..NewObject::default()
     };
@@ -136,7 +151,7 @@ pub async fn copy(door: &FrontDoor, request: S3Request<CopyObjectInput>) -> S3Re
     } else {
         opened.version().tags.as_ref().map(|t| t.set.clone()).unwrap_or_default()
     };
-    // As in S3 a copy does not have the list of its source.
+    // As in S3 a copy does not have the ACL of its source.
     put.access = acl::of_new_object(door, &extensions, &headers, (&input.bucket, &input.key))?;
     put.protection = lock::asked!(input)?;
     put.encryption = encryption::asked(door, &headers, input.server_side_encryption.as_ref(), own_key.as_ref())?;
@@ -218,26 +233,32 @@ pub async fn delete_many(
     // One span for all keys; it ends with the answer.
     let traced = traced("DeleteObjects", &bucket, "", &request.headers, &request.extensions);
     if delete.objects.is_empty() || delete.objects.len() > DELETE_KEYS_MAX {
-        return Err(s3_error!(MalformedXML, "Name between 1 and 1000 objects."));
+        return Err(s3_error!(MalformedXML, "The request must list between 1 and 1000 objects."));
     }
     door.objects.bucket(&bucket).await.map_err(|e| door.unread(e))?;
     let quiet = delete.quiet.unwrap_or(false);
     let (bucket, cause) = (bucket.as_str(), &traced.traceparent());
-    if let Some(labels) = request.extensions.get::<RequestLabels>() {
-        labels.names_keys(delete.objects.iter().map(|named| named.key.clone()));
-    }
     let one = |named: ObjectIdentifier| async move {
         let bypass = sender.bypasses(bypass_governance_retention, bucket, &named.key);
-        let action = if named.version_id.is_some() { "s3:DeleteObjectVersion" } else { "s3:DeleteObject" };
-        let deleted = match sender.may(action, bucket, &named.key) {
-            Ok(()) => delete_named(door, bucket, &named, bypass, cause).await,
-            Err(denied) => Err(denied),
-        };
-        (deleted, named)
+        match sender.may_delete(bucket, &named.key, named.version_id.as_deref()) {
+            Ok(reason) => (delete_named(door, bucket, &named, bypass, cause).await, reason, named),
+            Err(denied) => {
+                let reason = denied.message().unwrap_or_default().to_owned();
+                (Err(denied), reason, named)
+            }
+        }
     };
     let mut done = stream::iter(delete.objects).map(one).buffered(DELETES_TOGETHER);
     let mut output = DeleteObjectsOutput { deleted: Some(Vec::new()), errors: Some(Vec::new()), ..Default::default() };
-    while let Some((result, named)) = done.next().await {
+    let mut results = Vec::new();
+    while let Some((result, decided, named)) = done.next().await {
+        let marker = result.as_ref().ok().and_then(|deleted| deleted.delete_marker_version_id.clone());
+        results.push(KeyResult {
+            key: named.key.clone(),
+            version: named.version_id.clone().filter(|id| !id.is_empty()).or(marker),
+            error: result.as_ref().err().map(|error| error.code().as_str().to_owned()),
+            decided,
+        });
         match result {
             Ok(deleted) if !quiet => output.deleted.get_or_insert_default().push(deleted),
             Ok(_) => {}
@@ -248,6 +269,9 @@ pub async fn delete_many(
                 version_id: named.version_id,
             }),
         }
+    }
+    if let Some(labels) = request.extensions.get::<RequestLabels>() {
+        let _ = labels.results.set(results); // an operation runs once
     }
     drop(traced);
     Ok(S3Response::new(output))
@@ -261,7 +285,7 @@ async fn delete_named(
     traceparent: &Option<String>,
 ) -> S3Result<DeletedObject> {
     if named.key.is_empty() || named.key.len() > KEY_BYTES_MAX {
-        return Err(s3_error!(KeyTooLongError, "A key has 1 to 1024 bytes."));
+        return Err(s3_error!(KeyTooLongError, "An object key must have 1 to 1024 bytes."));
     }
     let id = version_id(named.version_id.as_deref())?;
     let if_match = named.e_tag.clone().map(ETagCondition::ETag);
@@ -334,7 +358,7 @@ pub fn source(source: &CopySource) -> S3Result<(&str, &str, Option<&str>)> {
 pub fn source_holds(unmet: Option<Unmet>) -> S3Result<()> {
     match unmet {
         None => Ok(()),
-        Some(_) => Err(s3_error!(PreconditionFailed, "A condition on the copy source does not hold.")),
+        Some(_) => Err(s3_error!(PreconditionFailed, "A precondition on the copy source failed.")),
     }
 }
 
@@ -347,7 +371,7 @@ fn directive(value: Option<&str>) -> S3Result<bool> {
     match value {
         None | Some("COPY") => Ok(false),
         Some("REPLACE") => Ok(true),
-        Some(_) => Err(s3_error!(InvalidArgument, "A directive is COPY or REPLACE.")),
+        Some(_) => Err(s3_error!(InvalidArgument, "The metadata and tagging directives must be COPY or REPLACE.")),
     }
 }
 

@@ -1,12 +1,12 @@
 // What a service in JavaScript does with the AWS SDK of version 3 and its defaults: streams, parts, presigned addresses, errors.
 // Called by `tests/s3_clients.rs` with ENDPOINT (plain HTTP), ACCESS_KEY and SECRET_KEY.
 import assert from "node:assert/strict";
-import { randomBytes } from "node:crypto";
+import { createHash, randomBytes } from "node:crypto";
 import { createRequire } from "node:module";
 import { Readable } from "node:stream";
 
 const load = createRequire(process.env.NODE_MODULES + "/");
-const { S3, GetObjectCommand, NoSuchKey, paginateListObjectsV2 } = load("@aws-sdk/client-s3");
+const { S3, GetObjectCommand, PutObjectCommand, UploadPartCommand, NoSuchKey, paginateListObjectsV2 } = load("@aws-sdk/client-s3");
 const { Upload } = load("@aws-sdk/lib-storage");
 const { getSignedUrl } = load("@aws-sdk/s3-request-presigner");
 
@@ -32,6 +32,25 @@ assert.ok(body.equals(Buffer.from(await large.Body.transformToByteArray())));
 
 const address = await getSignedUrl(s3, new GetObjectCommand({ Bucket, Key: "a b+ü" }), { expiresIn: 60 });
 assert.equal(await (await fetch(address)).text(), "hello");
+
+// The presigner moves options into the query, and adds the checksum of an empty body.
+const put = async (command, body) => fetch(await getSignedUrl(s3, command, { expiresIn: 60 }), { method: "PUT", body });
+const options = { Metadata: { album: "summer 2026" }, Tagging: "team=a%20b", StorageClass: "STANDARD_IA" };
+assert.equal((await put(new PutObjectCommand({ Bucket, Key: "presigned", ...options }), "hello")).status, 200);
+const head = await s3.headObject({ Bucket, Key: "presigned" });
+assert.deepEqual([head.Metadata, head.StorageClass], [options.Metadata, options.StorageClass]);
+assert.deepEqual((await s3.getObjectTagging({ Bucket, Key: "presigned" })).TagSet, [{ Key: "team", Value: "a b" }]);
+const ChecksumSHA256 = createHash("sha256").update("hello").digest("base64");
+const checked = new PutObjectCommand({ Bucket, Key: "presigned", ChecksumSHA256 });
+assert.deepEqual([(await put(checked, "other")).status, (await put(checked, "hello")).status], [400, 200]);
+const upload = { Bucket, Key: "presigned", UploadId: (await s3.createMultipartUpload({ Bucket, Key: "presigned" })).UploadId };
+const part = await put(new UploadPartCommand({ ...upload, PartNumber: 1 }), "in parts");
+const Parts = [{ PartNumber: 1, ETag: part.headers.get("etag") }];
+const { Location } = await s3.completeMultipartUpload({ ...upload, MultipartUpload: { Parts } });
+assert.equal(Location, `${ENDPOINT}/${Bucket}/presigned`);
+assert.equal(await (await s3.getObject({ Bucket, Key: "presigned" })).Body.transformToString(), "in parts");
+await s3.deleteObject({ Bucket, Key: "presigned" });
+
 await assert.rejects(s3.getObject({ Bucket, Key: "none" }), NoSuchKey);
 
 const keys = [];

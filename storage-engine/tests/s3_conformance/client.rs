@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -85,8 +86,13 @@ impl Store {
         self.dir
     }
     pub async fn restart(self) -> Store {
+        self.restart_with(|_| {}).await
+    }
+    /// Restarts the store with changes to the default settings.
+    pub async fn restart_with(self, change: impl FnOnce(&mut Settings)) -> Store {
         let dir = self.stop().await;
-        let settings = settings(&dir);
+        let mut settings = settings(&dir);
+        change(&mut settings);
         Store::open(dir, &settings).await
     }
     pub async fn call(&self, call: Call) -> Answer {
@@ -262,10 +268,9 @@ impl Call {
         format!("{}/{}/s3/aws4_request", &amz_date(self.at)[..8], self.region)
     }
     fn canonical_query(&self) -> String {
-        let mut pairs: Vec<_> =
-            self.query.iter().map(|(n, v)| format!("{}={}", encode(n, false), encode(v, false))).collect();
+        let mut pairs: Vec<_> = self.query.iter().map(|(n, v)| (encode(n, false), encode(v, false))).collect();
         pairs.sort();
-        pairs.join("&")
+        pairs.iter().map(|(n, v)| format!("{n}={v}")).collect::<Vec<_>>().join("&")
     }
     fn signature(&self, payload: &str) -> (String, String) {
         let signed = self.headers.keys().cloned().collect::<Vec<_>>().join(";");
@@ -346,30 +351,27 @@ impl Call {
         self.query("Expires", &expires.to_string()).unsigned(addr)
     }
 
-    /// The bytes of an HTML form that uploads the body under `key`. What is signed allows keys below `up/` and files up to
-    /// 100 bytes.
-    pub fn form(mut self, addr: SocketAddr, key: &str) -> Vec<u8> {
-        let credential = format!("{}/{}", self.access_key, self.scope());
-        let date = amz_date(self.at);
-        let policy = format!(
-            r#"{{"expiration": "2099-01-01T00:00:00.000Z", "conditions": [{{"bucket": "box"}}, ["starts-with", "$key", "up/"],
-            ["content-length-range", 0, 100], {{"x-amz-algorithm": "AWS4-HMAC-SHA256"}}, {{"x-amz-date": "{date}"}},
-            {{"x-amz-credential": "{credential}"}}, {{"x-amz-meta-a": "1"}}]}}"#
-        );
-        let policy = BASE64_STANDARD.encode(policy);
+    /// The bytes of an HTML form that uploads the body under `key`. Its policy allows keys below `up/` and files up to 100 bytes.
+    pub fn form(self, addr: SocketAddr, key: &str) -> Vec<u8> {
+        let conditions = json!([{"bucket": "box"}, ["starts-with", "$key", "up/"], ["content-length-range", 0, 100], {"x-amz-meta-a": "1"}]);
+        self.form_with(addr, &[("key", key), ("x-amz-meta-a", "1")], conditions)
+    }
+
+    /// The bytes of an HTML form with these fields that uploads the body as `a.txt`. Its policy has `conditions` and those that the
+    /// signature needs.
+    pub fn form_with(mut self, addr: SocketAddr, fields: &[(&str, &str)], mut conditions: Value) -> Vec<u8> {
+        let (credential, date) = (format!("{}/{}", self.access_key, self.scope()), amz_date(self.at));
+        let signing =
+            [("x-amz-algorithm", "AWS4-HMAC-SHA256"), ("x-amz-credential", &credential), ("x-amz-date", &date)];
+        conditions.as_array_mut().unwrap().extend(signing.map(|(name, value)| json!({name: value})));
+        let expiration = jiff::Timestamp::from_second(i64::try_from(self.at).unwrap() + 3600).unwrap().to_string();
+        let policy = BASE64_STANDARD.encode(json!({"expiration": expiration, "conditions": conditions}).to_string());
         let signature = hex(&hmac(&self.key(), policy.as_bytes()));
-        let fields = [
-            ("key", key),
-            ("x-amz-algorithm", "AWS4-HMAC-SHA256"),
-            ("x-amz-credential", &credential),
-            ("x-amz-date", &date),
-            ("x-amz-meta-a", "1"),
-            ("policy", &policy),
-            ("x-amz-signature", &signature),
-        ];
+        let fields =
+            fields.iter().copied().chain(signing).chain([("policy", &*policy), ("x-amz-signature", &signature)]);
         let part =
             |(name, value)| format!("--limit\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n");
-        let mut form: String = fields.map(part).concat();
+        let mut form: String = fields.map(part).collect();
         form += "--limit\r\nContent-Disposition: form-data; name=\"file\"; filename=\"a.txt\"\r\n";
         form += "Content-Type: text/plain\r\n\r\n";
         self.body = [form.as_bytes(), &self.body, b"\r\n--limit--\r\n"].concat();

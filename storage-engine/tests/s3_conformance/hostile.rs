@@ -120,9 +120,9 @@ async fn lengths_that_do_not_fit_the_body_are_found() {
     // The head announces more bytes than the client sends before it closes the connection.
     let long = put().header("content-length", "13").sign(store.addr);
     assert!([0, 400].contains(&store.send_cut(&long).await.status));
-    let none = put().header("x-amz-content-sha256", "UNSIGNED-PAYLOAD").header("transfer-encoding", "chunked");
-    let none = swap(&none.sign(store.addr), "content-length: 12\r\n", "");
-    let none = swap(&none, "hello, world", "c\r\nhello, world\r\n0\r\n\r\n");
+    let none =
+        swap(&put().header("x-amz-content-sha256", "UNSIGNED-PAYLOAD").sign(store.addr), "content-length: 12\r\n", "");
+    let none = swap(&none, "hello, world", "");
     store.send(&none).await.error(411, "MissingContentLength");
     store.get("/box/k").await.error(404, "NoSuchKey");
 }

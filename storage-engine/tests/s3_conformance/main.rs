@@ -1,6 +1,7 @@
 //! S3 conformance: requests over a real socket to a store on real drives, one test per behaviour.
 #![allow(clippy::disallowed_methods)] // signatures carry the machine's time
 mod access;
+mod audit;
 #[path = "../authority/mod.rs"]
 mod authority;
 mod client;
@@ -8,18 +9,21 @@ mod clocks;
 mod customer_keys;
 mod documents;
 mod encryption;
+mod forms;
 mod hostile;
 mod lifecycles;
 mod lists;
 mod locks;
 mod objects;
 mod patience;
+mod proxies;
 mod reports;
 mod teams;
 #[path = "../tier/mod.rs"]
 mod tier;
 mod tiers;
 mod tls;
+mod upload_paths;
 mod uploads;
 mod versions;
 mod wire;

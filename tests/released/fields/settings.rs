@@ -82,6 +82,9 @@ const STORE: &[Case<StoreSettings>] = &[
     ("config store.scrub_days", "/scrub_days 7", |s| s.scrub_days = 7),
     ("config store.free_locked_after_days", "/free_locked_after_days 7", |s| s.free_locked_after_days = Some(7)),
     ("config store.customer_keys_over_http", "/customer_keys_over_http true", |s| s.customer_keys_over_http = true),
+    ("config store.trusted_proxies", "/trusted_proxies [10.0.0.0/8]", |s| {
+        s.trusted_proxies = vec!["10.0.0.0/8".into()]
+    }),
     ("config store.s3_domains", "/s3_domains [s3.test]", |s| s.s3_domains = vec!["s3.test".into()]),
     ("config store.limits.connections_per_address_max", "/limits {connections_per_address_max: 7}", |s| {
         s.limits.connections_per_address_max = 7

@@ -34,6 +34,8 @@ pub(super) struct UploadDocument {
     pub(super) tags: BTreeMap<String, String>,
     pub(super) protection: Protection,
     pub(super) traceparent: Option<String>,
+    /// The options of the request that began the upload. `None` if an earlier version or a library call began it.
+    pub(super) options: Option<BTreeMap<String, String>>,
     pub(super) state: UploadState,
 }
 
@@ -51,6 +53,7 @@ const RETAIN_UNTIL: &str = "retain_until_millis";
 const LEGAL_HOLD: &str = "legal_hold";
 const ACCESS: &str = "access";
 const INITIATOR: &str = "initiator";
+const OPTIONS: &str = "options";
 const GUARDS: &str = "guards";
 const ORDER: &str = "order";
 const BASE: &str = "base";
@@ -64,7 +67,7 @@ impl UploadDocument {
     pub(super) fn open(upload: Upload, put: NewObject) -> Self {
         let NewObject { headers, metadata, tags, protection, traceparent, .. } = put;
         let state = UploadState::Open;
-        UploadDocument { upload, headers, metadata, tags, protection, traceparent, state }
+        UploadDocument { upload, headers, metadata, tags, protection, traceparent, options: None, state }
     }
 
     /// Whether S3 still lists the upload: its object may not exist yet.
@@ -124,6 +127,7 @@ impl UploadDocument {
         put(TRACEPARENT, self.traceparent.clone());
         put(ACCESS, self.upload.access.clone());
         put(INITIATOR, self.upload.initiator.clone());
+        put(OPTIONS, self.options.as_ref().map(|options| serde_json::json!(options).to_string()));
         put(RETENTION_MODE, self.protection.retention.map(|r| r.mode.name().to_owned()));
         put(RETAIN_UNTIL, self.protection.retention.map(|r| r.until_millis.to_string()));
         put(LEGAL_HOLD, self.protection.legal_hold.then(String::new));
@@ -195,6 +199,10 @@ impl UploadDocument {
                 }),
                 encryption: content.encryption.clone(),
             },
+            options: fields
+                .get(OPTIONS)
+                .map(|json| serde_json::from_str(json).map_err(|_| broken(OPTIONS)))
+                .transpose()?,
             headers: under(HEADER),
             metadata: under(METADATA),
             tags: under(TAG),

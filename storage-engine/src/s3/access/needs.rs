@@ -1,4 +1,4 @@
-//! Which actions a request needs, as policies name them. Pure.
+//! Maps an S3 operation to the IAM actions and resources that it needs permission for. Pure.
 use crate::s3::text::query_pairs;
 use hyper::HeaderMap;
 use s3s::access::S3AccessContext;
@@ -7,7 +7,7 @@ use s3s::path::S3Path;
 use s3s::{S3Result, s3_error};
 use std::collections::BTreeMap;
 
-/// What a request is about.
+/// The bucket, key and query of a request.
 pub struct Target {
     pub bucket: Option<String>,
     pub key: Option<String>,
@@ -34,19 +34,19 @@ pub struct Need {
     pub bucket: Option<String>,
     pub key: Option<String>,
     pub version: Option<String>,
-    /// It is about the object that the request writes, not about one that exists.
+    /// The action applies to the object that the request writes, not to an existing one.
     pub is_of_new: bool,
 }
 
-/// The actions that an operation needs, as S3 documents them with each operation. DeleteObjects and PostObject name their
-/// keys in the body and ask for each, and ListBuckets leaves out what the sender may not see.
+/// The actions that an operation needs, as S3 documents them. DeleteObjects authorizes each of its keys itself, and ListBuckets
+/// leaves out the buckets that the user may not see.
 pub fn needs(operation: &str, target: &Target, headers: &HeaderMap) -> Vec<Need> {
     let by_id = target.query.get("versionId").is_some_and(|id| !id.is_empty());
     let pick = |plain: &'static str, of_version: &'static str| if by_id { of_version } else { plain };
     let has = |name: &str| headers.contains_key(name);
     let source = || source_of(headers);
     let mut actions = vec![match operation {
-        "DeleteObjects" | "PostObject" | "ListBuckets" => return Vec::new(),
+        "DeleteObjects" | "ListBuckets" => return Vec::new(),
         "CreateBucket" => "s3:CreateBucket",
         "DeleteBucket" => "s3:DeleteBucket",
         "HeadBucket" | "ListObjects" | "ListObjectsV2" => "s3:ListBucket",
@@ -137,10 +137,12 @@ pub fn needs(operation: &str, target: &Target, headers: &HeaderMap) -> Vec<Need>
 }
 
 /// Bucket, key and version of a copy source. Where it cannot be read the operation refuses the request.
-fn source_of(headers: &HeaderMap) -> Option<(String, String, Option<String>)> {
+pub fn source_of(headers: &HeaderMap) -> Option<(String, String, Option<String>)> {
     let text = headers.get("x-amz-copy-source")?.to_str().ok()?;
     match CopySource::parse(text).ok()? {
-        CopySource::Bucket { bucket, key, version_id } => Some((bucket.into(), key.into(), version_id.map(Into::into))),
+        CopySource::Bucket { bucket, key, version_id } => {
+            Some((bucket.into(), key.into(), version_id.filter(|id| !id.is_empty()).map(Into::into)))
+        }
         _ => None,
     }
 }

@@ -1,4 +1,4 @@
-//! The files of the audit log and their order.
+//! The names and order of audit log files.
 use super::super::text::date;
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -20,7 +20,7 @@ pub struct FileName {
 }
 
 impl AuditFile {
-    /// Begins a file behind all that are there, also if the clock was set back. Never goes on with one.
+    /// Creates a file whose name sorts after all existing ones, even if the clock was set back. Never appends to an existing file.
     pub fn begin(folder: &Path, now_millis: u64) -> io::Result<AuditFile> {
         let time = date(now_millis).strftime("%Y%m%dT%H%M%S").to_string();
         let newest = files(folder)?.pop();
@@ -42,7 +42,7 @@ impl Default for FileName {
 }
 
 impl FileName {
-    /// `None`: this is no file of an audit log.
+    /// Parses a file name. Returns `None` if it is not that of an audit file.
     pub fn read(text: &str) -> Option<FileName> {
         let name = text.strip_prefix("audit-")?.strip_suffix(".jsonl")?;
         let (time, number) = name.split_once('-').unwrap_or((name, "0"));
@@ -68,7 +68,7 @@ impl std::fmt::Display for FileName {
     }
 }
 
-/// All files of the log in this folder, the oldest first.
+/// All files of the log in this directory, oldest first.
 pub fn files(folder: &Path) -> io::Result<Vec<FileName>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {

@@ -1,4 +1,4 @@
-//! Moves the finished files of the audit log into a bucket, where nobody can delete them before their time.
+//! Archives finished audit log files in a bucket, under compliance retention.
 use super::AuditLog;
 use crate::config::AuditBucket;
 use crate::object::blob::hex;
@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 const DAY_MILLIS: u64 = 24 * 60 * 60 * 1000;
 
-/// The way of one process's audit log into its bucket.
+/// The background task that moves finished audit files into the audit bucket.
 pub struct AuditKeeper {
     log: Arc<AuditLog>,
     objects: Objects,
@@ -27,7 +27,7 @@ pub struct AuditKeeper {
 }
 
 impl AuditKeeper {
-    /// `bucket` must exist, with object lock.
+    /// Creates the task. `bucket` must exist and have Object Lock enabled.
     pub fn new(log: Arc<AuditLog>, objects: Objects, bucket: AuditBucket) -> AuditKeeper {
         AuditKeeper { log, objects, bucket }
     }
@@ -41,7 +41,11 @@ impl AuditKeeper {
                 Err(err) if !has_failed => {
                     has_failed = true;
                     let (bucket, err) = (&self.bucket.name, format!("{err:#}"));
-                    tracing::warn!(bucket, err, "The audit log stays in its folder until its bucket takes it.");
+                    tracing::warn!(
+                        bucket,
+                        err,
+                        "Archiving the audit log in its bucket failed; the files stay in audit_dir and will be retried."
+                    );
                 }
                 Err(_) => {}
             }

@@ -1,4 +1,4 @@
-//! Sends the lines of the audit log to a receiver outside, in order and each at least once.
+//! Sends audit log lines to a webhook, in order and at least once.
 use super::AuditLog;
 use super::file::{FileName, files};
 use async_trait::async_trait;
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::fs::File;
-use tokio::io::{AsyncReadExt, AsyncSeekExt};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncSeekExt, BufReader};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -17,19 +17,19 @@ use tokio_util::sync::CancellationToken;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Longest pause after a receiver refused.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Most that is sent at once. A line that names a thousand long keys is shorter.
+/// The most bytes in a batch, unless its only line is longer, as one about a thousand long keys can be.
 const BATCH_BYTES_MAX: u64 = 8 << 20;
 /// File in the folder that says up to where lines were taken.
 const POSITION: &str = "sent.position";
 
-/// Somebody outside who takes the lines. The process that runs the store knows how to reach it.
+/// An external destination of audit lines. The program that runs the store implements it.
 #[async_trait]
 pub trait AuditReceiver: Send + Sync + 'static {
-    /// Hands over whole lines. After an error the same lines come again, perhaps with more behind them.
+    /// Delivers complete lines. After an error the same lines are delivered again, possibly followed by more.
     async fn take(&self, lines: Bytes) -> Result<(), String>;
 }
 
-/// The way of one process's audit log to its receiver.
+/// The background task that delivers audit lines to an [`AuditReceiver`].
 pub struct AuditSender {
     log: Arc<AuditLog>,
     receiver: Arc<dyn AuditReceiver>,
@@ -44,15 +44,17 @@ struct Place {
 }
 
 impl AuditSender {
-    /// Goes on behind the last line that was taken. The first time it begins with the file of this start.
+    /// Resumes after the last delivered line. The first time, it starts with the current file.
     ///
     /// # Errors
     /// The position cannot be read or written.
     pub fn new(log: Arc<AuditLog>, receiver: Arc<dyn AuditReceiver>) -> io::Result<AuditSender> {
         let place = match std::fs::read_to_string(log.folder.join(POSITION)) {
-            Ok(text) => {
-                Place::read(&text).ok_or_else(|| io::Error::other(format!("{POSITION}: {text:?} is no position")))?
-            }
+            Ok(text) => Place::read(&text).ok_or_else(|| {
+                io::Error::other(format!(
+                    "{POSITION}: {text:?} is not a valid position; delete the file to send only new entries"
+                ))
+            })?,
             Err(err) if err.kind() == io::ErrorKind::NotFound => {
                 // Kept before the first line comes: a process that dies without having sent any leaves them to the next.
                 let place = Place { file: log.current_file(), offset: 0 };
@@ -65,7 +67,7 @@ impl AuditSender {
         Ok(AuditSender { log, receiver, place: Mutex::new(place) })
     }
 
-    /// Sends until `stop` is cancelled. It may be dropped at any time; what was on its way comes again.
+    /// Sends until `stop` is cancelled. It may be dropped at any time; lines in flight are sent again.
     pub async fn run(&self, stop: &CancellationToken) {
         let mut pause = LOOK_EVERY;
         loop {
@@ -73,7 +75,10 @@ impl AuditSender {
                 Ok(()) => pause = LOOK_EVERY,
                 Err(why) => {
                     if pause == LOOK_EVERY {
-                        tracing::warn!(why, "The receiver of the audit log takes no lines. They wait in their folder.");
+                        tracing::warn!(
+                            why,
+                            "Sending the audit log to its webhook failed; entries stay in audit_dir and will be retried."
+                        );
                     }
                     pause = (2 * pause).min(PAUSE_MAX);
                 }
@@ -130,7 +135,10 @@ async fn whole_lines(folder: &Path, place: &Place) -> io::Result<Bytes> {
     };
     file.seek(SeekFrom::Start(place.offset)).await?;
     let mut lines = Vec::new();
-    file.take(BATCH_BYTES_MAX).read_to_end(&mut lines).await?;
+    (&mut file).take(BATCH_BYTES_MAX).read_to_end(&mut lines).await?;
+    if !lines.contains(&b'\n') {
+        BufReader::new(file).read_until(b'\n', &mut lines).await?;
+    }
     lines.truncate(lines.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1));
     Ok(lines.into())
 }
@@ -138,6 +146,17 @@ async fn whole_lines(folder: &Path, place: &Place) -> io::Result<Bytes> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_line_that_is_longer_than_a_batch_is_sent_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = AuditLog::open(dir.path(), 0).unwrap();
+        let long = usize::try_from(BATCH_BYTES_MAX).unwrap() + 1;
+        log.append(vec![b'x'; long], 0).unwrap();
+        log.append(b"next".to_vec(), 0).unwrap();
+        let lines = whole_lines(dir.path(), &Place { file: log.current_file(), offset: 0 }).await.unwrap();
+        assert_eq!(lines.len(), long + 1);
+    }
     use std::sync::Mutex;
     use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,4 +1,4 @@
-//! Divides the body of a form into its fields and its file, without holding the file. Pure.
+//! A streaming `multipart/form-data` parser: it separates the fields of an upload form from its file, without holding the file. Pure.
 //!
 //! Source: RFC 7578, RFC 2046 section 5.1.
 use bytes::{Buf, Bytes, BytesMut};
@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 /// Most bytes before the file, as in S3.
 pub const FIELDS_BYTES_MAX: usize = 20 << 10;
 
-/// What stands before the bytes of the file.
+/// The fields and the file name, which precede the bytes of the file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct FormHead {
     /// Names as they were written, and values, in order.
@@ -15,12 +15,12 @@ pub struct FormHead {
     pub filename: Option<String>,
 }
 
-/// Why a body is no form with a file.
+/// Why a body is not a valid upload form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    #[error("its parts are not divided as Content-Type says")]
+    #[error("its parts are not separated by the boundary in Content-Type")]
     Parts,
-    #[error("a field has no name, or is no UTF-8")]
+    #[error("a field has no name, or is not valid UTF-8")]
     Field,
     #[error("it has no field called file")]
     NoFile,
@@ -119,7 +119,7 @@ fn unquoted(text: &str) -> Option<(String, &str)> {
     None
 }
 
-/// The bytes of the file, as they come.
+/// Yields the bytes of the file as they arrive, up to the closing boundary.
 pub struct FileSplitter {
     /// What follows the file.
     end: Vec<u8>,

@@ -1,0 +1,78 @@
+//! The options of a write that policies can test, wherever the request states them. Pure.
+//!
+//! Usually they are the request's headers. Some operations take them from somewhere else and ignore the headers, so the headers must
+//! not count: a client could otherwise show the policy one value and give the operation another.
+use crate::s3::text::{from_xml, query};
+use hyper::HeaderMap;
+use s3s::dto::{ObjectLockLegalHold, ObjectLockRetention, Tagging, TimestampFormat};
+use std::collections::BTreeMap;
+
+/// Options by header name.
+pub type WriteOptions = BTreeMap<String, String>;
+
+pub const TAGGING: &str = "x-amz-tagging";
+pub const LOCK_MODE: &str = "x-amz-object-lock-mode";
+pub const RETAIN_UNTIL: &str = "x-amz-object-lock-retain-until-date";
+pub const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
+
+/// The options whose condition key is `s3:` followed by the header's name.
+pub const NAMED_AS_HEADERS: [&str; 10] = [
+    "x-amz-acl",
+    "x-amz-grant-full-control",
+    "x-amz-grant-read",
+    "x-amz-grant-read-acp",
+    "x-amz-grant-write",
+    "x-amz-grant-write-acp",
+    "x-amz-server-side-encryption",
+    "x-amz-server-side-encryption-aws-kms-key-id",
+    "x-amz-server-side-encryption-customer-algorithm",
+    "x-amz-storage-class",
+];
+
+/// The options in the headers. They never include an encryption key.
+pub fn in_headers(headers: &HeaderMap) -> WriteOptions {
+    let names = NAMED_AS_HEADERS.into_iter().chain([TAGGING, LOCK_MODE, RETAIN_UNTIL, LEGAL_HOLD]);
+    let option =
+        |name: &str| Some((name.to_owned(), String::from_utf8_lossy(headers.get(name)?.as_bytes()).into_owned()));
+    names.filter_map(option).collect()
+}
+
+/// The options that `operation` will apply. `body` is its XML body, if it has one.
+pub fn of_request(operation: &str, headers: &HeaderMap, body: &[u8]) -> WriteOptions {
+    let body = || std::str::from_utf8(body).ok();
+    // A body that cannot be parsed gives no options, and the operation refuses it.
+    let in_body = match operation {
+        "PutObjectTagging" | "PutBucketTagging" => vec![(TAGGING, body().and_then(tags))],
+        "PutObjectRetention" => {
+            let ObjectLockRetention { mode, retain_until_date } =
+                body().and_then(|xml| from_xml(xml).ok()).unwrap_or_default();
+            let until = retain_until_date.and_then(|date| {
+                let mut text = Vec::new();
+                date.format(TimestampFormat::DateTime, &mut text).ok()?;
+                String::from_utf8(text).ok()
+            });
+            vec![(LOCK_MODE, mode.map(|mode| mode.as_str().to_owned())), (RETAIN_UNTIL, until)]
+        }
+        "PutObjectLegalHold" => {
+            let hold: Option<ObjectLockLegalHold> = body().and_then(|xml| from_xml(xml).ok());
+            vec![(LEGAL_HOLD, hold.and_then(|hold| Some(hold.status?.as_str().to_owned())))]
+        }
+        "CopyObject" if headers.get("x-amz-tagging-directive").is_none_or(|directive| directive != "REPLACE") => {
+            vec![(TAGGING, None)]
+        }
+        _ => Vec::new(),
+    };
+    let mut options = in_headers(headers);
+    for (name, value) in in_body {
+        options.remove(name);
+        options.extend(value.map(|value| (name.to_owned(), value)));
+    }
+    options
+}
+
+/// The tags in a `Tagging` body, in the form of the `x-amz-tagging` header.
+fn tags(xml: &str) -> Option<String> {
+    let tagging: Tagging = from_xml(xml).ok()?;
+    let pairs = tagging.tag_set.into_iter().map(|tag| Some((tag.key?, tag.value.unwrap_or_default())));
+    pairs.collect::<Option<_>>().map(|tags| query(&tags))
+}
