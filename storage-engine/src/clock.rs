@@ -77,12 +77,12 @@ pub struct HlcClock {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClockDoubt {
     /// Changes are dated from the last one on, and nothing waits.
-    #[error("the clock of this machine was never set: it shows a day before 2026")]
+    #[error("the system clock is not set: it shows a date before 2026")]
     Unset,
     /// Clients may not write until it is set, or this time is over.
     #[error(
-        "by the clock of this machine the last write here was {days} days ago: S3 writes wait up to {} s for a time \
-         service to set it",
+        "the system clock is {days} days past this store's last write and may be wrong: S3 writes are paused for \
+         up to {} s so that time synchronization can correct it",
         .left_millis.div_ceil(1000)
     )]
     Jumped { days: u64, left_millis: u64 },
@@ -159,7 +159,8 @@ impl HlcClock {
             Some(doubt) => tracing::warn!("{doubt}."),
             None if ahead_millis > SKEW_MAX_MILLIS => tracing::warn!(
                 ahead_seconds = ahead_millis / 1000,
-                "The clock was ahead of the present time when this store was last written. New versions get the present date."
+                "The store was last written while the system clock was ahead. New versions are dated with the \
+                 current time."
             ),
             None => {}
         }

@@ -66,7 +66,7 @@ pub enum Error {
     #[error("drive {slot} is full")]
     Full { slot: usize },
     /// The shard is not on this drive.
-    #[error("drive {slot} does not hold shard {blob}")]
+    #[error("shard {blob} not found on drive {slot}")]
     NoShard { slot: usize, blob: Uuid },
     /// Data on the drive fails its checksum.
     #[error("drive {slot}: {what} is corrupt")]

@@ -27,19 +27,19 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file cannot be read.
-    #[error("read {}: {source}", path.display())]
+    #[error("cannot read {}: {source}", path.display())]
     Read { path: PathBuf, source: std::io::Error },
     /// A file does not contain the expected kind of PEM.
-    #[error("read {}: {reason}", path.display())]
+    #[error("cannot load {}: {reason}", path.display())]
     Pem { path: PathBuf, reason: String },
     /// Certificate and key do not match, or the CA bundle is unusable.
-    #[error("use {}: {source}", path.display())]
+    #[error("cannot use {}: {source}", path.display())]
     Unusable { path: PathBuf, source: Box<dyn std::error::Error + Send + Sync> },
     /// The certificate of the other side cannot be read, or does not contain exactly one URI.
-    #[error("the certificate of the other end {0}")]
+    #[error("the remote certificate {0}")]
     Name(String),
     /// The chain is valid, but not under the CA bundle that its name belongs to, or it is revoked.
-    #[error("its certificate does not hold under {}: {reason}", authority.display())]
+    #[error("the remote certificate failed verification against {}: {reason}", authority.display())]
     WrongAuthority { authority: PathBuf, reason: String },
 }
 
@@ -99,8 +99,8 @@ impl Configs {
     /// [`Error::WrongAuthority`]: a CA of another bundle signed it, it is revoked, or the bundle could never be read.
     pub fn verify_under(&self, bundle: &CaBundle, chain: &[CertificateDer<'_>], now_millis: u64) -> Result<(), Error> {
         let wrong = |reason: String| Error::WrongAuthority { authority: bundle.authorities.clone(), reason };
-        let proof = self.proofs.get(bundle).ok_or_else(|| wrong("the bundle was not read".into()))?;
-        let (leaf, between) = chain.split_first().ok_or_else(|| wrong("there is none".into()))?;
+        let proof = self.proofs.get(bundle).ok_or_else(|| wrong("the CA bundle is not loaded".into()))?;
+        let (leaf, between) = chain.split_first().ok_or_else(|| wrong("no certificate was presented".into()))?;
         let now = UnixTime::since_unix_epoch(Duration::from_millis(now_millis));
         proof.verify_client_cert(leaf, between, now).map(|_| ()).map_err(|err| wrong(err.to_string()))
     }
@@ -241,7 +241,7 @@ impl FileBytes {
             let bytes = match read_bundle(bundle).await {
                 Ok(bytes) => Some(bytes),
                 Err(err) => {
-                    tracing::warn!(error = %err, "A CA bundle cannot be used; what was read of it before holds.");
+                    tracing::warn!(error = %err, "Cannot reload a CA bundle. The previously loaded certificates stay in use.");
                     known.get(bundle).cloned()
                 }
             };
@@ -272,7 +272,10 @@ fn revoked(path: &Path, pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'
         .collect::<Result<_, _>>()
         .map_err(|err| malformed(path, &err))?;
     if found.is_empty() {
-        return Err(Error::Pem { path: path.into(), reason: "no revocation list in it".into() });
+        return Err(Error::Pem {
+            path: path.into(),
+            reason: "the file contains no certificate revocation list".into(),
+        });
     }
     Ok(found)
 }
@@ -350,7 +353,7 @@ fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>
     let found: Vec<_> =
         CertificateDer::pem_slice_iter(bytes).collect::<Result<_, _>>().map_err(|err| malformed(path, &err))?;
     if found.is_empty() {
-        return Err(Error::Pem { path: path.into(), reason: "no certificate in it".into() });
+        return Err(Error::Pem { path: path.into(), reason: "the file contains no certificate".into() });
     }
     Ok(found)
 }
@@ -380,21 +383,21 @@ pub struct CertificateSubject {
 /// # Errors
 /// [`Error::Name`] when there is no certificate, it cannot be read, or it has no URI or several.
 pub fn subject_of(chain: Option<&[CertificateDer<'_>]>) -> Result<CertificateSubject, Error> {
-    let leaf = chain.and_then(<[_]>::first).ok_or_else(|| Error::Name("is absent".into()))?;
+    let leaf = chain.and_then(<[_]>::first).ok_or_else(|| Error::Name("is missing".into()))?;
     let (_, certificate) =
-        X509Certificate::from_der(leaf).map_err(|err| Error::Name(format!("cannot be read: {err}")))?;
+        X509Certificate::from_der(leaf).map_err(|err| Error::Name(format!("cannot be parsed: {err}")))?;
     let (not_before_millis, not_after_millis) = validity_of(&certificate);
     let names = certificate
         .subject_alternative_name()
-        .map_err(|err| Error::Name(format!("has unreadable alternative names: {err}")))?;
+        .map_err(|err| Error::Name(format!("has invalid subject alternative names: {err}")))?;
     let mut uris = names.iter().flat_map(|n| &n.value.general_names).filter_map(|name| match name {
         GeneralName::URI(uri) => Some(*uri),
         _ => None,
     });
     match (uris.next(), uris.next()) {
         (Some(uri), None) => Ok(CertificateSubject { uri: uri.to_string(), not_before_millis, not_after_millis }),
-        (None, _) => Err(Error::Name("holds no URI".into())),
-        (Some(_), Some(_)) => Err(Error::Name("holds more than one URI".into())),
+        (None, _) => Err(Error::Name("has no URI subject alternative name".into())),
+        (Some(_), Some(_)) => Err(Error::Name("has more than one URI subject alternative name".into())),
     }
 }
 

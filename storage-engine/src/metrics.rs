@@ -101,10 +101,10 @@ impl Reasons {
         Reasons(Mutex::new(all.iter().map(|reason| (*reason, 0)).collect()))
     }
     fn count(&self, reason: &'static str) {
-        *self.0.lock().expect("nothing panics while it counts").entry(reason).or_default() += 1;
+        *self.0.lock().expect("no thread panics while it holds this lock").entry(reason).or_default() += 1;
     }
     fn read(&self) -> BTreeMap<&'static str, u64> {
-        self.0.lock().expect("nothing panics while it counts").clone()
+        self.0.lock().expect("no thread panics while it holds this lock").clone()
     }
 }
 
@@ -183,11 +183,11 @@ impl Metrics {
     }
     /// Counts an answered request. `took`: its duration, `None` if it says nothing about the store.
     pub fn request(&self, operation: &str, status: u16, took: Option<Duration>, trace_id: Option<&str>) {
-        let mut requests = self.requests.lock().expect("nothing panics while it counts");
+        let mut requests = self.requests.lock().expect("no thread panics while it holds this lock");
         if !requests.contains_key(operation) {
             requests.insert(operation.to_owned(), BTreeMap::new());
         }
-        let codes = requests.get_mut(operation).expect("it was put there if it was not");
+        let codes = requests.get_mut(operation).expect("the entry was inserted above");
         *codes.entry(status).or_default() += 1;
         drop(requests);
         if let (Some(took), Some(times)) = (took, self.times.get()) {
@@ -239,7 +239,7 @@ impl Metrics {
         self.count_event(receiver, |counts| counts.refuses = refuses);
     }
     fn count_event(&self, receiver: &str, count: impl FnOnce(&mut EventCounts)) {
-        let mut events = self.events.lock().expect("nothing panics while it counts");
+        let mut events = self.events.lock().expect("no thread panics while it holds this lock");
         count(events.entry(receiver.to_owned()).or_default());
     }
     /// Counts a record that was acked but is incomplete on some drive.
@@ -252,7 +252,7 @@ impl Metrics {
     }
     /// The counters now.
     pub fn snapshot(&self) -> MetricsSnapshot {
-        let requests = self.requests.lock().expect("nothing panics while it counts");
+        let requests = self.requests.lock().expect("no thread panics while it holds this lock");
         MetricsSnapshot {
             requests: requests.clone(),
             reads_without_quorum: self.reads_without_quorum.load(Ordering::Relaxed),
@@ -262,7 +262,7 @@ impl Metrics {
             callers_refused: self.callers_refused.read(),
             logins_failed: self.logins_failed.read(),
             removed_by_lifecycle: self.removed_by_lifecycle.read(),
-            events: self.events.lock().expect("nothing panics while it counts").clone(),
+            events: self.events.lock().expect("no thread panics while it holds this lock").clone(),
             purges_voided: self.purges_voided.load(Ordering::Relaxed),
             pieces_mended: self.pieces_mended.load(Ordering::Relaxed),
             shards_lost: self.shards_lost.load(Ordering::Relaxed),

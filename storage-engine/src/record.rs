@@ -203,7 +203,7 @@ impl Record {
     /// [`wire::Error`] when the bytes are no record.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
         if bytes.first() == Some(&short::TAG) {
-            return short::read(bytes).ok_or_else(|| wire::Error::Malformed("no short form of a record".into()));
+            return short::read(bytes).ok_or_else(|| wire::Error::Malformed("invalid short-form record".into()));
         }
         let mut f = Borrowed::parse(bytes)?;
         Ok(Record {

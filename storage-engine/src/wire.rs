@@ -30,10 +30,10 @@ const USUAL_BYTES: usize = 384;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The bytes are not a map of fields, or end too early.
-    #[error("malformed fields: {0}")]
+    #[error("malformed data: {0}")]
     Malformed(String),
     /// A required field is absent.
-    #[error("field {0} is missing")]
+    #[error("required field {0} is missing")]
     Missing(u32),
 }
 
@@ -69,7 +69,7 @@ impl Fields {
         visit(bytes, |key, place| places.push((key, place)))?;
         places.sort_by_key(|(key, _)| *key);
         if let Some(twice) = places.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-            return Err(Error::Malformed(format!("field {} stands twice", twice[0].0)));
+            return Err(Error::Malformed(format!("duplicate field {}", twice[0].0)));
         }
         Ok(Fields((!places.is_empty()).then(|| Box::new(Values { bytes: bytes.to_vec(), places: places.into() }))))
     }
@@ -212,9 +212,9 @@ impl Values {
 /// Shows each field of the one map that fills `bytes`, with the place of its value.
 fn visit(bytes: &[u8], mut see: impl FnMut(u32, Range<usize>)) -> Result<(), Error> {
     let mut d = Decoder::new(bytes);
-    let count = d.map()?.ok_or_else(|| Error::Malformed("a map of unknown length".into()))?;
+    let count = d.map()?.ok_or_else(|| Error::Malformed("indefinite-length CBOR maps are not supported".into()))?;
     if count > FIELDS_MAX as u64 {
-        return Err(Error::Malformed(format!("{count} fields in one map")));
+        return Err(Error::Malformed(format!("too many fields in one map: {count}")));
     }
     for _ in 0..count {
         let key = match bytes.get(d.position()) {
@@ -228,7 +228,11 @@ fn visit(bytes: &[u8], mut see: impl FnMut(u32, Range<usize>)) -> Result<(), Err
         skip(&mut d)?;
         see(key, start..d.position());
     }
-    if d.position() == bytes.len() { Ok(()) } else { Err(Error::Malformed("bytes after the map".into())) }
+    if d.position() == bytes.len() {
+        Ok(())
+    } else {
+        Err(Error::Malformed("unexpected bytes after the end of the map".into()))
+    }
 }
 
 fn decode<'b, T: Decode<'b, ()>>(key: u32, raw: &'b [u8]) -> Result<T, Error> {
@@ -257,7 +261,7 @@ fn skip(d: &mut Decoder<'_>) -> Result<(), Error> {
 fn byte_string(key: u32, raw: &[u8]) -> Result<&[u8], Error> {
     let mut d = Decoder::new(raw);
     if d.datatype()? != Type::Bytes {
-        return Err(Error::Malformed(format!("field {key} is no byte string")));
+        return Err(Error::Malformed(format!("field {key} is not a byte string")));
     }
     Ok(d.bytes()?)
 }

@@ -187,12 +187,12 @@ const LOG: &str = "log/00000001.seg";
 const LEFT_ALONE: [(&str, Spoil, &str); 6] = [
     ("missing", |dir| fs::remove_dir_all(dir).unwrap(), "does not exist"),
     ("a file", to_file, "cannot be used"),
-    ("photos", |dir| (wipe(dir), fs::write(dir.join("photo.jpg"), b"mine").unwrap()).1, "no drive of ours"),
+    ("photos", |dir| (wipe(dir), fs::write(dir.join("photo.jpg"), b"mine").unwrap()).1, "not an isthmus drive"),
     ("of another store", |dir| replace(dir, &folder(&dir.with_file_name("other"), 3)), "belongs to store"),
     (
         "in the wrong slot",
         |dir| replace(dir, &folder(dir.parent().unwrap(), 5)),
-        "is drive 5 of its store but was given as drive 3",
+        "is drive 5 of its store but is configured as drive 3",
     ),
     ("of a newer format", |dir| both_superblocks(dir, |block| to_later_format(block)), "has format version 9"),
 ];

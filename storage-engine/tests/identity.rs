@@ -89,7 +89,7 @@ async fn a_caller_is_let_in_only_while_a_list_says_that_it_is_not_revoked() {
     };
     assert!(!listener.trust(vec![bundle.clone()]).await.unwrap(), "there is no list yet");
     assert!(
-        verify_under(&good).unwrap_err().contains("was not read"),
+        verify_under(&good).unwrap_err().contains("is not loaded"),
         "a list that is named and not there lets nobody in"
     );
     assert!(

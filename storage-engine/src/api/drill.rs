@@ -52,15 +52,19 @@ impl Objects {
             | DrillRequest::Clear { prefix: key } => is_in_place(key),
         };
         if !bucket.starts_with(PREFIX) && !is_its_place {
-            let why = format!("{bucket} is a user's bucket: only {PREFIX}* are written here, and keys in {PLACE}ID/");
+            let why = format!(
+                "a drill cannot write to bucket {bucket}: it may only use buckets named {PREFIX}* and keys under \
+                 {PLACE}ID/"
+            );
             return Err(Error::Invalid(why));
         }
         match request {
             DrillRequest::Make => self.create_bucket(bucket, Versioning::Enabled).await.map(|_| DrillReply::Nothing),
             DrillRequest::Remove => self.remove_drill_bucket(bucket).await.map(|()| DrillReply::Nothing),
-            DrillRequest::Put { bytes, .. } if bytes.len() > OBJECT_BYTES_MAX => {
-                Err(Error::Invalid(format!("an object of {} bytes: at most {OBJECT_BYTES_MAX}", bytes.len())))
-            }
+            DrillRequest::Put { bytes, .. } if bytes.len() > OBJECT_BYTES_MAX => Err(Error::Invalid(format!(
+                "a drill object of {} bytes exceeds the limit of {OBJECT_BYTES_MAX} bytes",
+                bytes.len()
+            ))),
             DrillRequest::Put { key, bytes } => {
                 let body = futures::stream::iter([Ok::<_, io::Error>(bytes)]).boxed();
                 Ok(DrillReply::Made(self.put(bucket, &key, NewObject::default(), body).await?.version.id))
@@ -68,7 +72,11 @@ impl Objects {
             DrillRequest::Delete { key } => {
                 let deleted = self.delete(bucket, &key, None, Conditions::default(), false).await?;
                 let made = deleted.version_id.map(DrillReply::Made);
-                made.ok_or_else(|| Error::Invalid(format!("bucket {bucket} makes no delete markers")))
+                made.ok_or_else(|| {
+                    Error::Invalid(format!(
+                        "the delete created no delete marker in bucket {bucket}; check that versioning is enabled"
+                    ))
+                })
             }
             DrillRequest::Read { key } => self.read_whole(bucket, &key).await.map(DrillReply::Read),
             DrillRequest::Fence { drill, ttl_millis: 0, .. } => {
@@ -78,8 +86,9 @@ impl Objects {
             DrillRequest::Fence { drill, shuts_reads, ttl_millis } => {
                 self.fences().set(bucket, &drill, shuts_reads, Duration::from_millis(ttl_millis));
                 if !shuts_reads && !self.fences().drain_writes(bucket).await {
-                    let why =
-                        format!("writes to bucket {bucket} that were begun before its fence are not answered yet");
+                    let why = format!(
+                        "bucket {bucket} is fenced, but writes that started before the fence are still in flight"
+                    );
                     return Err(Error::Conflict(why));
                 }
                 Ok(DrillReply::Nothing)
@@ -158,7 +167,7 @@ impl Objects {
         let opened = self.open(bucket, key, None).await?;
         let size = opened.version().birth.as_ref().map_or(0, |birth| birth.size_bytes);
         if size > OBJECT_BYTES_MAX as u64 {
-            return Err(Error::Invalid(format!("an object of {size} bytes is not read whole")));
+            return Err(Error::Invalid(format!("the object has {size} bytes, which is too large for a drill to read")));
         }
         let mut body = opened.read(0..size);
         let mut whole = BytesMut::new();

@@ -28,7 +28,7 @@ pub fn framed(message: &[u8]) -> Bytes {
 
 /// Appends a message with its length in front.
 pub fn append(out: &mut BytesMut, message: &[u8]) {
-    debug_assert!(message.len() <= MESSAGE_BYTES_MAX, "no reader takes it");
+    debug_assert!(message.len() <= MESSAGE_BYTES_MAX, "the message exceeds the size limit of its readers");
     out.put_u32(u32::try_from(message.len()).expect("messages are below 8 MiB"));
     out.extend_from_slice(message);
 }
@@ -61,7 +61,9 @@ where
                 let length = u32::from_be_bytes(*length) as usize;
                 if length > MESSAGE_BYTES_MAX {
                     let limit = MESSAGE_BYTES_MAX;
-                    return Err(Error::Invalid(format!("a message of {length} bytes, above the limit of {limit}")));
+                    return Err(Error::Invalid(format!(
+                        "a private API message of {length} bytes exceeds the limit of {limit} bytes"
+                    )));
                 }
                 if self.buffer.len() >= LENGTH_BYTES + length {
                     self.buffer.advance(LENGTH_BYTES);
@@ -115,7 +117,10 @@ where
 fn from_trailers(trailers: &HeaderMap) -> Option<Error> {
     let value = trailers.get(ERROR_TRAILER)?;
     let bytes = STANDARD.decode(value.as_bytes());
-    Some(bytes.map_or_else(|err| Error::Unavailable(format!("an unreadable error: {err}")), |b| error_from_bytes(&b)))
+    Some(bytes.map_or_else(
+        |err| Error::Unavailable(format!("cannot decode the store's error response: {err}")),
+        |b| error_from_bytes(&b),
+    ))
 }
 
 #[cfg(test)]

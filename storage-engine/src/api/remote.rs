@@ -132,7 +132,8 @@ impl RemoteReads {
         let (sender, chunks) = mpsc::channel(CHUNKS);
         let asked = self.ask(bucket, key, Some(version), Some(range), WaitingReader::Bytes(sender));
         let Some(asked) = asked else {
-            return futures::stream::iter([Err(io::Error::other("no replicator takes questions now"))]).boxed();
+            return futures::stream::iter([Err(io::Error::other("cannot proxy the read: no replicator is connected"))])
+                .boxed();
         };
         let reading = RemoteBody { chunks, left: length, _asked: asked };
         futures::stream::try_unfold(reading, RemoteBody::next).boxed()
@@ -151,11 +152,13 @@ impl RemoteBody {
         if self.left == 0 {
             return Ok(None);
         }
-        let late = |_| io::Error::other("the replicator brought no bytes in time");
+        let late = |_| io::Error::other("timed out waiting for data from the replicator");
         let chunk = timeout(CHUNK_MAX, self.chunks.recv()).await.map_err(late)?;
-        let chunk = chunk.unwrap_or_else(|| Err(io::Error::other("it is lent no longer")))?;
+        let chunk = chunk.unwrap_or_else(|| {
+            Err(io::Error::other("the replicator ended the proxied read before it had sent all data"))
+        })?;
         let left = self.left.checked_sub(chunk.len() as u64);
-        self.left = left.ok_or_else(|| io::Error::other("more bytes came than were asked for"))?;
+        self.left = left.ok_or_else(|| io::Error::other("the replicator sent more bytes than were requested"))?;
         Ok(Some((chunk, self)))
     }
 }
@@ -237,7 +240,7 @@ impl Replicators {
 
 impl ReadQueue {
     fn state(&self) -> MutexGuard<'_, ReadQueueState> {
-        self.state.lock().expect("no panic while held")
+        self.state.lock().expect("no thread panics while it holds this lock")
     }
 }
 

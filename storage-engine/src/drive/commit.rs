@@ -226,7 +226,7 @@ impl Committer {
     fn check_folder(&mut self) -> Result<(), Error> {
         self.checked_at = Instant::now();
         self.superblock.check_is_in_place(&*self.disk).map_err(|what| {
-            self.state.lose_folder(&format!("{} no longer holds this drive: {what}", self.dir.display()))
+            self.state.lose_folder(&format!("{} no longer contains this drive: {what}", self.dir.display()))
         })
     }
 
@@ -239,7 +239,7 @@ impl Committer {
         self.superblock.members = self.members.read();
         let stored = self.superblock.store(&*self.disk);
         self.has_news = false;
-        stored.map_err(|e| self.state.go_offline(&format!("write the superblock: {e}")))
+        stored.map_err(|e| self.state.go_offline(&format!("cannot write the superblock: {e}")))
     }
 
     fn commit(&mut self, jobs: Vec<CommitJob>) {
@@ -360,11 +360,11 @@ impl Committer {
         self.raise_format(batch)?;
         let at = self.log.append(&batch.bytes, batch.changes.len() as u64).map_err(|e| match e {
             log::Error::Full => Error::Full { slot: self.state.slot },
-            log::Error::Io(e) => offline("write the log", &e),
+            log::Error::Io(e) => offline("cannot write the commit log", &e),
         })?;
         if batch.needs_sync {
             let started = Instant::now();
-            self.log.sync().map_err(|e| offline("sync the log", &e))?;
+            self.log.sync().map_err(|e| offline("cannot sync the commit log", &e))?;
             self.state.fsync_seconds.observe(started.elapsed().as_secs_f64());
             self.state.group_records.observe(batch.changes.len() as f64);
             batch.changes.iter().for_each(|change| self.uncache(change, at));
@@ -418,7 +418,7 @@ impl Committer {
     pub(super) fn apply(&self, mut rows: RowChanges) -> Result<(), Error> {
         Index::stage_counts(self.log.usage(), &self.buckets, &mut rows);
         let applied = self.index.commit(rows, self.log.next() - 1);
-        applied.map_err(|e| Error::Offline { slot: self.state.slot, why: format!("update the index: {e}") })
+        applied.map_err(|e| Error::Offline { slot: self.state.slot, why: format!("cannot update the index: {e}") })
     }
 
     /// Moves the head to the last durable record and notifies the readers of the buckets it passes.
@@ -441,7 +441,7 @@ impl Committer {
     pub(super) fn flush(&mut self) {
         match self.log.sync() {
             Ok(()) => self.announce(),
-            Err(e) => _ = self.state.go_offline(&format!("sync the log: {e}")),
+            Err(e) => _ = self.state.go_offline(&format!("cannot sync the commit log: {e}")),
         }
     }
 

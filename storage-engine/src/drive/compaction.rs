@@ -103,7 +103,7 @@ impl Compaction {
                 drive.reclaim(|answer| ReclaimMessage::Free(segment, answer)).await?;
                 // Not by the committer: a file system takes milliseconds for it. If this is cut off, the next open does it.
                 let removed = drive.files().blocking(move |files| files.disk.remove(&log::name(segment))).await;
-                removed.map_err(|e| drive.fail(&format!("free a segment of the log: {e}")))?;
+                removed.map_err(|e| drive.fail(&format!("cannot delete a compacted log segment: {e}")))?;
                 return Ok(None);
             }
         };
@@ -219,7 +219,9 @@ impl Committer {
         // Entries were dropped because of acks, which may not be durable yet.
         self.flush();
         self.state.check_online()?;
-        self.log.free(segment).map_err(|e| self.state.go_offline(&format!("free a segment of the log: {e}")))?;
+        self.log
+            .free(segment)
+            .map_err(|e| self.state.go_offline(&format!("cannot delete a compacted log segment: {e}")))?;
         self.apply(vec![(rows::dead_bytes(segment), None)]).map_err(|e| self.failed(e))
     }
 }

@@ -152,7 +152,7 @@ impl Directory {
         let held = held.metadata()?;
         match std::fs::metadata(path) {
             Ok(there) if (there.dev(), there.ino()) == (held.dev(), held.ino()) => Ok(()),
-            _ => Err(io::Error::other(format!("{} is not the file it was when the drive was opened", path.display()))),
+            _ => Err(io::Error::other(format!("{} was replaced after the drive was opened", path.display()))),
         }
     }
 
@@ -312,7 +312,7 @@ impl Disk for Directory {
         let file = self.handle(name, false)?;
         file.sync_data()?;
         match links(&file)? {
-            0 => Err(io::Error::new(io::ErrorKind::NotFound, format!("{name} was deleted while it was written"))),
+            0 => Err(io::Error::new(io::ErrorKind::NotFound, format!("{name} was deleted while it was being written"))),
             _ => Ok(()),
         }
     }

@@ -97,7 +97,7 @@ impl DriveFolder {
         if mounted.peek().is_some() && mounted.all(|is| is) && !mounts::is_mounted(dir) {
             return Err(OpenError::Unmounted {
                 dir: dir.to_path_buf(),
-                why: "each other drive is on a disk of its own".into(),
+                why: "every other drive is on its own disk".into(),
             });
         }
         Ok(())
@@ -139,7 +139,7 @@ impl DriveSource for DriveFolder {
         if old.exists()
             && let Err(error) = fs::remove_dir_all(&old)
         {
-            tracing::warn!(folder = %old.display(), %error, "Files of a replaced drive stay. Delete them.");
+            tracing::warn!(folder = %old.display(), %error, "Cannot remove the files of a replaced drive. Delete the directory manually.");
         }
     }
 

@@ -114,7 +114,8 @@ impl Index {
         if !held.is_spread || keeps_it || held.view.newest().is_none_or(|(_, newest)| newest != id) {
             return Ok(());
         }
-        let (prefix, damaged) = (rows::key_prefix(entry.bucket, &entry.key), || Error::Damaged("a birth".into()));
+        let (prefix, damaged) =
+            (rows::key_prefix(entry.bucket, &entry.key), || Error::Damaged("a version timestamp entry".into()));
         let (mut from, end) = (rows::births(&prefix), rows::after_prefix(&rows::births(&prefix)));
         // Of those born at the same time the order decides.
         let mut next: Option<Hlc> = None;
@@ -151,7 +152,8 @@ impl Index {
 
     /// What a head contains or, for a spread key, what its rows contain.
     fn behind(&self, prefix: &[u8], head: &[u8]) -> Result<IndexedKey, Error> {
-        let held = key::read_head(head, &self.recent).ok_or_else(|| Error::Damaged("the head of a key".into()))?;
+        let held =
+            key::read_head(head, &self.recent).ok_or_else(|| Error::Damaged("the head entry of a key".into()))?;
         match held.is_spread {
             false => Ok(held),
             true => Ok(IndexedKey::gather(self.versions_below(prefix, &rows::below(prefix))?)),
@@ -165,7 +167,7 @@ impl Index {
         let from = after.map_or(Vec::new(), |after| rows::after_prefix(&rows::key_prefix(bucket, after))).max(start);
         let (mut heads, mut is_whole) = (Heads::with_room_for(limit), true);
         self.table.visit(&from, &end, limit, &mut |name, value| is_whole &= heads.push(name, value).is_some())?;
-        is_whole.then_some(heads).ok_or_else(|| Error::Damaged("the head of a key".into()))
+        is_whole.then_some(heads).ok_or_else(|| Error::Damaged("the head entry of a key".into()))
     }
 
     /// Changes of a bucket after `after` in log order, at most `limit`.
@@ -179,7 +181,7 @@ impl Index {
             let page = self.table.range(&rows::feed(bucket, from), &rows::feed_end(bucket), wanted)?;
             for (name, value) in &page {
                 let (lsn, key, version) =
-                    rows::feed_entry(name, value).ok_or_else(|| Error::Damaged("the feed".into()))?;
+                    rows::feed_entry(name, value).ok_or_else(|| Error::Damaged("a change feed entry".into()))?;
                 from = lsn + 1;
                 found.extend(self.newest(bucket, &key, version, lsn)?.map(|record| Logged { lsn, record }));
             }
@@ -296,7 +298,7 @@ impl Index {
     pub fn counts(&self) -> Result<BTreeMap<BucketId, Count>, Error> {
         let found = self.table.range(b"u", &rows::after_prefix(b"u"), usize::MAX)?;
         let row = |(name, value): &RowValue| rows::count_entry(name, value);
-        found.iter().map(|found| row(found).ok_or_else(|| Error::Damaged("a count".into()))).collect()
+        found.iter().map(|found| row(found).ok_or_else(|| Error::Damaged("a bucket usage entry".into()))).collect()
     }
 
     /// Whether a record names the blob as a file of its own.
@@ -322,14 +324,14 @@ impl Index {
     pub fn dropped(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {
         let found = self.table.range(&rows::dropped_from(from), &rows::dropped_from(through + 1), limit)?;
         let entry = |(name, value): &RowValue| rows::dropped_entry(name, value);
-        found.iter().map(|row| entry(row).ok_or_else(|| Error::Damaged("a dropped blob".into()))).collect()
+        found.iter().map(|row| entry(row).ok_or_else(|| Error::Damaged("a garbage collection entry".into()))).collect()
     }
 
     /// The dead bytes of each segment.
     pub fn dead_bytes(&self) -> Result<BTreeMap<u64, u64>, Error> {
         let found = self.table.range(&rows::dead_bytes(0), &rows::after_prefix(b"g"), usize::MAX)?;
         let row = |(name, value): &RowValue| Some((rows::number(&name[1..])?, rows::number(value)?));
-        found.iter().map(|found| row(found).ok_or_else(|| Error::Damaged("dead bytes".into()))).collect()
+        found.iter().map(|found| row(found).ok_or_else(|| Error::Damaged("a segment usage entry".into()))).collect()
     }
 
     /// Everything held of one version. Of a spread key only the rows of that version are read.
@@ -352,7 +354,7 @@ impl Index {
     fn versions_below(&self, prefix: &[u8], start: &[u8]) -> Result<Vec<VersionState>, Error> {
         let found = self.table.range(start, &rows::after_prefix(start), usize::MAX)?;
         let rest = found.iter().map(|(name, value)| (&name[prefix.len()..], &value[..]));
-        key::read_versions(rest, &self.recent).ok_or_else(|| Error::Damaged("a key with many versions".into()))
+        key::read_versions(rest, &self.recent).ok_or_else(|| Error::Damaged("a version entry of a key".into()))
     }
 
     /// Writes rows and the lsn up to which they are complete, all or nothing.
@@ -368,7 +370,7 @@ impl Index {
 }
 
 fn read_applied(row: Option<Vec<u8>>) -> Result<Lsn, Error> {
-    row.map_or(Ok(0), |v| rows::read_applied(&v).ok_or_else(|| Error::Damaged("the applied lsn".into())))
+    row.map_or(Ok(0), |v| rows::read_applied(&v).ok_or_else(|| Error::Damaged("the applied LSN entry".into())))
 }
 
 /// What follows from an entry besides rows.

@@ -240,7 +240,7 @@ impl LocalDrive {
         match self.look_up(move |index| index.locate(blob)).await? {
             None => Err(Error::NoShard { slot: self.slot(), blob }),
             Some(Locator::Log { len, .. }) if range.end > u64::from(len) => {
-                Err(self.corrupt(&format!("shard {blob} (it is too short)")))
+                Err(self.corrupt(&format!("shard {blob} (truncated)")))
             }
             Some(Locator::Log { segment, offset, .. }) => {
                 Ok((log::name(segment), offset + range.start..offset + range.end))
@@ -275,7 +275,9 @@ fn replay(
     match table(false).map_err(DriveStartError::from).and_then(|t| catch_up(index(t))) {
         Ok(Some(done)) => return Ok(done),
         Err(damaged @ DriveStartError::Log(_)) => return Err(damaged),
-        Ok(None) | Err(_) => tracing::info!(drive = %dir.display(), "Index is rebuilt from the log."),
+        Ok(None) | Err(_) => {
+            tracing::info!(drive = %dir.display(), "Rebuilding the drive's index from its commit log.")
+        }
     }
     let rebuilt = catch_up(index(table(true)?))?;
     Ok(rebuilt.expect("an empty index is not ahead of a log"))
@@ -439,7 +441,7 @@ impl Drive for LocalDrive {
         let incarnation = self.0.incarnation;
         let checked =
             self.0.files.blocking(move |files| recover::check(&*files.disk, incarnation, after, through)).await;
-        checked.map_err(|e| self.corrupt(&format!("its log ({e})")))
+        checked.map_err(|e| self.corrupt(&format!("the commit log ({e})")))
     }
 
     async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, Error> {

@@ -42,10 +42,10 @@ const FIRST_STEP: u64 = RESERVE_STEP / 16;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No space: nothing was written, and the log can still be used.
-    #[error("no room for the log")]
+    #[error("not enough free space to write the commit log")]
     Full,
     /// A write or sync failed. What is on the disk is unknown until the drive is opened again.
-    #[error("write the log")]
+    #[error("cannot write the commit log")]
     Io(#[from] io::Error),
 }
 

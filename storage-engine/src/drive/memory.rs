@@ -81,7 +81,7 @@ impl MemoryDrive {
         let disk = Arc::new(disk);
         let block = Superblock::load(&*disk)
             .map_err(|e| damaged(e.to_string()))?
-            .ok_or_else(|| damaged("there is none".into()))?;
+            .ok_or_else(|| damaged("no superblock found".into()))?;
         let drive = LocalDrive::start(dir, disk.clone(), block, &|fresh| table.open(&disk, fresh), &shared, None);
         let drive = drive.map_err(|error| OpenError::at(dir, error))?;
         Ok(MemoryDrive {
@@ -112,7 +112,7 @@ impl MemoryDrive {
     }
     /// Flips a bit in the middle of the drive's shard of a blob. `false`: it holds none.
     pub fn corrupt_shard(&self, blob: Uuid) -> bool {
-        match self.drive.index().locate(blob).expect("rows in memory read") {
+        match self.drive.index().locate(blob).expect("an in-memory index is readable") {
             None => false,
             Some(Locator::Log { segment, offset, len }) => {
                 self.disk.flip(&log::name(segment), offset + u64::from(len) / 2);
@@ -136,19 +136,19 @@ impl MemoryDrive {
     }
     /// Saves the index as it is.
     pub fn checkpoint(&self) {
-        self.drive.index().save().expect("files in memory take rows");
+        self.drive.index().save().expect("an in-memory index is writable");
     }
     /// The last record that its checkpoint has.
     pub fn saved(&self) -> Lsn {
-        self.drive.index().saved().expect("rows in memory read")
+        self.drive.index().saved().expect("an in-memory index is readable")
     }
     /// Every row of the index.
     pub fn rows(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
-        self.drive.index().dump().expect("rows in memory read")
+        self.drive.index().dump().expect("an in-memory index is readable")
     }
     fn reachable(&self) -> Result<&LocalDrive, Error> {
         if self.offline.load(Ordering::Acquire) {
-            return Err(Error::Offline { slot: self.drive.slot(), why: "set offline".into() });
+            return Err(Error::Offline { slot: self.drive.slot(), why: "simulated outage".into() });
         }
         Ok(&self.drive)
     }
@@ -176,7 +176,7 @@ impl Drive for MemoryDrive {
     }
     async fn call(&self, request: DriveRequest) -> Result<DriveReply, Error> {
         if self.mute.load(Ordering::Acquire) {
-            return Err(Error::Offline { slot: self.drive.slot(), why: "set mute".into() });
+            return Err(Error::Offline { slot: self.drive.slot(), why: "simulated loss of replies".into() });
         }
         self.reachable()?.call(request).await
     }

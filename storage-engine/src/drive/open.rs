@@ -25,55 +25,59 @@ pub const DRIVES_MAX: usize = 16;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The number of drives or parity shards makes no store.
-    #[error("impossible layout: {0}")]
+    #[error("invalid drive layout: {0}")]
     Layout(String),
     /// The directory is empty, but other drives of the store are there.
-    #[error("{} is empty; a new drive in it is filled from the others", .dir.display())]
+    #[error("{} is empty; a new drive will be created there and rebuilt from the other drives", .dir.display())]
     Empty { dir: PathBuf },
     /// All directories are empty, and there was a store.
     #[error(
-        "all drives are empty, from {} on, but this site had a store; mount their disks. If it shall begin anew, start it \
-         once with --new-store: its peers then bring back what they hold", .dir.display()
+        "all drives are empty (the first is {}), but this site had a store before; mount its disks. To start \
+         with an empty store instead, run once with --new-store; the peers then resync the data that they hold", .dir.display()
     )]
     Vanished { dir: PathBuf },
     /// There is no such directory, but other drives of the store are there.
-    #[error("{} does not exist; mount its disk there, or make an empty folder, which is then filled", .dir.display())]
+    #[error("{} does not exist; mount its disk there, or create an empty directory to have the drive rebuilt", .dir.display())]
     Missing { dir: PathBuf },
     /// A disk belongs there, but none is mounted.
     #[error("no disk is mounted for {}, but {why}; mount the old disk or a new one", .dir.display())]
     Unmounted { dir: PathBuf, why: String },
     /// Another drive was put in its place and has taken writes since.
-    #[error("the drive in {} was replaced by another one and came back; it is filled anew", .dir.display())]
+    #[error("the drive in {} is outdated because another drive has replaced it; it will be rebuilt", .dir.display())]
     Replaced { dir: PathBuf },
     /// A directory holds files that are not those of a drive.
-    #[error("{} is not empty and no drive of ours; give the directory of the drive, or an empty one", .dir.display())]
+    #[error("{} is not empty and is not an isthmus drive; specify the drive's directory or an empty directory", .dir.display())]
     NotEmpty { dir: PathBuf },
     /// A drive belongs to another store.
-    #[error("{} belongs to store {found}, other drives to store {expected}; give the drives of one store", .dir.display())]
+    #[error("{} belongs to store {found}, but the other drives belong to store {expected}; configure drives of one \
+         store only", .dir.display())]
     OtherStore { dir: PathBuf, found: Uuid, expected: Uuid },
     /// The directories are in another order than the drives.
-    #[error("{} is drive {found} of its store but was given as drive {given}; give the directories in their first order", .dir.display())]
+    #[error("{} is drive {found} of its store but is configured as drive {given}; list the directories in their \
+         original order", .dir.display())]
     WrongSlot { dir: PathBuf, found: usize, given: usize },
     /// The store was made with another layout.
-    #[error("{} was formatted for {drives} drives with parity {parity}, not {wanted}; a layout never changes, configure the old one", .dir.display())]
+    #[error("{} was formatted for {drives} drives with parity {parity}, not {wanted}; the layout cannot be changed, \
+         so restore the original settings", .dir.display())]
     OtherLayout { dir: PathBuf, drives: usize, parity: usize, wanted: String },
     /// A drive was formatted by a later version.
-    #[error("{} has format version {found}, this program knows {NEWEST_VERSION}; use the newer program", .dir.display())]
+    #[error("{} has format version {found}, but this release supports only versions up to {NEWEST_VERSION}; use a \
+         newer release", .dir.display())]
     UnknownFormat { dir: PathBuf, found: u32 },
     /// Another process uses the drive.
-    #[error("{} is in use by another process; stop that one first", .dir.display())]
+    #[error("{} is in use by another process; stop that process first", .dir.display())]
     Busy { dir: PathBuf },
     /// The drive was given up while the store ran.
-    #[error("it is damaged: {0}")]
+    #[error("the drive is damaged: {0}")]
     Lost(String),
     /// Neither copy of the superblock can be read.
-    #[error("both superblocks of {} are damaged: {why}; the drive is filled anew from the others", .dir.display())]
+    #[error("both superblocks of {} are damaged: {why}; the drive will be rebuilt from the other drives", .dir.display())]
     Damaged { dir: PathBuf, why: String },
     /// The log cannot be replayed, or lacks something that had been synced.
-    #[error("the log of {} is damaged; the drive is filled anew from the others", .dir.display())]
+    #[error("the commit log of {} is damaged; the drive will be rebuilt from the other drives", .dir.display())]
     Log { dir: PathBuf, source: recover::Error },
     /// The index cannot be built.
-    #[error("the index of {} cannot be opened or rebuilt; delete its folder index/ and restart", .dir.display())]
+    #[error("the index of {} cannot be opened or rebuilt; delete the drive's index/ directory and restart", .dir.display())]
     Index { dir: PathBuf, source: index::Error },
     /// The file system reported an error.
     #[error("the drive at {} cannot be used; make it readable and writable for this process, or replace the disk", .dir.display())]
@@ -287,14 +291,14 @@ fn make_store(dirs: &[PathBuf], parity: u8) -> Result<OpenedStore, OpenError> {
 /// Defaults: 1+0, 1+1, 2+2, 4+4, 8+4, 12+4; half of the drives, at most 4.
 pub fn parity(drives: usize, asked: Option<u8>) -> Result<u8, OpenError> {
     if !(1..=DRIVES_MAX).contains(&drives) {
-        return Err(OpenError::Layout(format!("{drives} drives; a store has 1 to {DRIVES_MAX}")));
+        return Err(OpenError::Layout(format!("{drives} drives are configured, but a store needs 1 to {DRIVES_MAX}")));
     }
     let half = (drives / 2) as u8;
     match asked {
         None => Ok(half.min(4)),
         Some(parity) if parity <= half => Ok(parity),
         Some(parity) => Err(OpenError::Layout(format!(
-            "parity {parity} on {drives} drives; it is at most half of the drives, {half}"
+            "parity {parity} is too high for {drives} drives; the maximum is {half}, half of the drives"
         ))),
     }
 }

@@ -51,7 +51,7 @@ impl ShardFiles {
         let len = usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(usize::MAX);
         match self.disk.read_at(name, range.start, len) {
             Ok(bytes) if bytes.len() == len => Ok(bytes.into()),
-            Ok(_) => Err(corrupt("it is too short".into())),
+            Ok(_) => Err(corrupt("truncated".into())),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Err(Error::NoShard { slot, blob }),
             Err(e) => Err(corrupt(e.to_string())),
         }
@@ -68,7 +68,7 @@ impl ShardFiles {
     /// Runs `work` on a thread that may block, once the drive has one free.
     pub async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&Self) -> T + Send + 'static) -> T {
         let files = self.clone();
-        let thread = self.state.threads.clone().acquire_owned().await.expect("it is never closed");
+        let thread = self.state.threads.clone().acquire_owned().await.expect("the semaphore is never closed");
         let work = move || {
             let _held_until_the_end = thread;
             work(&files)
@@ -80,7 +80,7 @@ impl ShardFiles {
     fn write_failed(&self, e: &io::Error) -> Error {
         match disk::is_full(e) {
             true => Error::Full { slot: self.state.slot },
-            false => self.state.go_offline(&format!("write a shard: {e}")),
+            false => self.state.go_offline(&format!("cannot write a shard: {e}")),
         }
     }
 }

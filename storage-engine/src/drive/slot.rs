@@ -96,7 +96,7 @@ impl Healing {
 
 impl std::fmt::Display for Healing {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "it is being filled from the other drives: {}.{} %", self.permille / 10, self.permille % 10)?;
+        write!(f, "rebuilding from the other drives: {}.{} %", self.permille / 10, self.permille % 10)?;
         self.seconds_left.map_or(Ok(()), |seconds| write!(f, ", about {seconds} s left"))
     }
 }

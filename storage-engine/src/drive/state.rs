@@ -76,7 +76,7 @@ impl DriveState {
     /// already, the first reason stays.
     pub fn go_offline(&self, why: &str) -> Error {
         if self.offline.set(why.to_owned()).is_ok() && why != CLOSED {
-            tracing::error!(drive = self.slot, why, "Drive is offline until it is opened again.");
+            tracing::error!(drive = self.slot, why, "Drive failed and is offline until it is reopened.");
         }
         let why = self.offline().cloned().unwrap_or_default();
         Error::Offline { slot: self.slot, why }

@@ -146,9 +146,9 @@ impl Superblock {
     /// # Errors
     /// What is wrong with it; [`Unreadable::Version`] only for a whole block of a later format.
     pub fn from_bytes(block: &[u8]) -> Result<Self, Unreadable> {
-        let torn = || Unreadable::Torn("its checksum does not match".into());
+        let torn = || Unreadable::Torn("checksum mismatch".into());
         if block.len() < 16 || block[..8] != MAGIC {
-            return Err(Unreadable::Torn("it has no magic number".into()));
+            return Err(Unreadable::Torn("the magic number is missing".into()));
         }
         let len = u32::from_le_bytes(block[8..12].try_into().expect("four bytes")) as usize;
         let crc = u32::from_le_bytes(block[12..16].try_into().expect("four bytes"));
@@ -163,7 +163,8 @@ impl Superblock {
         }
         let mut id = |key| {
             let bytes = f.take_bytes(key)?.ok_or(wire::Error::Missing(key))?;
-            Uuid::from_slice(&bytes).map_err(|_| wire::Error::Malformed("an id has 16 bytes".into()))
+            Uuid::from_slice(&bytes)
+                .map_err(|_| wire::Error::Malformed("invalid ID in the superblock: expected 16 bytes".into()))
         };
         let (store, drive, incarnation) = (id(1)?, id(2)?, id(3)?);
         Ok(Superblock {
@@ -223,11 +224,13 @@ impl Superblock {
     pub fn check_is_in_place(&self, disk: &dyn Disk) -> Result<(), String> {
         NAMES.iter().for_each(|name| disk.forget(name));
         match Superblock::load(disk) {
-            Ok(Some(held)) if held.incarnation != self.incarnation => Err("another drive is there now".into()),
+            Ok(Some(held)) if held.incarnation != self.incarnation => Err("a different drive was found there".into()),
             // One copy may have become unreadable; then the other one is a single write older.
-            Ok(Some(held)) if held.generation + 1 < self.generation => Err("an older copy of it is there now".into()),
+            Ok(Some(held)) if held.generation + 1 < self.generation => {
+                Err("an older copy of the drive was found there".into())
+            }
             Ok(Some(_)) => Ok(()),
-            Ok(None) => Err("it was emptied or unmounted".into()),
+            Ok(None) => Err("the directory was emptied or unmounted".into()),
             Err(e) => Err(format!("its superblock cannot be read: {e}")),
         }
     }
@@ -267,7 +270,10 @@ fn put_places(f: &mut Fields, key: u32, places: Option<&LogPlaces>) {
 fn take_places(f: &mut Fields, key: u32) -> Result<Option<LogPlaces>, wire::Error> {
     let (drives, lsns) = (f.take::<Vec<ByteVec>>(key)?, f.take::<Vec<Lsn>>(key + 1)?);
     let Some((drives, lsns)) = drives.zip(lsns) else { return Ok(None) };
-    let id = |bytes: &ByteVec| Uuid::from_slice(bytes).map_err(|_| wire::Error::Malformed("an id has 16 bytes".into()));
+    let id = |bytes: &ByteVec| {
+        Uuid::from_slice(bytes)
+            .map_err(|_| wire::Error::Malformed("invalid ID in the superblock: expected 16 bytes".into()))
+    };
     drives.iter().zip(lsns).map(|(drive, lsn)| Ok((id(drive)?, lsn))).collect::<Result<_, _>>().map(Some)
 }
 
@@ -278,7 +284,7 @@ pub enum Unreadable {
     #[error("{0}")]
     Torn(String),
     /// It has a later format.
-    #[error("format version {0}")]
+    #[error("unsupported format version {0}")]
     Version(u32),
     /// The disk failed.
     #[error(transparent)]

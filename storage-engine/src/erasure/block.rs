@@ -19,7 +19,7 @@ const PAGE_BYTES: usize = 4 << 10;
 
 /// A block that differs from what was written there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("block {block} of shard {shard} of {blob} fails its checksum")]
+#[error("checksum mismatch in block {block} of shard {shard} of blob {blob}")]
 pub struct Corrupt {
     pub blob: Uuid,
     pub shard: u8,

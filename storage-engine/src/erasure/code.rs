@@ -12,13 +12,13 @@ pub const SHARDS_MAX: usize = 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// No such code: k is 0 or there are more than [`SHARDS_MAX`] shards.
-    #[error("no code with {k} data and {m} parity shards")]
+    #[error("unsupported erasure code: {k} data and {m} parity shards")]
     Impossible { k: usize, m: usize },
     /// The shards are not k + m in number, or differ in length.
-    #[error("shards of unequal length or wrong number")]
+    #[error("the shards differ in length, or their number does not match the erasure code")]
     Shape,
     /// Fewer than k shards are present.
-    #[error("{have} shards of {k} needed")]
+    #[error("too few shards to decode: {have} available, {k} needed")]
     TooFew { have: usize, k: usize },
 }
 

@@ -249,7 +249,7 @@ async fn events_outlive_refusals_and_crashes_and_come_in_order() {
     let said = |key: &str, name: &str| (key.to_owned(), name.to_owned());
     let of_a = [said("a", "ObjectCreated:Put"), said("a", "ObjectRemoved:DeleteMarkerCreated")];
     assert_eq!(*good.told.lock().unwrap(), of_a, "nothing of before, and the other receiver holds nothing up");
-    assert!(objects.event_troubles()[0].contains("the receiver bad refuses events of logs"));
+    assert!(objects.event_troubles()[0].contains("target bad is not accepting events from logs"));
 
     // The process died, and the next one finds everything in the store.
     let objects = set.start();

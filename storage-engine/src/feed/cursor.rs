@@ -18,7 +18,7 @@ const NOT_READ: (Uuid, Lsn) = (Uuid::nil(), 0);
 
 /// A cursor that can no longer be followed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the cursor is not of this store")]
+#[error("the change feed cursor belongs to a different store")]
 pub struct Foreign;
 
 /// The log of a drive, as far as a reader must know it.
@@ -169,16 +169,19 @@ impl Position {
     fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
         let mut f = Fields::parse(bytes)?;
         if f.need::<u32>(1)? != FORMAT {
-            return Err(wire::Error::Malformed("a cursor of another format".into()));
+            return Err(wire::Error::Malformed("unsupported cursor format".into()));
         }
         let epoch = f.need(2)?;
         let incarnations: Vec<ByteVec> = f.need(3)?;
         let lsns: Vec<Lsn> = f.need(4)?;
         if incarnations.len() != lsns.len() {
-            return Err(wire::Error::Malformed("a cursor with drives without places".into()));
+            return Err(wire::Error::Malformed(
+                "invalid cursor: the numbers of drives and log positions differ".into(),
+            ));
         }
         let incarnation = |bytes: ByteVec| {
-            Uuid::from_slice(&bytes).map_err(|_| wire::Error::Malformed("an incarnation has 16 bytes".into()))
+            Uuid::from_slice(&bytes)
+                .map_err(|_| wire::Error::Malformed("invalid drive incarnation: expected 16 bytes".into()))
         };
         let places = incarnations.into_iter().zip(lsns).map(|(i, lsn)| Ok((incarnation(i)?, lsn)));
         let places = places.collect::<Result<_, wire::Error>>()?;

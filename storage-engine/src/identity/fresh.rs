@@ -20,9 +20,11 @@ where
         match last.news_from(reload().await) {
             None => {}
             Some(ReloadNews::Reloaded) => tracing::info!(%file, "The certificate was reloaded."),
-            Some(ReloadNews::Restored) => tracing::info!(%file, "The files are again those of the certificate in use."),
+            Some(ReloadNews::Restored) => {
+                tracing::info!(%file, "The certificate files are valid again and match the certificate in use.")
+            }
             Some(ReloadNews::Broken(error)) => {
-                tracing::warn!(%file, error, "The certificate cannot be reloaded; the old one stays.");
+                tracing::warn!(%file, error, "Cannot reload the certificate. The previous certificate stays in use.");
             }
         }
     }

@@ -132,7 +132,7 @@ impl Inner {
             };
             // The bytes may have taken so long that the version was purged and packed meanwhile.
             if held.purges.is_empty() && self.packed(bucket, &version.key, version.id, born).await?.is_some() {
-                return Err(Error::Unavailable("the version was deleted while it arrived".into()));
+                return Err(Error::Unavailable("the version was deleted while it was being received".into()));
             }
             let replica = match protect {
                 Protect::ByDefault => self.with_default_retention(bucket, version, &whole),
@@ -147,7 +147,7 @@ impl Inner {
         let mut news = version.clone();
         news.birth = None;
         if held.birth.is_some() && version.birth.is_some() && held.birth != version.birth {
-            tracing::error!(key = version.key, version_id = %version.id, "Two births bear one version id.");
+            tracing::error!(key = version.key, version_id = %version.id, "Two different versions have the same version ID.");
         }
         let mut after = held.clone();
         if merge::join(&mut after, &news).changed {

@@ -138,7 +138,9 @@ impl Inner {
                 Some(max) => floor = max.max(ballot),
             }
         }
-        Err(Error::Unavailable(format!("{ATTEMPTS_MAX} attempts met other writers of the key")))
+        Err(Error::Unavailable(format!(
+            "the write conflicted with concurrent writes to the same key {ATTEMPTS_MAX} times; retry the request"
+        )))
     }
 
     /// Sends one attempt to all drives. `None`: it is committed. `Some(max)`: it is aborted; an attempt with a ballot
@@ -387,7 +389,7 @@ async fn insert_where_refused(
         match drive.call(DriveRequest { epoch, bucket: record.bucket, key: record.key().to_owned(), op }).await {
             Ok(reply) => inserted |= u64::from(reply.verdict == DriveVerdict::Ok) << drive.slot(),
             Err(err) => {
-                tracing::debug!(drive = drive.slot(), %err, "A drive stays without a decided record until it heals.")
+                tracing::debug!(drive = drive.slot(), %err, "Cannot copy a committed record to a drive. Healing will copy it later.")
             }
         }
     }
@@ -419,8 +421,12 @@ impl Fanout {
         let (slot, answer) = self.calls.next().await?;
         let reply = match answer {
             Ok(reply) if self.refuse_held && matches!(reply.verdict, DriveVerdict::Held { acked: true }) => {
-                tracing::error!(drive = slot, "An acked attempt was to be aborted; refused.");
-                self.why = Some(format!("drive {slot} holds the attempt as acked"));
+                tracing::error!(
+                    drive = slot,
+                    "A drive refused to abort a write that was already acknowledged. This indicates a bug; \
+                     please report it."
+                );
+                self.why = Some(format!("drive {slot} refused to abort a write that was already acknowledged"));
                 None
             }
             Ok(reply) => Some(reply),
@@ -456,6 +462,6 @@ impl Fanout {
             return Error::Full;
         }
         let why = self.why.clone().unwrap_or_else(|| "no write quorum could be reached".into());
-        Error::Unavailable(format!("{} hold it; {why}", self.tally.holders()))
+        Error::Unavailable(format!("the write reached too few drives ({}): {why}", self.tally.holders()))
     }
 }

@@ -96,7 +96,9 @@ impl Objects {
     pub async fn delete_bucket(&self, name: &str) -> Result<(), Error> {
         let held = self.0.stored_bucket(name).await?;
         let busy = |err: Error| match err {
-            err if is_race(&err) => Error::Conflict(format!("bucket {name} is being changed")),
+            err if is_race(&err) => {
+                Error::Conflict(format!("bucket {name} is being modified concurrently; retry the request"))
+            }
             err => err,
         };
         let marked = to_content(&held.bucket, true);
@@ -138,15 +140,22 @@ impl Objects {
     pub async fn set_versioning(&self, name: &str, versioning: Versioning) -> Result<(), Error> {
         let bucket = self.0.bucket_by_name(name).await?;
         if versioning != Versioning::Enabled && self.0.needs_versioning(bucket.id).await? {
-            return Err(Error::Conflict(format!("replication needs the versioning of bucket {name}")));
+            return Err(Error::Conflict(format!(
+                "versioning of bucket {name} must stay enabled while the bucket is replicated"
+            )));
         }
         self.0
             .change_bucket(name, |bucket| {
                 if versioning == Versioning::Unversioned && bucket.versioning != Versioning::Unversioned {
-                    return Err(Error::Invalid("versioning can be suspended, not removed".into()));
+                    return Err(Error::Invalid(
+                        "versioning cannot be disabled once it has been enabled; suspend it instead".into(),
+                    ));
                 }
                 if versioning != Versioning::Enabled && bucket.lock.is_some() {
-                    return Err(Error::Conflict(format!("object lock needs the versioning of bucket {}", bucket.name)));
+                    return Err(Error::Conflict(format!(
+                        "versioning of bucket {} must stay enabled because the bucket has Object Lock",
+                        bucket.name
+                    )));
                 }
                 bucket.versioning = versioning;
                 Ok(())
@@ -176,13 +185,14 @@ impl Objects {
     pub async fn set_lock(&self, bucket: &str, lock: BucketLock) -> Result<(), Error> {
         if lock.default_retention.is_some_and(|d| !d.period.is_valid()) {
             return Err(Error::Invalid(format!(
-                "a default retention lasts 1 to {DAYS_MAX} days or 1 to {YEARS_MAX} years"
+                "the default retention period must be 1 to {DAYS_MAX} days or 1 to {YEARS_MAX} years"
             )));
         }
         self.0
             .change_bucket(bucket, |bucket| {
                 if bucket.versioning != Versioning::Enabled {
-                    let why = format!("object lock needs the versioning of bucket {}; turn it on first", bucket.name);
+                    let why =
+                        format!("Object Lock requires versioning; enable versioning on bucket {} first", bucket.name);
                     return Err(Error::Conflict(why));
                 }
                 bucket.lock = Some(lock);
@@ -220,7 +230,7 @@ impl Inner {
                 lifted => return lifted.map(|_| ()),
             }
         }
-        Err(Error::Unavailable(format!("bucket {} is changed all the time", bucket.name)))
+        Err(Error::Unavailable(format!("bucket {} is being modified concurrently; retry the request", bucket.name)))
     }
 
     /// From now on versions of this bucket may be at other sites as well.
@@ -301,7 +311,7 @@ impl Inner {
                 swapped => return swapped.map(|_| ()),
             }
         }
-        Err(Error::Unavailable(format!("bucket {name} is changed all the time")))
+        Err(Error::Unavailable(format!("bucket {name} is being modified concurrently; retry the request")))
     }
 }
 
@@ -355,7 +365,7 @@ fn to_content(bucket: &Bucket, is_marked: bool) -> DocumentContent {
 
 fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
     let fields = &document.content.fields;
-    let broken = |what: &str| Error::Corrupt(format!("document {} ({what})", document.key));
+    let broken = |what: &str| Error::Corrupt(format!("system object {} ({what})", document.key));
     let field = |name: &'static str| fields.get(name).ok_or_else(|| broken(name));
     let versioning = match field(VERSIONING)?.as_str() {
         "unversioned" => Versioning::Unversioned,

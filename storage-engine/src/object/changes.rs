@@ -226,8 +226,11 @@ impl Inner {
         }
         answers += tails.len();
         if answers < self.quorum.read() {
-            let why = last_error.map_or_else(|| "the others are away".to_owned(), |err| err.to_string());
-            return Err(Error::Unavailable(format!("{answers} of {} drives for the feed: {why}", self.quorum.read())));
+            let why = last_error.map_or_else(|| "the other drives are offline".to_owned(), |err| err.to_string());
+            return Err(Error::Unavailable(format!(
+                "too few drives answered to read the change feed ({answers} of {}): {why}",
+                self.quorum.read()
+            )));
         }
         Ok(tails)
     }

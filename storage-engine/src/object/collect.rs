@@ -85,7 +85,7 @@ impl Collector {
             loop {
                 sleep(LOOK_EVERY).await;
                 if let Err(err) = self.collect_from(drive).await {
-                    tracing::debug!(drive = drive.slot(), %err, "No space was freed.");
+                    tracing::debug!(drive = drive.slot(), %err, "Garbage collection failed on a drive and will be retried.");
                 }
             }
         }));
@@ -93,7 +93,7 @@ impl Collector {
             loop {
                 sleep(CLEAN_EVERY).await;
                 if let Err(err) = self.clean().await {
-                    tracing::debug!(%err, "Not everything that was cut off was cleaned up.");
+                    tracing::debug!(%err, "Cleanup of interrupted uploads and transfers failed and will be retried.");
                 }
             }
         };

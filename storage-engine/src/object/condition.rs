@@ -47,11 +47,11 @@ pub(super) fn conditions_hold(records: &[Record], conditions: &Conditions) -> Re
         return Err(Error::PreconditionFailed("If-Match"));
     }
     if size_bytes.is_some_and(|size| size != birth.size_bytes) {
-        return Err(Error::PreconditionFailed("The size"));
+        return Err(Error::PreconditionFailed("x-amz-if-match-size"));
     }
     match written_seconds {
         Some(seconds) if *seconds != birth.order.hlc.millis() / 1000 => {
-            Err(Error::PreconditionFailed("The time of the last change"))
+            Err(Error::PreconditionFailed("x-amz-if-match-last-modified-time"))
         }
         _ => Ok(()),
     }

@@ -85,7 +85,9 @@ impl Objects {
         keeps_versioning: bool,
     ) -> Result<Option<Cursor>, Error> {
         if consumer.is_empty() || consumer.len() > NAME_BYTES_MAX {
-            return Err(Error::Invalid(format!("a consumer's name has 1 to {NAME_BYTES_MAX} bytes")));
+            return Err(Error::Invalid(format!(
+                "a change feed consumer's name must be 1 to {NAME_BYTES_MAX} bytes long"
+            )));
         }
         let change = |held: Option<Consumer>| {
             let held = held.unwrap_or_else(|| Consumer { name: consumer.to_owned(), ..Consumer::default() });
@@ -323,7 +325,7 @@ impl Inner {
     ) -> Result<(), Error> {
         let change = |held: Option<Consumer>| match held {
             Some(held) => Ok(Some(place(held))),
-            None => Err(Error::Invalid(format!("consumer {name} is not registered"))),
+            None => Err(Error::Invalid(format!("change feed consumer {name} is not registered"))),
         };
         self.change_consumer(bucket, name, &change).await.map(drop)
     }
@@ -350,7 +352,9 @@ impl Inner {
                 written => return written.map(|_| after),
             }
         }
-        Err(Error::Unavailable(format!("consumer {name} is being changed by others")))
+        Err(Error::Unavailable(format!(
+            "change feed consumer {name} is being modified concurrently; retry the request"
+        )))
     }
 }
 
@@ -364,7 +368,7 @@ fn to_content(consumer: &Consumer) -> DocumentContent {
     let mut fields = BTreeMap::from([("keeps-versioning".to_owned(), consumer.keeps_versioning.to_string())]);
     let cursors = [("cursor", &consumer.cursor), ("floor", &consumer.floor)];
     fields.extend(consumer.note.clone().map(|note| ("note".to_owned(), note)));
-    let progress = consumer.progress.as_deref().map(|p| serde_json::to_string(p).expect("its keys are strings"));
+    let progress = consumer.progress.as_deref().map(|p| serde_json::to_string(p).expect("all map keys are strings"));
     fields.extend(progress.map(|progress| ("progress".to_owned(), progress)));
     fields.extend(cursors.iter().filter_map(|(name, c)| Some(((*name).to_owned(), STANDARD.encode(&c.as_ref()?.0)))));
     DocumentContent { fields, ..DocumentContent::default() }

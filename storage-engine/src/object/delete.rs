@@ -118,7 +118,11 @@ impl Inner {
             Some((now, _)) if now.version.has_void_purge() => {
                 self.report_void_purge(&now.version);
                 Err(now.version.guards().permit_purge(self.clock.now_millis()).err().map_or_else(
-                    || Error::Conflict("somebody set and lifted a guard of the version at the same time".into()),
+                    || {
+                        Error::Conflict(
+                            "the version's retention or legal hold was changed concurrently; retry the request".into(),
+                        )
+                    },
                     Error::Guarded,
                 ))
             }
@@ -132,7 +136,8 @@ impl Inner {
         tracing::warn!(
             key = version.key,
             version_id = %version.id,
-            "A permanent delete is void: a guard was set that it had not seen. The version lives."
+            "A permanent delete was cancelled by a retention period or legal hold that was set concurrently. The \
+             version is kept."
         );
     }
 
@@ -171,7 +176,7 @@ impl Inner {
                 written => return written.map(|()| deleted),
             }
         }
-        Err(Error::Unavailable("the null version is written all the time".into()))
+        Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
     }
 
     /// Lifts the governance retention of the null version first, because drives judge its purge by their own record.

@@ -93,7 +93,7 @@ impl Objects {
         self.0.deliveries.set_destinations(all.clone(), true);
         let stored = self.0.documents(PREFIX).await?;
         let entry = |(bucket, list): (&String, &Vec<Destination>)| {
-            let list = serde_json::to_string(list).expect("its keys are strings");
+            let list = serde_json::to_string(list).expect("all map keys are strings");
             (format!("{PREFIX}{bucket}"), BTreeMap::from([(FIELD.to_owned(), list)]))
         };
         let mut wanted: BTreeMap<_, _> = all.iter().map(entry).collect();

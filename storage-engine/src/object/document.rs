@@ -71,7 +71,7 @@ impl SystemDocument {
 pub(crate) fn is_race(err: &Error) -> bool {
     matches!(err, Error::PreconditionFailed(RACE))
 }
-const RACE: &str = "the state that was read";
+const RACE: &str = "system object unchanged since it was read";
 
 impl Inner {
     /// The document under `key`, decided by a read quorum.
@@ -140,7 +140,7 @@ impl Inner {
         let draft =
             RecordDraft { bucket: BucketId::SYSTEM, key, id: NewId::Null, make: &make, data, test, traceparent: None };
         let record = self.write(draft).await?;
-        Ok(record.version.birth.expect("a document was written with its birth").order)
+        Ok(record.version.birth.expect("a system object is written with its birth").order)
     }
 }
 

@@ -13,38 +13,38 @@ pub enum Error {
     NoSuchVersion,
     #[error("upload does not exist")]
     NoSuchUpload,
-    #[error("bucket exists")]
+    #[error("bucket already exists")]
     BucketExists,
-    #[error("bucket name {name:?} breaks a rule: a name {rule}")]
+    #[error("invalid bucket name {name:?}: the name {rule}")]
     InvalidBucketName { name: String, rule: &'static str },
     #[error("bucket is not empty")]
     BucketNotEmpty,
     /// Retention or legal hold was requested, but object lock is off.
-    #[error("bucket {0} has no object lock")]
+    #[error("Object Lock is not enabled on bucket {0}")]
     LockMissing(String),
     /// A condition of the request does not hold.
-    #[error("{0} does not hold")]
+    #[error("precondition failed: {0}")]
     PreconditionFailed(&'static str),
     /// The version named is a delete marker.
     #[error("the version is a delete marker")]
     DeleteMarker { version_id: VersionId, is_latest: bool },
-    #[error("part {0} is unknown or its ETag differs")]
+    #[error("part {0} was not uploaded, or its ETag does not match")]
     InvalidPart(u16),
     #[error("parts are not in ascending order")]
     InvalidPartOrder,
-    #[error("part {0} is smaller than 5 MiB and not the last")]
+    #[error("part {0} is smaller than 5 MiB; only the last part may be smaller")]
     EntityTooSmall(u16),
     /// The body is not what the client stated; nothing was written.
     #[error("{0} does not match the body")]
     BadDigest(String),
     /// The body ended early or was refused; nothing was written.
-    #[error("body: {0}")]
+    #[error("cannot read the request body: {0}")]
     Body(#[source] std::io::Error),
     /// Too few drives answered; the outcome of a write is unknown. Try again.
-    #[error("too few drives answered: {0}")]
+    #[error("the store is temporarily unavailable: {0}")]
     Unavailable(String),
     /// The store has lost data and does not have all of it back: what is missing here may exist. Try again.
-    #[error("the store has lost data and does not have all of it back")]
+    #[error("the store has lost data and has not finished resyncing it")]
     Incomplete,
     /// No room on a write quorum of drives; nothing was acked.
     #[error("the drives are full")]
@@ -56,13 +56,13 @@ pub enum Error {
     #[error("{0}")]
     Conflict(String),
     /// More than m shards of a block are lost or corrupt.
-    #[error("too many shards of {0} are lost or corrupt")]
+    #[error("stored data is lost or corrupt: {0}")]
     Corrupt(String),
     /// A tier does not take bytes, or does not give them back. Try again.
-    #[error("the tier {class} fails: {why}")]
+    #[error("storage tier {class} failed: {why}")]
     Tier { class: String, why: String },
     /// The cursor belongs to a store that no longer exists: reconcile instead.
-    #[error("the cursor has expired")]
+    #[error("the change feed cursor has expired")]
     Expired,
     #[error("{0}")]
     Invalid(String),

@@ -101,7 +101,7 @@ impl Fences {
     }
 
     fn state(&self) -> MutexGuard<'_, FenceState> {
-        self.0.lock().expect("no panic while held")
+        self.0.lock().expect("no thread panics while it holds this lock")
     }
 }
 

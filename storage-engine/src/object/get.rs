@@ -177,7 +177,10 @@ impl Objects {
         let opened = self.read_version(bucket, key, id).await?;
         let size = opened.version().birth.as_ref().map_or(0, |b| b.sent_bytes());
         if range.start > range.end || range.end > size {
-            return Err(Error::Invalid(format!("bytes {} to {} of a version of {size}", range.start, range.end)));
+            return Err(Error::Invalid(format!(
+                "the byte range {} to {} is outside the version, which has {size} bytes",
+                range.start, range.end
+            )));
         }
         Ok(opened.read_sent(range))
     }
@@ -199,7 +202,9 @@ impl Objects {
         let held = self.stat(bucket, key, id).await?;
         match held.and_then(|version| version.birth).is_some_and(|birth| birth.encryption.is_some()) {
             true => Err(Error::Unavailable(
-                "the version is encrypted, and this replicator is older than that; upgrade it".into(),
+                "the version is encrypted, and this replicator is too old to support encryption; upgrade the \
+                 replicator"
+                    .into(),
             )),
             false => Ok(()),
         }
@@ -237,8 +242,9 @@ impl OpenedVersion {
             return self.read_sent(range);
         }
         let Some(key) = &self.customer_key else {
-            let why =
-                Error::CustomerKey("The object was encrypted under a key of its client, which did not come along.");
+            let why = Error::CustomerKey(
+                "The object is encrypted with a customer-provided key (SSE-C). Send that key with the request.",
+            );
             return stream::once(ready(Err(std::io::Error::other(why)))).boxed();
         };
         let sent: ReadRange = match &self.elsewhere {

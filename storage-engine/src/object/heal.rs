@@ -114,7 +114,7 @@ impl Healer {
         loop {
             self.heal().await;
             if let Err(err) = self.forget().await {
-                tracing::debug!(%err, "Deleted versions are forgotten later.");
+                tracing::debug!(%err, "Garbage collection of tombstones failed and will be retried.");
             }
             drop(timeout(COMPARE_EVERY, self.joined.notified()).await);
         }
@@ -172,14 +172,14 @@ impl Healer {
     fn settle(&self, slot: &DriveSlot, opened: Result<Arc<dyn Drive>, OpenError>) {
         let occupant = Occupant::of(opened);
         match &occupant {
-            Occupant::Voting { .. } => tracing::info!(drive = slot.slot(), "Drive is back."),
+            Occupant::Voting { .. } => tracing::info!(drive = slot.slot(), "Drive is back online."),
             Occupant::Joining { .. } => {
-                tracing::info!(drive = slot.slot(), "Drive is filled from the others.");
+                tracing::info!(drive = slot.slot(), "Drive rebuild started.");
                 self.joined.notify_one();
             }
             Occupant::Nobody { why } => {
                 if !matches!(slot.occupant(), Occupant::Nobody { why: before } if before == *why) {
-                    tracing::warn!(drive = slot.slot(), why, "There is no drive that can be used.");
+                    tracing::warn!(drive = slot.slot(), why, "Drive is unavailable.");
                 }
             }
         }
@@ -252,7 +252,7 @@ impl Healer {
             return;
         }
         if let Err(err) = self.fill_and_show(&targets, &self.inner().heads()).await {
-            return tracing::debug!(%err, "New drives are not whole yet.");
+            return tracing::debug!(%err, "Cannot finish the drive rebuild yet; it will be retried.");
         }
         for target in targets.iter().filter(|target| !target.lacks_records.load(Ordering::Relaxed)) {
             self.let_vote(target).await;
@@ -305,10 +305,10 @@ impl Healer {
         match drive.stand(standing).await {
             Ok(()) => {
                 slot.occupy(Occupant::Voting { drive: drive.clone(), healing: Some(Healing::default()) });
-                tracing::info!(drive = slot.slot(), "Drive is whole and votes.");
+                tracing::info!(drive = slot.slot(), "Drive rebuild finished; the drive counts towards quorum again.");
                 with_source(slot, |source| source.clean()).await;
             }
-            Err(err) => tracing::warn!(drive = slot.slot(), %err, "New drive failed."),
+            Err(err) => tracing::warn!(drive = slot.slot(), %err, "Cannot activate the rebuilt drive."),
         }
     }
 
@@ -325,12 +325,12 @@ impl Healer {
         // Writes that were cut off may still be on their way to a drive. It takes requests in turn.
         let epoch = self.inner().epoch();
         if !join_all(self.voters().iter().map(|drive| confirm(&**drive, epoch))).await.into_iter().all(|done| done) {
-            return tracing::debug!("Drives stay behind until all others answer.");
+            return tracing::debug!("Drive catch-up is postponed until all other drives respond.");
         }
         if !planted::has(Planted::MissedForGood)
             && let Err(err) = self.fill_and_show(&targets, &self.inner().heads()).await
         {
-            return tracing::debug!(%err, "Drives stay behind for now.");
+            return tracing::debug!(%err, "Drive catch-up failed and will be retried.");
         }
         for target in targets.iter().filter(|target| target.has_all()) {
             let standing = Standing { whole_through: Some(mark.clone()), ..target.drive.standing() };

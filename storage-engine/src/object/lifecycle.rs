@@ -70,7 +70,7 @@ impl Expirer {
         let work = async {
             loop {
                 let is_busy = self.take_turns(TURN).await.unwrap_or_else(|err| {
-                    tracing::debug!(%err, "The lifecycle of the buckets is carried out later.");
+                    tracing::debug!(%err, "Lifecycle processing failed and will be retried.");
                     false
                 });
                 if !is_busy {
@@ -94,7 +94,9 @@ impl Expirer {
         for bucket in self.objects.buckets().await? {
             match self.tend(&bucket, turn).await {
                 Ok(is_left) => is_busy |= is_left,
-                Err(err) => tracing::debug!(bucket = bucket.name, %err, "A lifecycle is carried out later."),
+                Err(err) => {
+                    tracing::debug!(bucket = bucket.name, %err, "Lifecycle processing of a bucket failed and will be retried.")
+                }
             }
         }
         Ok(is_busy)
@@ -210,7 +212,7 @@ impl Expirer {
         let uploads = match self.objects.uploads(&bucket.name, "").await {
             // One that this program cannot read keeps none of the objects.
             Err(Error::Corrupt(why)) => {
-                tracing::warn!(bucket = bucket.name, why, "Unfinished uploads are not aborted.");
+                tracing::warn!(bucket = bucket.name, why, "Lifecycle cannot abort incomplete multipart uploads.");
                 pass.postponed += 1;
                 return Ok(());
             }

@@ -102,6 +102,6 @@ impl Objects {
                 return Ok(id);
             }
         }
-        Err(Error::Unavailable("the null version is written all the time".into()))
+        Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
     }
 }

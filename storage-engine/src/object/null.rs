@@ -11,7 +11,7 @@ use crate::version::{Origin, Stamp, Version, VersionId, merge};
 
 /// How often the null version is compared again because somebody wrote it in between.
 const RACES_MAX: usize = 16;
-const RACE: &str = "the null version that was compared";
+const RACE: &str = "null version unchanged since it was compared";
 
 impl Objects {
     /// Applies a null version of another site. No content is lost: the one that loses is kept under its derived ID.
@@ -69,7 +69,7 @@ impl Objects {
                 stored => return stored.map(|()| Applied::Applied),
             }
         }
-        Err(Error::Unavailable("the null version is being modified concurrently".into()))
+        Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
     }
 
     /// Copies the null version to its displaced form. `false`: somebody replaced the null version in the meantime.
@@ -128,7 +128,7 @@ impl Inner {
                 return Ok(Some(applied));
             }
         }
-        Err(Error::Unavailable("the null version is being modified concurrently".into()))
+        Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
     }
 
     /// Writes a draft for a client, as [`Inner::write`] does.

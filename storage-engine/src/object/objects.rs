@@ -204,7 +204,10 @@ impl Objects {
             of_receivers.entry(receiver).or_insert((why, Vec::new())).1.push(bucket);
         }
         let said = |(receiver, (why, buckets)): (&str, (&str, Vec<&str>))| {
-            format!("the receiver {receiver} refuses events of {}, which wait: {why}", buckets.join(", "))
+            format!(
+                "notification target {receiver} is not accepting events from {}; the events stay queued: {why}",
+                buckets.join(", ")
+            )
         };
         of_receivers.into_iter().map(said).collect()
     }
@@ -219,8 +222,15 @@ impl Objects {
             None => drop(held.remove(&name)),
         }
         match (before, why) {
-            (false, Some(why)) => tracing::warn!(receiver, bucket, why, "A receiver refuses events. They wait."),
-            (true, None) if !refuses(&held) => tracing::info!(receiver, "The receiver takes events again."),
+            (false, Some(why)) => tracing::warn!(
+                receiver,
+                bucket,
+                why,
+                "A notification target is not accepting events. They stay queued."
+            ),
+            (true, None) if !refuses(&held) => {
+                tracing::info!(receiver, "The notification target is accepting events again.")
+            }
             _ => {}
         }
         self.0.metrics.receiver_refuses(receiver, refuses(&held));

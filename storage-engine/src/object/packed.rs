@@ -107,7 +107,7 @@ impl Inner {
                 return Ok(stored);
             }
         }
-        Err(Error::Unavailable("a pack of tombstones cannot be found".into()))
+        Err(Error::Unavailable("cannot find the tombstone pack for the key; retry the request".into()))
     }
 
     async fn first_pack_behind(&self, bucket: BucketId, place: &str) -> Result<StoredPack, Error> {
@@ -121,7 +121,7 @@ impl Inner {
                 let SystemDocument { key, order, mut content } = document;
                 let read: Result<Vec<Bytes>, _> = self.read_blobs(record, 0..content.size_bytes).try_collect().await;
                 let pack = Pack::from_bytes(&read.map_err(|err| Error::Unavailable(err.to_string()))?.concat());
-                let pack = pack.ok_or_else(|| Error::Corrupt(format!("document {key:?}")))?;
+                let pack = pack.ok_or_else(|| Error::Corrupt(format!("system object {key:?}")))?;
                 let range = content.fields.remove(FROM).unwrap_or_default()..key[prefix.len()..].to_owned();
                 return Ok(StoredPack { pack, range, seen: Some(order) });
             }

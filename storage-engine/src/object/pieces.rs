@@ -34,7 +34,8 @@ impl Objects {
         crc64nvme: u64,
         body: Body,
     ) -> Result<(), Error> {
-        let range = layout.range(number).ok_or_else(|| Error::Invalid(format!("there is no piece {number}")))?;
+        let range =
+            layout.range(number).ok_or_else(|| Error::Invalid(format!("transfer chunk {number} is out of range")))?;
         let bucket = self.0.bucket_by_name(bucket).await?;
         let said = BASE64.encode(crc64nvme.to_be_bytes());
         let expect = BodyClaims {
@@ -189,7 +190,7 @@ impl Inner {
         let mut held = BTreeMap::new();
         for document in self.documents(&prefix).await? {
             let number = document.key.strip_prefix(&prefix).and_then(|n| n.parse().ok());
-            let number: u32 = number.ok_or_else(|| Error::Corrupt(format!("a piece of version {version}")))?;
+            let number: u32 = number.ok_or_else(|| Error::Corrupt(format!("a transfer chunk of version {version}")))?;
             // A piece of another size belongs to another layout and does not count, nor does a plain one of an encrypted version.
             let bytes = layout.range(number).map(|range| range.end - range.start);
             let is_encrypted = document.content.data.blobs.iter().all(|blob| blob.seal.is_some());
@@ -212,7 +213,11 @@ impl Inner {
         let layout = stored_in(bucket, layout.encrypted(birth.is_sealed_by_store()));
         let bucket = bucket.id;
         if layout.size_bytes() != birth.sent_bytes() {
-            return Err(Error::Invalid(format!("a cut of {} bytes for {}", layout.size_bytes(), birth.sent_bytes())));
+            return Err(Error::Invalid(format!(
+                "the transfer layout covers {} bytes, but the version has {}",
+                layout.size_bytes(),
+                birth.sent_bytes()
+            )));
         }
         let held = self.held_pieces(bucket, version, layout).await?;
         if held.len() < layout.count() as usize {
@@ -238,10 +243,10 @@ impl Inner {
             for document in held.values() {
                 self.swap_document(&document.key, Some(&document.order), None).await?;
             }
-            return Err(Error::BadDigest("crc64nvme of the pieces together".into()));
+            return Err(Error::BadDigest("crc64nvme of the assembled chunks".into()));
         }
         // Marked before the version names their blobs; from then on they are deleted only when it surely does.
-        let first = held.values().next().expect("a cut has a piece at least");
+        let first = held.values().next().expect("a transfer has at least one chunk");
         let mut content = first.content.clone();
         content.fields.insert(APPLIED.into(), "yes".into());
         self.swap_document(&first.key, Some(&first.order), Some(&content)).await?;

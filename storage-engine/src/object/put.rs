@@ -157,9 +157,9 @@ impl Inner {
                 Box::pin(self.admit_master_key(name)).await?;
                 Ok(Some(Sealing::ByStore(owner, Some(name.clone()))))
             }
-            Some(EncryptionMethod::Later(_)) => {
-                Err(Error::Invalid("its encryption is not known to this version of the store; upgrade it".into()))
-            }
+            Some(EncryptionMethod::Later(_)) => Err(Error::Invalid(
+                "this release does not support the version's encryption method; upgrade the store".into(),
+            )),
         }
     }
 }

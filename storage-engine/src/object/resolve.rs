@@ -165,7 +165,7 @@ impl Inner {
     ) -> Result<Vec<Record>, Error> {
         let read = self.quorum.read();
         if views.len() < read {
-            return Err(Error::Unavailable(format!("{} of {read} drives", views.len())));
+            return Err(Error::Unavailable(format!("too few drives answered ({} of the {read} needed)", views.len())));
         }
         // Of a key with many versions, fresh replies are about those that are being decided.
         let extent = match views.iter().any(|(_, view)| view.rest.is_some()) {
@@ -208,7 +208,7 @@ impl Inner {
                 },
             }
         }
-        Err(Error::Unavailable("the key changes faster than it can be read".into()))
+        Err(Error::Unavailable("the key is being modified concurrently; retry the request".into()))
     }
 
     async fn fresh_views(&self, bucket: BucketId, key: &str, extent: &Extent) -> Result<Vec<KeyView>, Error> {
@@ -223,7 +223,7 @@ impl Inner {
         let views: Vec<KeyView> = answers.into_iter().filter_map(|(_, view)| view.ok()).collect();
         let read = self.quorum.read();
         if views.len() < read {
-            Err(Error::Unavailable(format!("{} of {read} drives", views.len())))
+            Err(Error::Unavailable(format!("too few drives answered ({} of the {read} needed)", views.len())))
         } else {
             Ok(views)
         }
@@ -349,7 +349,11 @@ impl Inner {
         // Not every drive has the flag of one that was acked.
         match rivals.map(|rival| rival.acked).max() {
             Some(true) => return self.conclude(record, AttemptFate::Aborted).await,
-            Some(false) => return Err(Error::Unavailable("a later conditional write must be decided first".into())),
+            Some(false) => {
+                return Err(Error::Unavailable(
+                    "a later conditional write to the key is still undecided; retry the request".into(),
+                ));
+            }
             None => {}
         }
         let watch = self.misses.watch();
@@ -409,7 +413,10 @@ where
         }
     }
     if answers.len() < wanted {
-        return Err(Error::Unavailable(format!("{} of {wanted} drives: {why}", answers.len())));
+        return Err(Error::Unavailable(format!(
+            "too few drives answered ({} of the {wanted} needed): {why}",
+            answers.len()
+        )));
     }
     Ok(answers)
 }

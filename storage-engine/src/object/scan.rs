@@ -88,7 +88,7 @@ impl Inner {
     ) -> Result<Scan, Error> {
         let page = async |drive: Arc<dyn Drive>| (drive.slot(), drive.scan(bucket, prefix, after, limit).await);
         let pages = ask_some(&self.drives, self.quorum.read(), page).await?;
-        let merged = merge(&pages, limit).ok_or_else(|| Error::Unavailable("the index of a drive is damaged".into()));
+        let merged = merge(&pages, limit).ok_or_else(|| Error::Unavailable("the index of a drive is corrupt".into()));
         let (mut scan, open) = merged?;
         let settle =
             async |(at, key, views): OpenKey| Ok::<_, Error>((at, self.settle_key(depth, bucket, key, views).await?));

@@ -53,7 +53,10 @@ impl Objects {
         if seen.id.is_null() {
             let now = self.open(bucket, &seen.key, Some(seen.id)).await?;
             if order(now.version()) != order(seen) {
-                return Err(Error::Conflict(format!("the object {} was written anew meanwhile", seen.key)));
+                return Err(Error::Conflict(format!(
+                    "object {} was overwritten during the request; retry the request",
+                    seen.key
+                )));
             }
         }
         let set = |stamp, version: &mut Version| {
@@ -90,7 +93,7 @@ impl Objects {
                 return Ok(id);
             }
         }
-        Err(Error::Unavailable("the null version is written all the time".into()))
+        Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
     }
 }
 
@@ -105,7 +108,7 @@ impl Inner {
         change: &(dyn Fn(Hlc, &mut Version) + Sync),
         traceparent: Option<String>,
     ) -> Result<bool, Error> {
-        const RACE: &str = "the null version that was read";
+        const RACE: &str = "null version unchanged since it was read";
         let make = |hlc: Hlc, _, _| {
             let mut version = seen.version.clone();
             change(hlc.max(seen.version.max_hlc().next()), &mut version);

@@ -53,7 +53,7 @@ impl Tiers {
 
     fn get(&self, class: &str) -> Result<&Arc<dyn Tier>, Error> {
         let tier = self.by_class.get().and_then(|tiers| tiers.get(class));
-        tier.ok_or_else(|| self.failed(class, "it holds objects, but store.tiers lacks it; put it back"))
+        tier.ok_or_else(|| self.failed(class, "objects are stored in this tier, but it is missing from store.tiers; add it to the configuration again"))
     }
 
     /// Writes an object and reads its end again: a 200 alone does not show that the tier keeps bytes and gives them back.
@@ -62,7 +62,11 @@ impl Tiers {
         tier.put(name, bytes.clone()).await.map_err(|why| self.failed(class, &why))?;
         let from = bytes.len().saturating_sub(64);
         let end = tier.get(name, from as u64..bytes.len() as u64).await.map_err(|why| self.failed(class, &why))?;
-        if end == bytes[from..] { Ok(()) } else { Err(self.failed(class, "it returns other bytes than it was given")) }
+        if end == bytes[from..] {
+            Ok(())
+        } else {
+            Err(self.failed(class, "the data read back differs from the data written"))
+        }
     }
 
     async fn delete(&self, class: &str, name: &str) -> Result<(), Error> {
@@ -91,8 +95,8 @@ impl Objects {
         let Some(class) = rules.classes().find(|class| !self.0.tiers.has(class)) else { return Ok(()) };
         let remedy = match self.0.tiers.classes().collect::<Vec<_>>().join(", ") {
             none if none.is_empty() => "Declare it under store.tiers in the configuration".to_owned(),
-            some => format!("It has: {some}"),
+            some => format!("Configured tiers: {some}"),
         };
-        Err(Error::Invalid(format!("The storage class {class:?} is no tier of this store. {remedy}.")))
+        Err(Error::Invalid(format!("The storage class {class:?} is not a configured tier. {remedy}.")))
     }
 }

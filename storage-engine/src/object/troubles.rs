@@ -14,8 +14,8 @@ impl Troubles {
             None => self.lock().remove(name),
         };
         match (before, why) {
-            (None, Some(why)) => tracing::warn!(name, why, "Work in the background fails. It is tried again."),
-            (Some(_), None) => tracing::info!(name, "Work in the background succeeds again."),
+            (None, Some(why)) => tracing::warn!(name, why, "A background task failed and will be retried."),
+            (Some(_), None) => tracing::info!(name, "A background task has recovered."),
             _ => {}
         }
     }

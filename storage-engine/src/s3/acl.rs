@@ -44,7 +44,7 @@ pub fn of_version(version: &Version) -> Cow<'static, Acl> {
 fn in_headers(headers: &HeaderMap, users: &Users) -> S3Result<Option<Acl>> {
     let text = |name: &str| -> S3Result<Option<&str>> {
         let text = headers.get(name).map(|value| value.to_str()).transpose();
-        text.map_err(|_| s3_error!(InvalidArgument, "The header {name} is no text."))
+        text.map_err(|_| s3_error!(InvalidArgument, "The value of the {name} header is not valid text."))
     };
     let mut grants = Vec::new();
     for (name, permission) in GRANT_HEADERS {
@@ -57,7 +57,9 @@ fn in_headers(headers: &HeaderMap, users: &Users) -> S3Result<Option<Acl>> {
         Some(_) if !grants.is_empty() => {
             Err(s3_error!(InvalidRequest, "Specifying both Canned ACLs and Header Grants is not allowed"))
         }
-        Some(name) => Acl::canned(name).map(Some).ok_or_else(|| s3_error!(InvalidArgument, "There is no ACL {name}.")),
+        Some(name) => {
+            Acl::canned(name).map(Some).ok_or_else(|| s3_error!(InvalidArgument, "Unknown canned ACL: {name}."))
+        }
     }
 }
 
@@ -65,7 +67,7 @@ fn in_headers(headers: &HeaderMap, users: &Users) -> S3Result<Option<Acl>> {
 pub fn grantees(value: &str, users: &Users) -> S3Result<Vec<Grantee>> {
     let (mut all, mut rest) = (Vec::new(), value.trim());
     while !rest.is_empty() {
-        let malformed = || s3_error!(InvalidArgument, "Grantees are written as id=\"name\", not as {value}.");
+        let malformed = || s3_error!(InvalidArgument, "Invalid grantee {value}: expected the form id=\"name\".");
         let (kind, after) = rest.split_once('=').ok_or_else(malformed)?;
         let (name, after) = match after.trim_start().strip_prefix('"') {
             Some(quoted) => quoted.split_once('"').ok_or_else(malformed)?,
@@ -85,27 +87,28 @@ pub fn grantees(value: &str, users: &Users) -> S3Result<Vec<Grantee>> {
 fn grantee(kind: &str, name: &str, users: &Users) -> S3Result<Grantee> {
     let user = || users.by_name(name).map(|user| Grantee::User(user.name.clone()));
     match kind.to_ascii_lowercase().as_str() {
-        "id" => user().ok_or_else(|| s3_error!(InvalidArgument, "Invalid id: there is no user {name}.")),
+        "id" => user().ok_or_else(|| s3_error!(InvalidArgument, "Invalid id: user {name} does not exist.")),
         "emailaddress" => user().ok_or_else(|| {
-            let why = "The email address is not the name of a user.";
+            let why = "The email address does not match any user name.";
             custom("UnresolvableGrantByEmailAddress", StatusCode::BAD_REQUEST, why)
         }),
-        "uri" => Grantee::group(name)
-            .ok_or_else(|| s3_error!(InvalidArgument, "Invalid group uri: there is no group {name}.")),
-        _ => Err(s3_error!(InvalidArgument, "A grantee is an id, an emailAddress or a uri, not a {kind}.")),
+        "uri" => {
+            Grantee::group(name).ok_or_else(|| s3_error!(InvalidArgument, "Invalid group uri: unknown group {name}."))
+        }
+        _ => Err(s3_error!(InvalidArgument, "Invalid grantee type {kind}: expected id, emailAddress or uri.")),
     }
 }
 
 /// Reads a list from the body of a request. `current`: who owns what it is for.
 fn of_document(document: AccessControlPolicy, current: &str, users: &Users) -> S3Result<Acl> {
     if document.owner.and_then(|owner| owner.id).is_some_and(|id| id != current) {
-        return Err(s3_error!(AccessDenied, "It belongs to {current}, and a list cannot change that."));
+        return Err(s3_error!(AccessDenied, "The owner is {current}. An ACL cannot change the owner."));
     }
     let given = document.grants.unwrap_or_default();
     if given.len() > GRANTS_MAX {
-        return Err(s3_error!(InvalidRequest, "A list has at most {GRANTS_MAX} grants."));
+        return Err(s3_error!(InvalidRequest, "An ACL can have at most {GRANTS_MAX} grants."));
     }
-    let malformed = || s3_error!(MalformedACLError, "A grant has a grantee and a permission that S3 has.");
+    let malformed = || s3_error!(MalformedACLError, "Each grant must have a grantee and a valid permission.");
     let grant = |given: dto::Grant| {
         let to = given.grantee.ok_or_else(malformed)?;
         let named = [("id", to.id), ("uri", to.uri), ("emailAddress", to.email_address)];
@@ -137,13 +140,14 @@ fn shown(list: &Acl, owner: &str, bucket_owner: &str) -> Vec<dto::Grant> {
 }
 
 fn private() -> Acl {
-    Acl::canned("private").expect("S3 has it")
+    Acl::canned("private").expect("`private` is a canned ACL")
 }
 
 fn not_supported() -> S3Error {
     s3_error!(
         AccessControlListNotSupported,
-        "The bucket does not allow ACLs. Let a policy of the bucket grant access, or change its ownership controls."
+        "The bucket does not allow ACLs. Grant access with a bucket policy, or change the bucket's ownership \
+         controls."
     )
 }
 
@@ -339,10 +343,10 @@ pub async fn set_ownership(
 ) -> S3Result<S3Response<PutBucketOwnershipControlsOutput>> {
     let input = request.input;
     let [rule] = &input.ownership_controls.rules[..] else {
-        return Err(s3_error!(MalformedXML, "Ownership controls have one rule."));
+        return Err(s3_error!(MalformedXML, "Ownership controls must contain exactly one rule."));
     };
     let ownership = Ownership::named(rule.object_ownership.as_str())
-        .ok_or_else(|| s3_error!(MalformedXML, "S3 has no ownership {}.", rule.object_ownership.as_str()))?;
+        .ok_or_else(|| s3_error!(MalformedXML, "Unknown ObjectOwnership value: {}.", rule.object_ownership.as_str()))?;
     let rules = door.rules(&input.bucket).await?;
     let is_private = |list: &Acl| check_uncounted(list, door.owner_of(&rules), false).is_ok();
     if ownership == Ownership::Enforced && rules.has_lists() && !rules.acl.as_ref().is_none_or(is_private) {

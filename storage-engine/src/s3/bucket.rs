@@ -26,7 +26,11 @@ pub async fn create(
     if let Some(wanted) = wanted
         && !["", NO_REGION, &door.region].contains(&wanted.as_str())
     {
-        return Err(s3_error!(IllegalLocationConstraintException, "Buckets of this store are in {}.", door.region));
+        return Err(s3_error!(
+            IllegalLocationConstraintException,
+            "The location constraint must be this store's region, {}.",
+            door.region
+        ));
     }
     let access = NewBucketAccess::of(door, input.object_ownership, &headers)?;
     let sender = sender(&extensions)?;
@@ -35,8 +39,7 @@ pub async fn create(
     match door.objects.create_bucket_of(owner, &input.bucket, is_locked).await {
         Ok(_) => access.set(door, &input.bucket).await?,
         Err(Error::BucketExists) if !sender.may_use(&*door.rules(&input.bucket).await?, &input.bucket) => {
-            let why =
-                "The requested bucket name is not available: it belongs to somebody else. Select a different name.";
+            let why = "The requested bucket name is not available: another user owns it. Select a different name.";
             return Err(s3_error!(BucketAlreadyExists, "{why}"));
         }
         // As in S3's oldest region, so that tools may create what they need without looking.
@@ -75,7 +78,7 @@ pub async fn list(door: &FrontDoor, request: S3Request<ListBucketsInput>) -> S3R
     let prefix = input.prefix.clone().unwrap_or_default();
     let after = input.continuation_token.unwrap_or_default();
     let limit = usize::try_from(input.max_buckets.unwrap_or(10_000)).ok().filter(|n| (1..=10_000).contains(n));
-    let limit = limit.ok_or_else(|| s3_error!(InvalidArgument, "max-buckets lies between 1 and 10000."))?;
+    let limit = limit.ok_or_else(|| s3_error!(InvalidArgument, "max-buckets must be between 1 and 10000."))?;
     let mut all = door.objects.buckets().await.map_err(|e| door.unread(e))?;
     all.retain(|b| b.name.starts_with(&prefix) && b.name > after && sender.sees(b));
     all.sort_by(|a, b| a.name.cmp(&b.name));
@@ -127,7 +130,12 @@ pub async fn set_versioning(
     let state = match wanted.status.as_ref().map(|s| s.as_str()) {
         Some(BucketVersioningStatus::ENABLED) => Versioning::Enabled,
         Some(BucketVersioningStatus::SUSPENDED) => Versioning::Suspended,
-        _ => return Err(s3_error!(IllegalVersioningConfigurationException, "Status is Enabled or Suspended.")),
+        _ => {
+            return Err(s3_error!(
+                IllegalVersioningConfigurationException,
+                "The versioning status must be Enabled or Suspended."
+            ));
+        }
     };
     let done = door.objects.set_versioning(&input.bucket, state).await;
     done.map_err(|error| match error {

@@ -49,11 +49,11 @@ pub async fn clear(
 pub(super) fn check(cors: &CORSConfiguration) -> S3Result<()> {
     let rules = &cors.cors_rules;
     if rules.is_empty() || rules.len() > RULES_MAX {
-        return Err(s3_error!(MalformedXML, "A CORS configuration has 1 to {RULES_MAX} rules."));
+        return Err(s3_error!(MalformedXML, "A CORS configuration must have 1 to {RULES_MAX} rules."));
     }
     for rule in rules {
         if rule.allowed_methods.is_empty() || rule.allowed_origins.is_empty() {
-            return Err(s3_error!(MalformedXML, "A CORS rule has an AllowedMethod and an AllowedOrigin."));
+            return Err(s3_error!(MalformedXML, "Each CORS rule must have an AllowedMethod and an AllowedOrigin."));
         }
         if let Some(method) = rule.allowed_methods.iter().find(|m| !METHODS.contains(&m.as_str())) {
             let why = "Found unsupported HTTP method in CORS config. Unsupported method is";

@@ -53,28 +53,45 @@ pub fn from_object(error: Error, by_id: bool) -> S3Error {
         Error::NoSuchUpload => {
             s3_error!(NoSuchUpload, "The specified upload does not exist; it may have been aborted or completed.")
         }
-        Error::BucketExists => s3_error!(BucketAlreadyOwnedByYou, "The bucket exists and is yours."),
-        Error::InvalidBucketName { rule, .. } => s3_error!(InvalidBucketName, "The bucket name is not valid: {rule}."),
-        Error::BucketNotEmpty => s3_error!(BucketNotEmpty, "The bucket holds objects, versions or delete markers."),
+        Error::BucketExists => s3_error!(BucketAlreadyOwnedByYou, "The bucket already exists, and you own it."),
+        Error::InvalidBucketName { rule, .. } => {
+            s3_error!(InvalidBucketName, "The bucket name is not valid: it {rule}.")
+        }
+        Error::BucketNotEmpty => {
+            s3_error!(BucketNotEmpty, "The bucket is not empty. Delete all objects, versions and delete markers first.")
+        }
         Error::LockMissing(_) => s3_error!(InvalidRequest, "Bucket is missing Object Lock Configuration."),
-        Error::PreconditionFailed(what) => s3_error!(PreconditionFailed, "{what} does not hold."),
+        Error::PreconditionFailed(what) => {
+            s3_error!(PreconditionFailed, "At least one of the preconditions you specified did not hold: {what}.")
+        }
         Error::DeleteMarker { version_id, .. } => delete_marker(version_id.to_string(), by_id),
-        Error::InvalidPart(n) => s3_error!(InvalidPart, "Part {n} was not uploaded or its ETag differs."),
+        Error::InvalidPart(n) => s3_error!(InvalidPart, "Part {n} was not uploaded, or its ETag does not match."),
         Error::InvalidPartOrder => s3_error!(InvalidPartOrder, "Parts are not in ascending order."),
-        Error::EntityTooSmall(n) => s3_error!(EntityTooSmall, "Part {n} is smaller than 5 MiB and not the last."),
+        Error::EntityTooSmall(n) => {
+            s3_error!(EntityTooSmall, "Part {n} is smaller than 5 MiB. Only the last part may be smaller.")
+        }
         Error::BadDigest(what) => s3_error!(BadDigest, "{what} does not match what was received."),
         Error::Body(source) => from_body(source),
-        Error::Unavailable(_) => s3_error!(ServiceUnavailable, "Too few drives answered. Please try again."),
+        Error::Unavailable(_) => s3_error!(
+            ServiceUnavailable,
+            "Too few drives answered, or the request conflicted with concurrent requests. Please try again."
+        ),
         Error::Incomplete => s3_error!(
             ServiceUnavailable,
-            "This site has lost data and gets it back from its peers; the key may be among what is missing. Please try again.",
+            "This site has lost data and is resyncing it from its peers. The key may not have been restored yet. \
+             Please try again.",
         ),
-        Error::Full => custom(STORAGE_FULL, StatusCode::SERVICE_UNAVAILABLE, "The drives are full; nothing was acked."),
+        Error::Full => {
+            custom(STORAGE_FULL, StatusCode::SERVICE_UNAVAILABLE, "The drives are full. The write was not stored.")
+        }
         Error::QuotaReached(why) => custom(QUOTA_REACHED, StatusCode::FORBIDDEN, format!("Bucket {why}.")),
         Error::Conflict(why) => S3Error::with_message(S3ErrorCode::OperationAborted, why),
         Error::Corrupt(_) => s3_error!(error, InternalError, "Too many shards of the object are lost or corrupt."),
         Error::Tier { class, .. } => {
-            s3_error!(ServiceUnavailable, "The object is in the tier {class}, which fails. Please try again.")
+            s3_error!(
+                ServiceUnavailable,
+                "The object is stored in tier {class}, which is unavailable. Please try again."
+            )
         }
         Error::Expired => s3_error!(error, InternalError),
         Error::Keys(why @ KeyError::Unset) => S3Error::with_message(S3ErrorCode::NotImplemented, sentence(&why)),
@@ -111,23 +128,24 @@ fn delete_marker(version_id: String, by_id: bool) -> S3Error {
 /// The answer to a client whose bucket is fenced by a failover drill.
 pub fn fenced(bucket: &str, fence: &Fenced) -> S3Error {
     let seconds = fence.left.as_secs() + 1;
-    let (drill, what) = (&fence.drill, if fence.shuts_reads { "its clients are" } else { "writes are" });
+    let (drill, what) = (&fence.drill, if fence.shuts_reads { "all requests are" } else { "writes are" });
     let error = s3_error!(
         ServiceUnavailable,
-        "Bucket {bucket} is fenced by failover drill {drill}: {what} turned away here for {seconds} s at most. Nothing was done.",
+        "Bucket {bucket} is fenced by failover drill {drill}: {what} rejected at this site for up to {seconds} \
+         s. The request had no effect.",
     );
     with_headers(error, [(header("retry-after"), seconds.to_string())])
 }
 
 /// The answer to a client that writes to a store which takes no writes yet.
 pub fn writes_wait(why: &str) -> S3Error {
-    let error = s3_error!(ServiceUnavailable, "Please try again: {why}. Nothing was done.");
+    let error = s3_error!(ServiceUnavailable, "Please try again: {why}. The request had no effect.");
     with_headers(error, [(header("retry-after"), "10".to_owned())])
 }
 
 /// The error for a body that comes too slowly.
 pub fn too_slow() -> S3Error {
-    s3_error!(RequestTimeout, "The body came too slowly: less than 1 KiB/s, or nothing for a minute.")
+    s3_error!(RequestTimeout, "The request body arrived too slowly: less than 1 KiB/s, or no data for a minute.")
 }
 
 /// The S3 error for a body that failed on its way in; `body.rs` sets the kinds.
@@ -142,7 +160,7 @@ pub fn from_body(source: io::Error) -> S3Error {
     };
     match source.kind() {
         io::ErrorKind::PermissionDenied => {
-            s3_error!(source, SignatureDoesNotMatch, "A signature within the body does not match.")
+            s3_error!(source, SignatureDoesNotMatch, "A chunk or trailer signature in the request body does not match.")
         }
         io::ErrorKind::InvalidData => custom(
             "XAmzContentSHA256Mismatch",
@@ -151,7 +169,7 @@ pub fn from_body(source: io::Error) -> S3Error {
         ),
         io::ErrorKind::TimedOut => too_slow(),
         io::ErrorKind::InvalidInput => S3Error::with_message(S3ErrorCode::InvalidRequest, source.to_string()),
-        _ => s3_error!(source, IncompleteBody, "The body ended before the length that was announced."),
+        _ => s3_error!(source, IncompleteBody, "The request body is shorter than its declared length."),
     }
 }
 

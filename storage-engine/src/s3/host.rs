@@ -75,8 +75,8 @@ impl Domains {
         }
         Err(s3_error!(
             InvalidRequest,
-            "The request names a bucket in its host {host}, if at all. Let the client address buckets by path, or add the \
-             domain of this store to s3_domains in its configuration.",
+            "Cannot determine the bucket: host {host} is not under a configured S3 domain. Use path-style \
+             addressing in the client, or add the domain to s3_domains in the store's configuration.",
         ))
     }
 }

@@ -116,7 +116,12 @@ pub async fn set_bucket(
     request: S3Request<PutObjectLockConfigurationInput>,
 ) -> S3Result<S3Response<PutObjectLockConfigurationOutput>> {
     let input = request.input;
-    let malformed = || s3_error!(MalformedXML, "ObjectLockEnabled is Enabled; a rule has a mode and days or years.");
+    let malformed = || {
+        s3_error!(
+            MalformedXML,
+            "ObjectLockEnabled must be Enabled, and a rule must have a Mode and either Days or Years."
+        )
+    };
     let asked = input.object_lock_configuration.ok_or_else(malformed)?;
     if asked.object_lock_enabled.as_ref().map(|e| e.as_str()) != Some(ObjectLockEnabled::ENABLED) {
         return Err(malformed());
@@ -169,7 +174,8 @@ pub async fn set_retention(
 ) -> S3Result<S3Response<PutObjectRetentionOutput>> {
     let S3Request { input, headers, extensions, .. } = request;
     let traced = traced("PutObjectRetention", &input.bucket, &input.key, &headers, &extensions);
-    let malformed = || s3_error!(MalformedXML, "A retention has a mode and a date, or neither to remove it.");
+    let malformed =
+        || s3_error!(MalformedXML, "Specify both Mode and RetainUntilDate, or neither to remove the retention.");
     let asked = input.retention.ok_or_else(malformed)?;
     let asked = match (asked.mode, asked.retain_until_date) {
         (None, None) => None,
@@ -213,7 +219,7 @@ pub async fn set_hold(
     let on = match asked.as_ref().map(|s| s.as_str()) {
         Some(ObjectLockLegalHoldStatus::ON) => true,
         Some(ObjectLockLegalHoldStatus::OFF) => false,
-        _ => return Err(s3_error!(MalformedXML, "The status of a legal hold is ON or OFF.")),
+        _ => return Err(s3_error!(MalformedXML, "The legal hold status must be ON or OFF.")),
     };
     let id = version_id(input.version_id.as_deref())?;
     let holding = door.objects.set_hold_for(&input.bucket, &input.key, id, on, traced.traceparent());

@@ -36,14 +36,21 @@ pub async fn one<T: DeserializeOwned>(door: &FrontDoor, bucket: &str, kind: Docu
 pub fn check_id(id: &str, in_document: &str) -> S3Result<()> {
     let is_plain = id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     if !is_plain || !(1..=ID_BYTES_MAX).contains(&id.len()) {
-        return Err(s3_error!(InvalidArgument, "An id has 1 to {ID_BYTES_MAX} letters, digits, dots, - and _."));
+        return Err(s3_error!(
+            InvalidArgument,
+            "The configuration ID must be 1 to {ID_BYTES_MAX} letters, digits, dots, hyphens or underscores."
+        ));
     }
-    if id == in_document { Ok(()) } else { Err(s3_error!(InvalidArgument, "The document has another Id than {id}.")) }
+    if id == in_document {
+        Ok(())
+    } else {
+        Err(s3_error!(InvalidArgument, "The Id in the request body does not match the id parameter, {id}."))
+    }
 }
 
 pub async fn set(door: &FrontDoor, bucket: &str, kind: DocumentKind, id: &str, value: impl Serialize) -> S3Result<()> {
     if all::<Value>(door, bucket, kind).await?.keys().filter(|other| *other != id).count() >= COUNT_MAX {
-        let why = format!("A bucket has at most {COUNT_MAX} such configurations; delete one.");
+        let why = format!("A bucket can have at most {COUNT_MAX} configurations of this type. Delete one first.");
         return Err(custom("TooManyConfigurations", StatusCode::BAD_REQUEST, why));
     }
     let value = json!(value);

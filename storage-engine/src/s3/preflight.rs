@@ -61,7 +61,7 @@ pub async fn of_answer(objects: &Objects, parts: &Parts, path: &str) -> HeaderMa
         }
         Ok(None) => HeaderMap::new(),
         Err(err) => {
-            tracing::debug!(%err, "A bucket's CORS cannot be read; a page cannot read this answer.");
+            tracing::debug!(%err, "Cannot read a bucket's CORS configuration. The response is sent without CORS headers.");
             HeaderMap::new()
         }
     }

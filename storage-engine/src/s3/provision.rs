@@ -170,9 +170,10 @@ impl Provisioner {
             None => Default::default(),
         };
         Ok(if block.block_public_policy == Some(true) {
-            Err("it is public, and the bucket has BlockPublicPolicy")
+            Err("the policy is public, and the bucket has BlockPublicPolicy enabled")
         } else if change.source.restricts_public_policy && block.restrict_public_buckets != Some(true) {
-            Err("it is public, and only the source bucket has RestrictPublicBuckets; set that here first")
+            Err("the policy is public, and only the source bucket has RestrictPublicBuckets; enable that setting \
+                 on this bucket first")
         } else {
             Ok(())
         })
@@ -237,7 +238,9 @@ fn encryption_setting(default: &DefaultEncryption) -> Result<EncryptionSetting, 
         EncryptionMethod::Store => None,
         EncryptionMethod::Named(name) => Some(name.clone()),
         EncryptionMethod::Customer(_) | EncryptionMethod::Later(_) => {
-            return Err(Error::Invalid("a later version set the default encryption of this bucket; upgrade".into()));
+            return Err(Error::Invalid(
+                "the bucket's default encryption was set by a newer release; upgrade this store".into(),
+            ));
         }
     };
     Ok(EncryptionSetting { key, uses_bucket_key: default.uses_bucket_key })

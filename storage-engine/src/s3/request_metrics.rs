@@ -86,7 +86,7 @@ pub async fn set(
     let prefix = match asked.filter {
         None => String::new(),
         Some(dto::MetricsFilter::Prefix(prefix)) => prefix,
-        Some(_) => return Err(s3_error!(NotImplemented, "Request metrics are filtered by a prefix alone.")),
+        Some(_) => return Err(s3_error!(NotImplemented, "Request metrics support only a prefix filter.")),
     };
     named::set(door, &bucket, KIND, &id, prefix).await?;
     Ok(S3Response::new(Default::default()))

@@ -18,12 +18,16 @@ pub async fn begin(
     let RestoreObjectInput { bucket, key, version_id, restore_request, .. } = request.input;
     let asked = restore_request.unwrap_or_default();
     if asked.select_parameters.is_some() || asked.output_location.is_some() {
-        return Err(s3_error!(NotImplemented, "A restore cannot select from an object or write elsewhere."));
+        return Err(s3_error!(NotImplemented, "RestoreObject does not support SELECT requests or an OutputLocation."));
     }
     let days = asked.days.and_then(|days| u32::try_from(days).ok()).filter(|days| (1..=DAYS_MAX).contains(days));
-    let days = days.ok_or_else(|| s3_error!(InvalidArgument, "A restore needs Days, from 1 to {DAYS_MAX}."))?;
+    let days =
+        days.ok_or_else(|| s3_error!(InvalidArgument, "A restore request must specify Days, from 1 to {DAYS_MAX}."))?;
     let Some(cold) = door.open(&bucket, &key, version_id.as_deref()).await?.cold else {
-        return Err(s3_error!(InvalidObjectState, "The object is in no tier, so there is nothing to restore."));
+        return Err(s3_error!(
+            InvalidObjectState,
+            "The object is not in a storage tier, so there is nothing to restore."
+        ));
     };
     if cold.restore() == Some(Restore::Ongoing) {
         return Err(s3_error!(RestoreAlreadyInProgress, "Object restore is already in progress."));

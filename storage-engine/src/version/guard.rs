@@ -85,13 +85,16 @@ pub struct Guards {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GuardRefusal {
     /// Compliance is never shortened, lowered to governance or removed.
-    #[error("the version is under compliance retention until {until_millis} (Unix ms), which nobody may shorten")]
+    #[error("the version is under compliance retention until {until_millis} (Unix ms), which cannot be shortened")]
     Compliance { until_millis: u64 },
     /// Governance is shortened or removed only with a bypass.
-    #[error("the version is under governance retention until {until_millis} (Unix ms); ask with the right to bypass")]
+    #[error(
+        "the version is under governance retention until {until_millis} (Unix ms); overriding it requires \
+         x-amz-bypass-governance-retention and the permission to use it"
+    )]
     Governance { until_millis: u64 },
     /// A legal hold is in force until somebody lifts it.
-    #[error("the version is under legal hold; lift it first")]
+    #[error("the version is under legal hold; remove the hold first")]
     Hold,
 }
 
@@ -99,7 +102,7 @@ impl Guards {
     /// The guards of a version born at `stamp`.
     pub fn at_birth(retention: Option<Retention>, is_held: bool, stamp: &Stamp) -> Guards {
         let none = Guards::default();
-        let mut guards = none.retain(retention, false, stamp).expect("nothing stands that it could weaken");
+        let mut guards = none.retain(retention, false, stamp).expect("there is no existing retention to weaken");
         if is_held {
             guards.join(&none.hold(true, stamp));
         }

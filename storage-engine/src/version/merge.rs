@@ -13,7 +13,11 @@ pub struct Joined {
 
 /// Joins `other` into `version`; both are of the same key and id.
 pub fn join(version: &mut Version, other: &Version) -> Joined {
-    debug_assert_eq!((&version.key, version.id), (&other.key, other.id), "one version joins only itself");
+    debug_assert_eq!(
+        (&version.key, version.id),
+        (&other.key, other.id),
+        "only records of the same version can be merged"
+    );
     let mut joined = Joined::default();
     // The null version is a register: the greatest order replaces the whole record, tags and purge included. Whoever applies
     // a replica keeps the loser under another ID first (`null.rs`).

@@ -115,7 +115,7 @@ impl fmt::Debug for VersionId {
 }
 /// The text is no version id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a version id is `null` or 32 hexadecimal digits")]
+#[error("invalid version ID: expected `null` or 32 hexadecimal digits")]
 pub struct InvalidVersionId;
 impl FromStr for VersionId {
     type Err = InvalidVersionId;
@@ -174,7 +174,8 @@ impl Order {
 /// Takes a version id out of field `key`.
 pub(crate) fn version_id(f: &mut Fields, key: u32) -> Result<VersionId, wire::Error> {
     let bytes = f.take_bytes(key)?.ok_or(wire::Error::Missing(key))?;
-    let bytes: [u8; 16] = bytes.try_into().map_err(|_| wire::Error::Malformed("a version id has 16 bytes".into()))?;
+    let bytes: [u8; 16] =
+        bytes.try_into().map_err(|_| wire::Error::Malformed("invalid version ID: expected 16 bytes".into()))?;
     Ok(VersionId::from_bytes(bytes))
 }
 

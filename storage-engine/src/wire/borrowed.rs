@@ -19,7 +19,7 @@ pub struct Borrowed<'a> {
 
 impl<'a> Borrowed<'a> {
     pub fn parse(bytes: &'a [u8]) -> Result<Self, Error> {
-        u32::try_from(bytes.len()).map_err(|_| Error::Malformed("a map of more than 4 GiB".into()))?;
+        u32::try_from(bytes.len()).map_err(|_| Error::Malformed("the map is larger than 4 GiB".into()))?;
         let (mut map, mut is_usual) =
             (Borrowed { bytes, places: [(0, 0); KNOWN], left: 0, unknown: Fields::default() }, true);
         visit(bytes, |key, place| match map.places.get_mut(key as usize) {
@@ -60,7 +60,7 @@ impl<'a> Borrowed<'a> {
     /// An id of 16 bytes that must be there.
     pub fn need_id(&mut self, key: u32) -> Result<[u8; 16], Error> {
         let bytes = self.take_bytes(key)?.ok_or(Error::Missing(key))?;
-        bytes.try_into().map_err(|_| Error::Malformed(format!("field {key} is no id of 16 bytes")))
+        bytes.try_into().map_err(|_| Error::Malformed(format!("field {key} is not a 16-byte ID")))
     }
 
     /// A list of byte strings that must be there, each read by `read`.

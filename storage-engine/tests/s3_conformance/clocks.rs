@@ -28,7 +28,11 @@ async fn a_start_with_a_clock_far_ahead_reads_and_lets_nobody_write() {
     assert_eq!(store.get("/box/k").await.expect(200).body, b"1");
     for method in ["PUT", "DELETE"] {
         let refused = store.call(Call::new(method, "/box/k")).await.error(503, "ServiceUnavailable");
-        assert!(refused.text().contains("400 days ago") && refused.header("retry-after") == "10", "{}", refused.text());
+        assert!(
+            refused.text().contains("400 days past") && refused.header("retry-after") == "10",
+            "{}",
+            refused.text()
+        );
     }
     let store = store.restart().await;
     store.put("/box/k", b"2").await;

@@ -103,7 +103,7 @@ async fn nothing_leaves_the_drives_for_a_tier_that_only_says_yes() {
     days.look().await;
     assert_eq!(
         days.objects.store_health().tier_troubles,
-        ["the tier COLD fails: it returns other bytes than it was given"]
+        ["storage tier COLD failed: the data read back differs from the data written"]
     );
     // A shard that is let go on one day is freed on the next.
     next_day(&days).await;
@@ -118,7 +118,7 @@ async fn nothing_leaves_the_drives_for_a_tier_that_only_says_yes() {
 async fn transitions_that_cannot_be_carried_out_are_refused() {
     let (days, _) = with_tier().await;
     let unknown = days.set(&MOVE_ALL.replace("COLD", "GLACIER")).await.error(400, "InvalidArgument");
-    assert!(unknown.text().contains("It has: COLD"));
+    assert!(unknown.text().contains("Configured tiers: COLD"));
     let late = MOVE_ALL.replace("<Transition><Days>0", "<Expiration><Days>3</Days></Expiration><Transition><Days>3");
     days.set(&late).await.error(400, "InvalidArgument");
     days.set(&MOVE_ALL.replace("<Days>0", "<Days>-1")).await.error(400, "InvalidArgument");

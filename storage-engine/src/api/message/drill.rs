@@ -87,7 +87,7 @@ impl DrillRequest {
                 shuts_reads: f.need(tag::SHUTS_READS)?,
                 ttl_millis: f.need(tag::TTL_MILLIS)?,
             },
-            other => return Err(wire::Error::Malformed(format!("act {other} is unknown"))),
+            other => return Err(wire::Error::Malformed(format!("unknown drill action {other}"))),
         })
     }
 }

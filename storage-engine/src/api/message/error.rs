@@ -37,7 +37,7 @@ pub fn error_from_bytes(bytes: &[u8]) -> Error {
     let read = Fields::parse(bytes).and_then(|mut f| Ok((f.need::<u32>(tag::KIND)?, f.need::<String>(tag::TEXT)?)));
     let (kind, text) = match read {
         Ok(read) => read,
-        Err(err) => return Error::Unavailable(format!("the store's error cannot be read: {err}")),
+        Err(err) => return Error::Unavailable(format!("cannot decode the store's error response: {err}")),
     };
     match kind {
         1 => Error::NoSuchBucket(text),

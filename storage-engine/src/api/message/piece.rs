@@ -85,7 +85,9 @@ fn put_layout(f: &mut Fields, layout: PieceLayout) {
 fn take_layout(f: &mut Fields) -> Result<PieceLayout, wire::Error> {
     let (size, piece) = (f.need(tag::SIZE_BYTES)?, f.need(tag::PIECE_BYTES)?);
     let is_encrypted = f.take(tag::ENCRYPTED)?.unwrap_or_default();
-    PieceLayout::new(size, piece)
-        .map(|layout| layout.encrypted(is_encrypted))
-        .ok_or_else(|| wire::Error::Malformed(format!("{size} bytes are not cut into pieces of {piece}")))
+    PieceLayout::new(size, piece).map(|layout| layout.encrypted(is_encrypted)).ok_or_else(|| {
+        wire::Error::Malformed(format!(
+            "invalid transfer layout: {size} bytes cannot be split into chunks of {piece} bytes"
+        ))
+    })
 }

@@ -70,7 +70,7 @@ pub const DEAD_BYTES: u32 = 84;
 
 /// A value with names for its fields, as text.
 pub(super) fn put_json<T: Serialize>(f: &mut Fields, value: &T) {
-    f.put(TEXT, &serde_json::to_string(value).expect("its keys are texts"));
+    f.put(TEXT, &serde_json::to_string(value).expect("all map keys are strings"));
 }
 pub(super) fn take_json<T: DeserializeOwned>(f: &mut Fields) -> Result<T, wire::Error> {
     serde_json::from_str(&f.need::<String>(TEXT)?).map_err(|err| wire::Error::Malformed(err.to_string()))
@@ -103,7 +103,7 @@ pub(super) fn take_range(f: &mut Fields) -> Result<Option<Range<u64>>, wire::Err
             let range = start..f.need(END)?;
             let is_backwards = range.start > range.end;
             if is_backwards {
-                Err(wire::Error::Malformed("a range that ends before it starts".into()))
+                Err(wire::Error::Malformed("invalid byte range: the end is before the start".into()))
             } else {
                 Ok(Some(range))
             }

@@ -69,7 +69,7 @@ async fn remote_bytes_arrive_completely_or_the_reader_gets_an_error() {
     assert!(matches!(reads.find("orders", "lost", None).await, Err(Error::Incomplete)));
     assert_eq!(read(&reads, "there").await.unwrap(), b"234567");
     assert!(read(&reads, "cut").await.unwrap_err().contains("cut on its way"));
-    assert!(read(&reads, "short").await.unwrap_err().contains("no longer"));
+    assert!(read(&reads, "short").await.unwrap_err().contains("ended the proxied read"));
     assert!(read(&reads, "long").await.is_ok_and(|bytes| bytes == b"234567"), "what was asked for, and no more");
     // It dies: the read that waits for it ends with its time limit, later reads fail immediately.
     let found = reads.find("orders", "there", None).await.unwrap().expect("it is lent");

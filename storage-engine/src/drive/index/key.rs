@@ -269,7 +269,9 @@ pub fn write_head(held: &IndexedKey) -> Vec<u8> {
         + 7;
     let mut out = Vec::with_capacity(room);
     out.push(WHOLE);
-    let came = |r: &Coded| &held.encoded(r.id(), r.ballot).expect("kept for every record of a head").bytes;
+    let came = |r: &Coded| {
+        &held.encoded(r.id(), r.ballot).expect("an encoding is kept for every record of a head entry").bytes
+    };
     let feed = held.feed.iter().map(|(id, lsn)| (*id, *lsn)).collect();
     write_attempts(&held.view, feed, came, &mut out);
     out

@@ -206,7 +206,7 @@ impl RowState {
     fn check_open(&self) -> Result<(), Error> {
         match &self.failed {
             Some(error) => Err(error.clone()),
-            None if self.is_closed => Err(Error::Table("it is closed".into())),
+            None if self.is_closed => Err(Error::Table("the index is closed".into())),
             None => Ok(()),
         }
     }

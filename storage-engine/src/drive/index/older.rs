@@ -59,7 +59,7 @@ impl Index {
             let page = self.table.range(&next, &end, wanted)?;
             for (name, _) in &page {
                 let Some(IndexRow::Born(at, id)) = IndexRow::read(&name[prefix.len()..]) else {
-                    return Err(Error::Damaged("a birth".into()));
+                    return Err(Error::Damaged("a version timestamp entry".into()));
                 };
                 // Those born at the same time stay together: their order is not that of the rows.
                 if ids.len() >= limit && last.is_some_and(|last| at < last) {
@@ -78,7 +78,7 @@ impl Index {
     /// These versions of a spread key. Most of them stand side by side, because ids rise with time, so that rows are read
     /// in pages; a page is short where others stand between them.
     fn some_versions(&self, prefix: &[u8], ids: &BTreeSet<VersionId>) -> Result<Vec<VersionState>, Error> {
-        let damaged = || Error::Damaged("a key with many versions".into());
+        let damaged = || Error::Damaged("a version entry of a key".into());
         let Some(last) = ids.last() else { return Ok(Vec::new()) };
         let end = rows::after_prefix(&rows::version(prefix, *last));
         let (mut found, mut wanted, mut rows_at_once) = (Vec::<RowValue>::new(), ids.range(..), ROWS_AT_FIRST);

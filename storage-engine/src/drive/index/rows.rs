@@ -155,7 +155,7 @@ pub fn prefix_of_keys(bucket: BucketId, prefix: &str) -> Vec<u8> {
 pub fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while end.pop_if(|b| *b == 0xff).is_some() {}
-    let last = end.last_mut().expect("rows begin with a letter");
+    let last = end.last_mut().expect("index keys begin with a letter");
     *last += 1;
     end
 }

@@ -12,13 +12,13 @@ pub enum Error {
     #[error("index: {0}")]
     Table(String),
     /// Nothing could be saved. The table still works.
-    #[error("no room for the index")]
+    #[error("not enough free space to write the index")]
     Full,
     /// A table that never waits would have to.
-    #[error("the row is not in memory")]
+    #[error("the index entry is not cached in memory")]
     Uncached,
     /// A row is damaged; delete the folder, and the index is rebuilt from the log.
-    #[error("the index is damaged at {0}")]
+    #[error("the index is corrupt: cannot read {0}")]
     Damaged(String),
 }
 

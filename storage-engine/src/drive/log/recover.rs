@@ -18,16 +18,16 @@ use uuid::Uuid;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Synced bytes are missing or changed: the drive must be rebuilt from the others.
-    #[error("{segment} is damaged at byte {offset}: record {lsn} had been synced")]
+    #[error("log segment {segment} is corrupt at byte {offset}: record {lsn} had been synced but is unreadable")]
     Fault { segment: String, offset: u64, lsn: Lsn },
     /// An intact record that this version cannot read.
-    #[error("{segment} at byte {offset}: {source}")]
+    #[error("cannot decode the record at byte {offset} of log segment {segment}: {source}")]
     Unknown { segment: String, offset: u64, source: crate::wire::Error },
     /// The log could not be written or extended.
     #[error(transparent)]
     Log(#[from] super::Error),
     /// A read or a repair failed.
-    #[error("read the log")]
+    #[error("cannot read the commit log")]
     Io(#[from] io::Error),
 }
 
@@ -370,6 +370,6 @@ mod tests {
         );
         memory.flip(&name(2), SEGMENT_HEADER + 40);
         assert_eq!(check(0, 9), Ok(Some(3)));
-        assert!(check(3, 9).is_err_and(|error| error.contains("00000002.seg is damaged")));
+        assert!(check(3, 9).is_err_and(|error| error.contains("00000002.seg is corrupt")));
     }
 }

@@ -184,9 +184,9 @@ pub fn encode(records: &mut Records, incarnation: Uuid, lsn: Lsn, unsynced: u32,
 /// # Errors
 /// [`wire::Error`] when it is not an entry, or one of a later format.
 pub fn decode(kind: u8, payload: &[u8]) -> Result<(LogEntry, ShardPlaces), wire::Error> {
-    let short = || wire::Error::Malformed("the entry ends early".into());
+    let short = || wire::Error::Malformed("the log record is truncated".into());
     if kind == SHORT_PUT || kind == SHORT_RESTATE {
-        return take_short(kind, payload).ok_or_else(|| wire::Error::Malformed("no short entry".into()));
+        return take_short(kind, payload).ok_or_else(|| wire::Error::Malformed("invalid short-form log record".into()));
     }
     let (first, len) = next_block(payload, 0).ok_or_else(short)?;
     let head = &payload[first..first + len];
@@ -211,7 +211,11 @@ pub fn decode(kind: u8, payload: &[u8]) -> Result<(LogEntry, ShardPlaces), wire:
     let effect = match kind {
         JOIN => Effect::Join { record },
         PUT => Effect::Put { record, shards: take_shards(payload, first + len, &mut placed)? },
-        other => return Err(wire::Error::Malformed(format!("a log record of kind {other}, of a later format"))),
+        other => {
+            return Err(wire::Error::Malformed(format!(
+                "unknown log record kind {other}; a newer release may have written it"
+            )));
+        }
     };
     Ok((LogEntry { bucket, key, effect }, placed))
 }
@@ -252,7 +256,7 @@ fn list_shards(out: &mut Vec<u8>, shards: &[(Uuid, Bytes)]) {
 }
 
 fn take_shards(payload: &[u8], at: usize, placed: &mut ShardPlaces) -> Result<Vec<(Uuid, Bytes)>, wire::Error> {
-    let short = || wire::Error::Malformed("the entry ends early".into());
+    let short = || wire::Error::Malformed("the log record is truncated".into());
     let (list, list_len) = next_block(payload, at).ok_or_else(short)?;
     let mut fields = Fields::parse(&payload[list..list + list_len])?;
     let mut at = list + list_len;
@@ -283,7 +287,7 @@ fn state_fields(entry: &LogEntry, state: &VersionState) -> Fields {
 fn state(id: VersionId, mut f: Fields) -> Result<VersionState, wire::Error> {
     let (records, acked): (Vec<ByteVec>, Vec<bool>) = (f.need(4)?, f.need(5)?);
     if records.len() != acked.len() {
-        return Err(wire::Error::Malformed("records without flags".into()));
+        return Err(wire::Error::Malformed("the log record has different numbers of versions and acked flags".into()));
     }
     let records = records.iter().map(|bytes| Coded::from_bytes(bytes)).collect::<Result<Vec<_>, _>>()?;
     let aborts: Vec<u64> = f.need(6)?;

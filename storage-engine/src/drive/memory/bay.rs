@@ -45,7 +45,7 @@ impl MemoryBay {
     pub fn start(disks: &[Arc<MemoryDisk>]) -> Vec<(Arc<MemoryBay>, Arc<DriveSlot>)> {
         let blocks: Vec<Superblock> =
             disks.iter().filter_map(|disk| Superblock::load(&**disk).ok().flatten()).collect();
-        let layout = SetLayout::of(blocks.first().expect("a whole superblock"));
+        let layout = SetLayout::of(blocks.first().expect("at least one superblock is intact"));
         let known = members(&blocks.iter().collect::<Vec<_>>(), layout.store);
         let members = Members::new(known);
         let shared = SharedByDrives { members, segment_bytes: SEGMENT_BYTES, ..SharedByDrives::default() };

@@ -196,7 +196,7 @@ impl Inner {
             let held = self.stored_document(&bucket, kind).await?;
             let Some(document) = change(held.as_ref().map(|(document, _)| document)) else { return Ok(false) };
             if document.text.as_ref().is_some_and(|text| text.len() > TEXT_BYTES_MAX) {
-                let why = format!("the {} of a bucket has at most {TEXT_BYTES_MAX} bytes", kind.name());
+                let why = format!("the bucket's {} exceeds the limit of {TEXT_BYTES_MAX} bytes", kind.name());
                 return Err(Error::Invalid(why));
             }
             let seen = held.map(|(_, order)| order);
@@ -210,7 +210,10 @@ impl Inner {
                 Ok(_) => return self.confirm_bucket(&bucket).await.map(|()| true),
             }
         }
-        Err(Error::Unavailable(format!("the {} of bucket {name} is changed all the time", kind.name())))
+        Err(Error::Unavailable(format!(
+            "the {} of bucket {name} is being modified concurrently; retry the request",
+            kind.name()
+        )))
     }
 }
 
@@ -226,7 +229,7 @@ fn write(document: &BucketDocument) -> DocumentContent {
 
 fn read(kind: DocumentKind, held: &SystemDocument) -> Result<BucketDocument, Error> {
     let fields = &held.content.fields;
-    let broken = |what: &str| Error::Corrupt(format!("document {} ({what})", held.key));
+    let broken = |what: &str| Error::Corrupt(format!("system object {} ({what})", held.key));
     let hlc = fields.get(HLC).and_then(|bits| bits.parse().ok()).ok_or_else(|| broken(HLC))?;
     let origin = fields.get(ORIGIN).ok_or_else(|| broken(ORIGIN))?;
     let stamp = Stamp::new(Hlc::from_bits(hlc), Origin::new(origin));

@@ -14,17 +14,17 @@ const SUFFIXES: [&str; 5] = ["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-
 pub fn check(name: &str) -> Result<(), Error> {
     let is_edge = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let broken = if !(3..=63).contains(&name.len()) {
-        "has 3 to 63 characters"
+        "must have 3 to 63 characters"
     } else if !name.chars().all(|c| is_edge(c) || c == '-' || c == '.') {
-        "has only lower-case letters, digits, dots and hyphens"
+        "must contain only lower-case letters, digits, dots and hyphens"
     } else if !name.starts_with(is_edge) || !name.ends_with(is_edge) {
-        "begins and ends with a letter or a digit"
+        "must begin and end with a letter or a digit"
     } else if name.contains("..") {
-        "has no two dots in a row"
+        "must not contain two adjacent dots"
     } else if name.parse::<std::net::Ipv4Addr>().is_ok() {
-        "is no IP address"
+        "must not be an IP address"
     } else if PREFIXES.iter().any(|p| name.starts_with(p)) || SUFFIXES.iter().any(|s| name.ends_with(s)) {
-        "has no prefix or suffix that S3 keeps for itself"
+        "must not use a prefix or suffix that S3 reserves"
     } else {
         return Ok(());
     };

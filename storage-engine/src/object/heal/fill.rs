@@ -131,7 +131,9 @@ impl Healer {
             let before = position.clone();
             found.places.iter().for_each(|(slot, lsn)| position.set(*slot, *lsn));
             if position == before {
-                return Err(Error::Unavailable("a change cannot be decided with the drives that are there".into()));
+                return Err(Error::Unavailable(
+                    "too few drives are online to decide whether an interrupted write was committed".into(),
+                ));
             }
             // Drives log the same change at different places, so it can be met several times.
             found.settled.retain(|change| seen.insert((change.event.version.id, change.event.version.state_hash())));
@@ -174,7 +176,7 @@ impl Healer {
                         drive = target.drive.slot(),
                         key = change.record.key(),
                         why,
-                        "Version was not copied."
+                        "Cannot copy a version to the drive that is being healed."
                     );
                 }
             });
@@ -242,7 +244,7 @@ impl Healer {
                     copy.missing |= slot_bit;
                     target.lacks_shards.fetch_or(matches!(err, Error::Unavailable(_)), Ordering::Relaxed);
                     if !self.is_outdated(record).await {
-                        tracing::warn!(drive = drive.slot(), key = record.key(), %err, "Shard cannot be rebuilt.");
+                        tracing::warn!(drive = drive.slot(), key = record.key(), %err, "Cannot rebuild a shard.");
                     }
                 }
             }
@@ -286,7 +288,9 @@ impl Healer {
         let request = DriveRequest { epoch: self.objects.0.epoch(), bucket, key: key.to_owned(), op };
         match drive.call(request).await {
             // The version was purged or guarded meanwhile: the drive knows more than the log that was read.
-            Ok(reply) if matches!(reply.verdict, DriveVerdict::Epoch { .. }) => Err("a new epoch has begun".into()),
+            Ok(reply) if matches!(reply.verdict, DriveVerdict::Epoch { .. }) => {
+                Err("the drive set changed (new epoch)".into())
+            }
             Ok(_) => Ok(()),
             Err(err) => Err(err.to_string()),
         }

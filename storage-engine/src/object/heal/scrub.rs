@@ -73,15 +73,19 @@ impl Healer {
             Ok(()) => true,
             Err(Ended::Unreachable) => false,
             Err(Ended::Damaged(what)) if self.is_done() => {
-                tracing::warn!(drive = slot.slot(), what, "Drive is damaged. It is filled anew from the others.");
+                tracing::warn!(
+                    drive = slot.slot(),
+                    what,
+                    "Scrub found a damaged drive. It will be rebuilt from the other drives."
+                );
                 drive.close().await;
                 let joined = self.join(slot).await;
                 self.settle(slot, joined.and_then(|drive| drive.ok_or(what).map_err(OpenError::Lost)));
                 false
             }
             Err(Ended::Damaged(what)) => {
-                let advice = "It is filled anew once all other drives are whole and it is read again.";
-                tracing::error!(drive = slot.slot(), what, advice, "Drive is damaged.");
+                let advice = "The drive will be rebuilt at its next scrub, once all other drives are healthy.";
+                tracing::error!(drive = slot.slot(), what, advice, "Scrub found a damaged drive.");
                 true
             }
         }
@@ -142,14 +146,14 @@ impl Healer {
             match self.inner().mend(blob, record.missing, drive).await {
                 Ok(0) => {}
                 Ok(pieces) => {
-                    tracing::warn!(drive = drive.slot(), key = record.key(), pieces, "Damaged shard was mended.");
+                    tracing::warn!(drive = drive.slot(), key = record.key(), pieces, "Scrub repaired a damaged shard.");
                     self.inner().metrics.mended(pieces);
                 }
                 Err(RebuildError::Target(error)) => return Err(error.into()),
                 Err(RebuildError::Source(_)) if self.is_outdated(record).await => return Ok(()),
                 Err(RebuildError::Source(_)) if self.inner().is_cold(record).await.unwrap_or(false) => return Ok(()),
                 Err(RebuildError::Source(error)) => {
-                    tracing::error!(drive = drive.slot(), key = record.key(), %error, "Damaged shard cannot be mended now.");
+                    tracing::error!(drive = drive.slot(), key = record.key(), %error, "Scrub found a damaged shard and cannot repair it now.");
                     self.inner().metrics.shard_lost();
                 }
             }

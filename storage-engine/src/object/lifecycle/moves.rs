@@ -40,7 +40,7 @@ impl Inner {
                         pass.moved += 1;
                     }
                     Err(err) => {
-                        tracing::debug!(bucket = bucket.name, %err, "A version moves to its tier later.");
+                        tracing::debug!(bucket = bucket.name, %err, "Transition of a version to a storage tier failed and will be retried.");
                         postponed += 1;
                     }
                 }

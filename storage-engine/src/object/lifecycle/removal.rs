@@ -17,7 +17,7 @@ use std::sync::{Mutex, PoisonError};
 
 /// How often a version whose time has changed meanwhile is tried again.
 const RACES_MAX: usize = 4;
-const RACE: &str = "the version that was due";
+const RACE: &str = "version unchanged since it became due";
 
 /// What became of a version that was due.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl Inner {
             Error::PreconditionFailed(RACE) => Removed::Changed,
             Error::Guarded(_) => Removed::Guarded,
             err => {
-                tracing::debug!(key = due.version.key, version_id = %due.version.id, %err, "A version expires later.");
+                tracing::debug!(key = due.version.key, version_id = %due.version.id, %err, "Expiration of a version failed and will be retried.");
                 Removed::Failed
             }
         })

@@ -39,7 +39,7 @@ impl PieceLayout {
     }
     /// Pieces are numbered from 0 to below this.
     pub fn count(&self) -> u32 {
-        u32::try_from(self.size_bytes.div_ceil(self.piece_bytes)).expect("a cut has at most 10,000 pieces")
+        u32::try_from(self.size_bytes.div_ceil(self.piece_bytes)).expect("a transfer has at most 10,000 chunks")
     }
     /// The byte range of a piece in the whole; `None`: there is no piece with this number.
     pub fn range(&self, number: u32) -> Option<Range<u64>> {

@@ -122,7 +122,7 @@ impl ColdCopy {
                 seen: Some(document.order.clone()),
             })
         };
-        read(&document.content.fields).ok_or_else(|| Error::Corrupt(format!("document {}", document.key)))
+        read(&document.content.fields).ok_or_else(|| Error::Corrupt(format!("system object {}", document.key)))
     }
 }
 

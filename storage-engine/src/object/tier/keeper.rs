@@ -83,7 +83,7 @@ impl TierKeeper {
         let mut is_done = true;
         while let Some((id, fetched)) = fetches.next().await {
             if let Err(err) = fetched {
-                tracing::debug!(%id, %err, "A version is restored later.");
+                tracing::debug!(%id, %err, "Restore of a version from its tier failed and will be retried.");
                 queue.add(id);
                 is_done = false;
             }
@@ -105,7 +105,7 @@ impl TierKeeper {
             let keep_purged = buckets.iter().filter(|bucket| bucket.keeps_purged()).map(|bucket| bucket.id).collect();
             for document in &documents {
                 if let Err(err) = self.tend(document, &keep_purged).await {
-                    tracing::debug!(document = document.key, %err, "A cold copy is left to the next sweep.");
+                    tracing::debug!(document = document.key, %err, "Cannot check a tiered version; the next sweep will retry.");
                 }
             }
             let Some(through) = through else { return Ok(()) };

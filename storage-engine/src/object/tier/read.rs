@@ -41,6 +41,6 @@ impl Objects {
     async fn read_chunk(self, class: String, chunk: Chunk) -> Result<Vec<Bytes>, Error> {
         let (tiers, name) = (&self.0.tiers, chunk.name());
         let stored = tiers.get(&class)?.get(&name, chunk.stored()).await.map_err(|why| tiers.failed(&class, &why))?;
-        chunk.verify(stored).ok_or_else(|| tiers.failed(&class, &format!("its object {name} is damaged")))
+        chunk.verify(stored).ok_or_else(|| tiers.failed(&class, &format!("object {name} in the tier is corrupt")))
     }
 }

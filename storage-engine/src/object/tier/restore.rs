@@ -60,6 +60,6 @@ impl Objects {
                 swapped => return swapped.map(drop),
             }
         }
-        Err(Error::Unavailable("the restore is changed all the time".into()))
+        Err(Error::Unavailable("the restore status is being modified concurrently; retry the request".into()))
     }
 }

@@ -46,7 +46,7 @@ pub fn load(files: &RowFiles) -> Result<(u64, Vec<Run>), Error> {
     let numbers: BTreeSet<u64> = left.iter().filter_map(number_of).collect();
     // A power cut may have torn the newest; the files of the one before are then still there.
     let newest = numbers.into_iter().rev().find_map(|number| Some((number, read(files, number)?)));
-    let (number, runs) = newest.ok_or_else(|| Error::Damaged("its manifest".into()))?;
+    let (number, runs) = newest.ok_or_else(|| Error::Damaged("the manifest".into()))?;
     left.remove(&name(number));
     runs.iter().flat_map(|run| &run.files).for_each(|file| _ = left.remove(&file.name));
     left.iter().try_for_each(|name| files.disk.remove(name))?;

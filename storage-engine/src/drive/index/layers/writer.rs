@@ -125,7 +125,7 @@ impl IndexWriter {
             Err(damaged @ Error::Damaged(_)) => Err(damaged),
             // There may still be room for layers, which matter more.
             Err(error) => {
-                tracing::warn!(%error, "Files of an index were not merged. It is tried again later.");
+                tracing::warn!(%error, "Index compaction failed and will be retried.");
                 self.is_stuck = true;
                 Ok(())
             }

@@ -93,7 +93,7 @@ impl<'a> FileWriter<'a> {
         top.append(&mut self.pages);
         let place = self.out.add(&top)?;
         self.out.keep()?;
-        Ok(Some(RowFile::with_top(self.out.number, place, &top).expect("it was just written")))
+        Ok(Some(RowFile::with_top(self.out.number, place, &top).expect("the top-level index was just written")))
     }
 }
 
