@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use storage_engine::drive::{Drive, open_store};
 use storage_engine::quorum::participant::{DriveOp, DriveRequest, DriveVerdict};
-use storage_engine::record::{Blob, BucketId, Coded, Record};
+use storage_engine::record::{Blob, BucketId, EncodedRecord, Record};
 use storage_engine::version::{Birth, Hlc, Order, Origin, Part, Version, VersionId, VersionKind};
 use storage_engine::wire::Fields;
 use uuid::Uuid;
@@ -158,7 +158,7 @@ impl Bench {
     /// Writes a new object to all drives. If `acked`, acks it as soon as a write quorum holds it. Returns when all
     /// drives have answered.
     async fn put(&self, n: u64, acked: bool) {
-        let record = Coded::from(record(n));
+        let record = EncodedRecord::from(record(n));
         let calls = self.drives.iter().map(|drive| {
             let shards = vec![(record.blobs[0].id, Bytes::from(vec![n as u8; SHARD_BYTES]))];
             self.call(drive, n, DriveOp::Accept { record: record.clone(), shards })

@@ -20,6 +20,7 @@ pub mod index;
 pub mod listeners;
 pub mod local;
 pub mod log;
+pub mod membership;
 pub mod memory;
 pub mod mounts;
 pub mod open;
@@ -29,23 +30,31 @@ pub mod reclaim;
 pub mod shard;
 pub mod slot;
 pub mod space;
-pub mod standing;
 pub mod state;
 pub mod superblock;
+
+/// The former name of [`membership`].
+#[deprecated(note = "renamed to `membership`")]
+pub mod standing {
+    pub use super::membership::*;
+}
 
 pub use count::Count;
 pub use index::DroppedBlob;
 pub use index::heads::{Head, Heads};
 pub use index::older::OlderVersions;
+pub use membership::{FilledLog, LogPlaces, Members, Membership, ScrubPlace};
 pub use open::{OpenError, OpenedStore, open_slots, open_store};
 pub use slot::{DriveSlot, DriveSource, Healing, HealingStage};
 pub use space::Space;
-pub use standing::{FilledLog, LogPlaces, Members, ScrubPlace, Standing};
+
+#[allow(deprecated)]
+pub use membership::Standing;
 
 use crate::metrics::Distribution;
 use crate::quorum::forget::DeletedVersion;
 use crate::quorum::participant::{DriveReply, DriveRequest, KeyView};
-use crate::record::{BucketId, Coded, Record};
+use crate::record::{BucketId, EncodedRecord, Record};
 use crate::version::{Ballot, Hlc, VersionId};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -91,7 +100,7 @@ pub struct Logged {
     /// Its position in this drive's log.
     pub lsn: Lsn,
     /// The record as the drive holds it now.
-    pub record: Coded,
+    pub record: EncodedRecord,
 }
 
 /// The state of a drive for people and metrics; nothing is decided by it.
@@ -127,11 +136,11 @@ pub trait Drive: Send + Sync + 'static {
         1
     }
     /// How much of the store it holds.
-    fn standing(&self) -> Standing {
-        Standing::default()
+    fn standing(&self) -> Membership {
+        Membership::default()
     }
     /// Changes that. On return it is durable, except how far a whole drive is whole: that may be written later.
-    async fn stand(&self, _standing: Standing) -> Result<(), Error> {
+    async fn stand(&self, _standing: Membership) -> Result<(), Error> {
         Ok(())
     }
 

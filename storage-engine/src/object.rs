@@ -38,6 +38,7 @@ mod flags;
 pub(crate) mod get;
 pub(crate) mod heal;
 pub(crate) mod join;
+mod last_errors;
 pub mod lifecycle;
 pub(crate) mod list;
 pub(crate) mod lock;
@@ -57,7 +58,6 @@ pub(crate) mod tag;
 #[cfg(test)]
 mod tests;
 mod tier;
-mod troubles;
 mod turns;
 
 pub use crate::feed::delivery::{Destination, ObjectFilter};

@@ -226,17 +226,21 @@ impl Record {
 
 /// A shared record that is encoded at most once, for all drives that write or return it.
 #[derive(Clone)]
-pub struct Coded(Arc<CodedRecord>);
+pub struct EncodedRecord(Arc<SharedRecord>);
+
+/// The former name of [`EncodedRecord`].
+#[deprecated(note = "renamed to `EncodedRecord`")]
+pub type Coded = EncodedRecord;
 
 #[derive(Clone)]
-struct CodedRecord {
+struct SharedRecord {
     record: Record,
     bytes: OnceLock<Bytes>,
     /// The same record, flagged acked.
-    flagged: OnceLock<Coded>,
+    flagged: OnceLock<EncodedRecord>,
 }
 
-impl Coded {
+impl EncodedRecord {
     /// A record from its bytes, which are kept unchanged.
     ///
     /// # Errors
@@ -244,7 +248,7 @@ impl Coded {
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
         let record = Record::from_bytes(bytes)?;
         let bytes = OnceLock::from(Bytes::copy_from_slice(bytes));
-        Ok(Coded(Arc::new(CodedRecord { record, bytes, flagged: OnceLock::new() })))
+        Ok(EncodedRecord(Arc::new(SharedRecord { record, bytes, flagged: OnceLock::new() })))
     }
     /// The record as drives keep it: in its short form, if it has one.
     pub fn bytes(&self) -> &Bytes {
@@ -255,7 +259,7 @@ impl Coded {
         self.bytes().first() == Some(&short::TAG)
     }
     /// The record flagged acked. It is made once and shared, since every drive that holds the record flags it.
-    pub fn flagged(&self) -> Coded {
+    pub fn flagged(&self) -> EncodedRecord {
         if self.acked {
             return self.clone();
         }
@@ -273,32 +277,32 @@ impl Coded {
         &mut shared.record
     }
     /// Whether both share one record in memory, which makes them equal without a comparison.
-    pub fn is_shared_with(&self, other: &Coded) -> bool {
+    pub fn is_shared_with(&self, other: &EncodedRecord) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 }
 
-impl From<Record> for Coded {
+impl From<Record> for EncodedRecord {
     fn from(record: Record) -> Self {
-        Coded(Arc::new(CodedRecord { record, bytes: OnceLock::new(), flagged: OnceLock::new() }))
+        EncodedRecord(Arc::new(SharedRecord { record, bytes: OnceLock::new(), flagged: OnceLock::new() }))
     }
 }
 
 // Equality ignores whether a record is encoded yet.
-impl PartialEq for Coded {
+impl PartialEq for EncodedRecord {
     fn eq(&self, other: &Self) -> bool {
         self.is_shared_with(other) || **self == **other
     }
 }
 
-impl Deref for Coded {
+impl Deref for EncodedRecord {
     type Target = Record;
     fn deref(&self) -> &Record {
         &self.0.record
     }
 }
 
-impl fmt::Debug for Coded {
+impl fmt::Debug for EncodedRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&**self, f)
     }

@@ -20,7 +20,7 @@ use storage_engine::feed::Cursor;
 use storage_engine::node::StoreNode;
 use storage_engine::object::Objects;
 use storage_engine::quorum::participant::KeyView;
-use storage_engine::record::Coded;
+use storage_engine::record::EncodedRecord;
 use storage_engine::version::Origin;
 use storage_engine::wire::Fields;
 use tempfile::TempDir;
@@ -82,7 +82,7 @@ impl Site {
         for slot in slots {
             let drive = &self.objects.drives()[slot];
             let holds = |view: &KeyView| {
-                let is_whole = |r: &Coded| r.acked && r.missing & (1 << slot) == 0;
+                let is_whole = |r: &EncodedRecord| r.acked && r.missing & (1 << slot) == 0;
                 !view.records.is_empty() && view.records.iter().all(is_whole)
             };
             let waits_for = RefCell::new("");

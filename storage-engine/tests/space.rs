@@ -17,7 +17,7 @@ use storage_engine::version::{Guards, Origin, Stamp, Version};
 /// Shards of this are files; those of an object of 100,000 bytes stand in the log.
 const LARGE: usize = 6_000_000;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// What may be left of an empty store.
 const LITTLE: u64 = 1_000_000;
 
@@ -43,7 +43,7 @@ impl Store {
             self.collector.clean().await.unwrap();
             self.collector.collect().await.unwrap();
             let used = self.bays.iter().map(|bay| bay.disk().used()).sum();
-            if used <= at_most || begun.elapsed() > PATIENCE {
+            if used <= at_most || begun.elapsed() > TIMEOUT {
                 return used;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -259,7 +259,7 @@ async fn a_bucket_has_no_more_than_its_quota_and_what_is_deleted_makes_room() {
     assert!(matches!(put("c", 0).await, Err(Error::QuotaReached(_))), "three objects");
     // Drives that did not answer first count a moment later.
     let begun = Instant::now();
-    while used().await != (3, 2_500) && begun.elapsed() < PATIENCE {
+    while used().await != (3, 2_500) && begun.elapsed() < TIMEOUT {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(used().await, (3, 2_500));
@@ -268,7 +268,7 @@ async fn a_bucket_has_no_more_than_its_quota_and_what_is_deleted_makes_room() {
     objects.delete("box", "a", Some(first), Conditions::default(), false).await.unwrap();
     let begun = Instant::now();
     while put("c", 1_000).await.is_err() {
-        assert!(begun.elapsed() < PATIENCE, "{:?}", used().await);
+        assert!(begun.elapsed() < TIMEOUT, "{:?}", used().await);
     }
     objects.set_quota("box", Quota::default()).await.unwrap();
     put("d", 1_000_000).await.unwrap();

@@ -12,14 +12,14 @@ use super::index::{Index, Staged};
 use super::log::records::{LARGE_SHARD_BYTES, Records};
 use super::log::segment::{self, LogEntry, ShardPlaces};
 use super::log::{self, CommitLog};
+use super::membership::{Members, Membership};
 use super::queue::Inbox;
 use super::reclaim::ReclaimMessage;
 use super::space::Space;
-use super::standing::{Members, Standing};
 use super::state::{CLOSED, DriveState};
 use super::superblock::Superblock;
 use crate::quorum::participant::{DriveContext, DriveOp, DriveReply, DriveRequest, DriveVerdict, Effect, decide};
-use crate::record::{BucketId, Coded};
+use crate::record::{BucketId, EncodedRecord};
 use crate::version::{Ballot, Hlc, VersionId};
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -70,7 +70,7 @@ pub enum CommitMessage {
     /// Give space back.
     Reclaim(ReclaimMessage),
     /// Keep this standing in the superblock. The answer waits until it is durable.
-    Stand(Box<Standing>, oneshot::Sender<Result<(), Error>>),
+    Stand(Box<Membership>, oneshot::Sender<Result<(), Error>>),
     /// Finish waiting requests, sync, persist the exact ceiling, and end.
     Close(oneshot::Sender<()>),
 }
@@ -207,7 +207,7 @@ impl Committer {
         closing
     }
 
-    fn stand(&mut self, standing: Standing, answer: oneshot::Sender<Result<(), Error>>) {
+    fn stand(&mut self, standing: Membership, answer: oneshot::Sender<Result<(), Error>>) {
         // How far a whole drive is whole may be written later: an earlier place only costs a longer check.
         let can_wait = standing.joins_above.is_none() && standing.filled == self.superblock.standing.filled;
         self.superblock.standing = standing;
@@ -400,10 +400,10 @@ impl Committer {
     /// Before the first record that earlier programs would misread, makes them refuse the drive.
     fn raise_format(&mut self, batch: &CommitBatch) -> Result<(), Error> {
         let Superblock { is_encrypted, has_stand_ins, has_short_records, .. } = &mut self.superblock;
-        let kinds: [(&mut bool, fn(&Coded) -> bool); 3] = [
+        let kinds: [(&mut bool, fn(&EncodedRecord) -> bool); 3] = [
             (is_encrypted, |record| record.is_encrypted()),
             (has_stand_ins, |record| record.is_stand_in()),
-            (has_short_records, Coded::has_short_form),
+            (has_short_records, EncodedRecord::has_short_form),
         ];
         let mut is_raised = false;
         for (has_kind, is_of_kind) in kinds {

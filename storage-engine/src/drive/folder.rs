@@ -1,13 +1,13 @@
 //! [`DriveFolder`]: the directory of one slot. It finds, opens and makes the drive in it, and leaves alone what is not
 //! ours.
 use super::disk::{Directory, Disk};
-use super::index::layers::{self, Layers};
+use super::index::lsm::{self, LsmTree};
 use super::index::table::RowTable;
 use super::local::{LocalDrive, SharedByDrives};
 use super::planted::{self, Planted};
 use super::slot::{DriveSource, JoinPlan};
 use super::superblock::{Superblock, Unreadable};
-use super::{Drive, Members, OpenError, Standing, index, mounts};
+use super::{Drive, Members, Membership, OpenError, index, mounts};
 use crate::entropy;
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -73,7 +73,7 @@ impl DriveFolder {
     fn run(&self, block: Superblock, lock: Arc<File>) -> Result<LocalDrive, OpenError> {
         let (dir, slot) = (self.dir(), self.slot);
         let disk = Arc::new(Directory::anchored(dir, LOCK, lock.clone()));
-        let folder = dir.join(layers::FOLDER);
+        let folder = dir.join(lsm::FOLDER);
         let table = |fresh: bool| -> Result<Arc<dyn RowTable>, index::Error> {
             if fresh && folder.exists() {
                 fs::remove_dir_all(&folder)?;
@@ -82,7 +82,7 @@ impl DriveFolder {
                 fs::create_dir(&folder)?;
             }
             // With open files of its own, so that those of shards do not push them out.
-            Ok(Arc::new(Layers::open(Arc::new(Directory::anchored(dir, LOCK, lock.clone())), slot)?))
+            Ok(Arc::new(LsmTree::open(Arc::new(Directory::anchored(dir, LOCK, lock.clone())), slot)?))
         };
         let started = LocalDrive::start(dir, disk, block, &table, &self.shared, Some(lock.clone()));
         started.map_err(|error| OpenError::at(dir, error))
@@ -186,7 +186,7 @@ impl SetLayout {
     pub fn joining(&self, slot: usize, plan: JoinPlan, members: &Members) -> Superblock {
         let slot = u8::try_from(slot).expect("a set has at most 16 drives");
         let new = Superblock::new(self.store, entropy::id(), plan.incarnation, slot, self.drives, self.parity);
-        let standing = Standing { joins_above: Some(plan.vacant_above), ..Standing::default() };
+        let standing = Membership { joins_above: Some(plan.vacant_above), ..Membership::default() };
         Superblock { epoch: plan.epoch, ceiling: plan.floor, standing, members: members.read(), ..new }
     }
 }

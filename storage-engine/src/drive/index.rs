@@ -6,10 +6,16 @@
 //! committer writes.
 pub mod heads;
 pub mod key;
-pub mod layers;
+pub mod lsm;
 pub mod older;
 pub mod rows;
 pub mod table;
+
+/// The former name of [`lsm`].
+#[deprecated(note = "renamed to `lsm`")]
+pub mod layers {
+    pub use super::lsm::*;
+}
 
 pub use rows::{BlobRow, DroppedBlob, Locator};
 pub use table::Error;
@@ -19,7 +25,7 @@ use super::log::segment::{LogEntry, ShardPlaces};
 use super::log::usage::SegmentUsage;
 use super::{Logged, Lsn};
 use crate::quorum::participant::{Effect, KeyView, VersionState};
-use crate::record::{BucketId, Coded, Recent};
+use crate::record::{BucketId, EncodedRecord, Recent};
 use crate::version::{Hlc, VersionId, VersionKind};
 use heads::Heads;
 use key::IndexedKey;
@@ -202,7 +208,13 @@ impl Index {
     /// since that entry was read, and the reader finds it at its new place. Showing the newer state at the old place
     /// would be wrong: readers that had seen only the old state there would count as having seen the new one. Of a
     /// spread key only the rows of that version are read.
-    fn newest(&self, bucket: BucketId, key: &str, version: VersionId, lsn: Lsn) -> Result<Option<Coded>, Error> {
+    fn newest(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        version: VersionId,
+        lsn: Lsn,
+    ) -> Result<Option<EncodedRecord>, Error> {
         let damaged = || Error::Damaged(format!("key {key:?}"));
         let prefix = rows::key_prefix(bucket, key);
         let Some(head) = self.table.get(&prefix)? else { return Ok(None) };
@@ -237,7 +249,8 @@ impl Index {
     pub fn stage(held: &mut IndexedKey, lsn: Lsn, entry: &LogEntry, out: &mut RowChanges) -> Staged {
         let id = entry.effect.version();
         let was = held.feed.get(&id).copied();
-        let is_held = |record: &Coded| held.view.records.iter().any(|r| r.id() == id && r.version == record.version);
+        let is_held =
+            |record: &EncodedRecord| held.view.records.iter().any(|r| r.id() == id && r.version == record.version);
         let place = match &entry.effect {
             Effect::Put { record, .. } if !is_held(record) => (!record.is_late).then_some(lsn),
             Effect::Join { record } if !record.settled => Some(lsn),

@@ -11,11 +11,11 @@ use super::index::{self, Index, Locator};
 use super::log::recover::{self, recover};
 use super::log::usage::SegmentUsage;
 use super::log::{self, CommitLog, LogLayout, SEGMENT_BYTES};
+use super::membership::{Members, Membership};
 use super::planted::{self, Planted};
 use super::queue::{Ended, Queue, queue};
 use super::shard::{ShardFiles, shard_name};
 use super::space::Space;
-use super::standing::{Members, Standing};
 use super::state::{CLOSED, DriveState};
 use super::superblock::Superblock;
 use super::{Drive, DriveStatus, DroppedBlob, Error, Heads, Logged, Lsn, OlderVersions, ShardSink};
@@ -58,7 +58,7 @@ struct OpenDrive {
     incarnation: Uuid,
     /// The epoch when it was opened.
     epoch: u64,
-    standing: Mutex<Standing>,
+    standing: Mutex<Membership>,
     files: ShardFiles,
     index: Index,
     /// The index as far as it is in memory.
@@ -382,10 +382,10 @@ impl Drive for LocalDrive {
     fn epoch(&self) -> u64 {
         self.0.epoch
     }
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> Membership {
         self.0.standing.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
-    async fn stand(&self, standing: Standing) -> Result<(), Error> {
+    async fn stand(&self, standing: Membership) -> Result<(), Error> {
         let (answer, stored) = oneshot::channel();
         self.send(CommitMessage::Stand(Box::new(standing.clone()), answer))?;
         stored.await.unwrap_or_else(|_| Err(self.closed()))?;

@@ -13,8 +13,8 @@ use super::compaction::Compaction;
 use super::disk::Disk;
 use super::index::Locator;
 use super::local::{LocalDrive, SharedByDrives};
+use super::membership::Membership;
 use super::shard::shard_name;
-use super::standing::Standing;
 use super::superblock::Superblock;
 use super::{
     Count, Drive, DriveStatus, DroppedBlob, Error, Heads, Logged, Lsn, OlderVersions, OpenError, ShardSink, log,
@@ -168,10 +168,10 @@ impl Drive for MemoryDrive {
     fn epoch(&self) -> u64 {
         self.drive.epoch()
     }
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> Membership {
         self.drive.standing()
     }
-    async fn stand(&self, standing: Standing) -> Result<(), Error> {
+    async fn stand(&self, standing: Membership) -> Result<(), Error> {
         self.reachable()?.stand(standing).await
     }
     async fn call(&self, request: DriveRequest) -> Result<DriveReply, Error> {

@@ -1,7 +1,7 @@
 //! [`DriveSlot`]: the place of a drive in the set. The object layer always talks to the same slots; the drive in a slot
 //! may be lost, replaced and filled again while the store runs. `object/heal.rs` changes it.
+use super::membership::Membership;
 use super::planted::{self, Planted};
-use super::standing::Standing;
 use super::{Count, Drive, DriveStatus, DroppedBlob, Error, Heads, Logged, Lsn, OlderVersions, OpenError, ShardSink};
 use crate::quorum::forget::DeletedVersion;
 use crate::quorum::participant::{DriveReply, DriveRequest, KeyView};
@@ -234,10 +234,10 @@ impl Drive for DriveSlot {
     fn epoch(&self) -> u64 {
         self.writer().map_or(1, |drive| drive.epoch())
     }
-    fn standing(&self) -> Standing {
-        self.writer().map_or_else(|_| Standing::default(), |drive| drive.standing())
+    fn standing(&self) -> Membership {
+        self.writer().map_or_else(|_| Membership::default(), |drive| drive.standing())
     }
-    async fn stand(&self, standing: Standing) -> Result<(), Error> {
+    async fn stand(&self, standing: Membership) -> Result<(), Error> {
         self.writer()?.stand(standing).await
     }
     async fn call(&self, request: DriveRequest) -> Result<DriveReply, Error> {

@@ -4,7 +4,7 @@
 //! when the committer raises the ceiling or the epoch.
 use super::Lsn;
 use super::disk::Disk;
-use super::standing::{FilledLog, LogPlaces, ScrubPlace, Standing};
+use super::membership::{FilledLog, LogPlaces, Membership, ScrubPlace};
 use crate::version::Hlc;
 use crate::wire::{self, Fields};
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
@@ -55,7 +55,7 @@ pub struct Superblock {
     /// The log reached at least this far when the block was written. A log that ends earlier has lost something.
     pub synced: Lsn,
     /// How much of the store it holds.
-    pub standing: Standing,
+    pub standing: Membership,
     /// Segments of its log were freed, or are about to be.
     pub is_compacted: bool,
     /// There is an encrypted version in its log, or there is about to be.
@@ -87,7 +87,7 @@ impl Superblock {
             ceiling,
             generation,
             synced,
-            standing: Standing::default(),
+            standing: Membership::default(),
             is_compacted: false,
             is_encrypted: false,
             has_stand_ins: false,
@@ -107,7 +107,7 @@ impl Superblock {
         f.put(4, &self.slot);
         f.put(5, &self.drives);
         f.put(6, &self.parity);
-        let Standing { joins_above, whole_through, filled, scrub } = &self.standing;
+        let Membership { joins_above, whole_through, filled, scrub } = &self.standing;
         f.put(
             7,
             &match joins_above {
@@ -178,7 +178,7 @@ impl Superblock {
             ceiling: Hlc::from_bits(f.need(9)?),
             generation: f.need(10)?,
             synced: f.take(11)?.unwrap_or(0),
-            standing: Standing {
+            standing: Membership {
                 joins_above: f.take::<u64>(12)?.map(Hlc::from_bits),
                 whole_through: take_places(&mut f, 13)?,
                 filled: match (take_places(&mut f, 17)?, f.take(19)?) {

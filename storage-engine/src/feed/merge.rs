@@ -8,7 +8,7 @@
 use super::FeedEvent;
 use crate::drive::{Logged, Lsn};
 use crate::quorum::participant::{has_no_components, later_components};
-use crate::record::{Coded, Record};
+use crate::record::{EncodedRecord, Record};
 use crate::version::{Hlc, Version, VersionId, merge};
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub struct DriveTail {
 pub struct SettledChange {
     pub event: FeedEvent,
     /// The record that a drive holds of it.
-    pub record: Coded,
+    pub record: EncodedRecord,
     /// Where exactly this state is logged: slot and lsn.
     pub seen: Vec<(usize, Lsn)>,
 }
@@ -62,7 +62,7 @@ pub type Decisions = BTreeMap<(String, VersionId), Option<Record>>;
 /// All log entries of one version.
 struct VersionGroup<'a> {
     /// Slot, lsn and record.
-    shown: Vec<(usize, Lsn, &'a Coded)>,
+    shown: Vec<(usize, Lsn, &'a EncodedRecord)>,
     /// Lowest position among the entries of any drive: what was logged first is shown first.
     rank: usize,
 }
@@ -150,19 +150,19 @@ impl VersionGroup<'_> {
     }
 
     /// Whether a write quorum is known to hold the birth, if there is one, and all that joined it.
-    fn is_flagged(&self, record: &Coded) -> bool {
+    fn is_flagged(&self, record: &EncodedRecord) -> bool {
         let is_born = record.version.birth.is_some();
         if is_born && !record.acked {
             return false;
         }
         let rest = later_components(&record.version);
-        let settled = |r: &Coded| r.settled && later_components(&r.version) == rest;
+        let settled = |r: &EncodedRecord| r.settled && later_components(&r.version) == rest;
         record.id().is_null() || has_no_components(&rest) || self.shown.iter().any(|(_, _, r)| settled(r))
     }
 
     /// The newest attempt, joined from all drives. Purges and guards count for every attempt of their version; other
     /// components may belong to an attempt that was aborted.
-    fn newest(&self) -> Coded {
+    fn newest(&self) -> EncodedRecord {
         // Of equal ballots the flagged one, so that the others usually add nothing.
         let shown = self.shown.iter().map(|(_, _, r)| *r);
         let newest = shown.clone().max_by_key(|r| (r.ballot, r.acked)).expect("a group has an entry");
@@ -180,7 +180,7 @@ impl VersionGroup<'_> {
         joined
     }
 
-    fn event(&self, record: Coded) -> SettledChange {
+    fn event(&self, record: EncodedRecord) -> SettledChange {
         let same = self.shown.iter().filter(|(_, _, r)| alike(r, &record));
         let seen = same.map(|(slot, lsn, _)| (*slot, *lsn)).collect();
         // Drives may have got the change at different times; lag is counted from the first.
@@ -191,7 +191,7 @@ impl VersionGroup<'_> {
 }
 
 /// Whether two drives hold the same state; usually they share one record in memory.
-fn alike(a: &Coded, b: &Coded) -> bool {
+fn alike(a: &EncodedRecord, b: &EncodedRecord) -> bool {
     a.is_shared_with(b) || a.version == b.version
 }
 

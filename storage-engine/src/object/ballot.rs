@@ -16,7 +16,7 @@ use crate::entropy;
 use crate::quorum::participant::{DriveOp, DriveReply, DriveRequest, DriveVerdict, KeyView};
 use crate::quorum::reader::{AttemptFate, ReadScope};
 use crate::quorum::writer::{Tally, TallyState};
-use crate::record::{BucketId, Coded, Record};
+use crate::record::{BucketId, EncodedRecord, Record};
 use crate::trace::{self, TracedWork};
 use crate::version::{Ballot, Hlc, Order, Version, VersionId};
 use futures::future::{BoxFuture, try_join_all};
@@ -132,7 +132,7 @@ impl Inner {
             record.default_encryption = draft.data.default_encryption.clone();
             record.pending_since = self.clock.now_millis();
             record.traceparent = draft.traceparent.clone();
-            let record = Coded::from(record);
+            let record = EncodedRecord::from(record);
             match self.accept(&record, &draft.data, work, epoch).await? {
                 None => return Ok(Record { acked: true, ..(*record).clone() }),
                 Some(max) => floor = max.max(ballot),
@@ -150,7 +150,7 @@ impl Inner {
     /// the attempt. It gets the record, marked as missing its shard, once that is committed.
     async fn accept(
         &self,
-        record: &Coded,
+        record: &EncodedRecord,
         data: &BlobSet,
         work: Option<&dyn TracedWork>,
         epoch: u64,
@@ -183,7 +183,7 @@ impl Inner {
 
     /// An attempt that was committed as by a reader went to some drives without their small shards. Only its writer has
     /// those, and must not ack before a write quorum has them.
-    async fn deliver_shards(&self, record: &Coded, data: &BlobSet) -> Result<(), Error> {
+    async fn deliver_shards(&self, record: &EncodedRecord, data: &BlobSet) -> Result<(), Error> {
         if data.shards.iter().all(Vec::is_empty) {
             return Ok(());
         }
@@ -301,7 +301,7 @@ impl Inner {
 
     /// After the ack: slow drives finish, all drives get the flag, and a drive that refused the record because of a
     /// concurrent write gets it by insert, which needs no promise (rule 8).
-    fn finish_in_background(&self, asked: Fanout, record: &Coded, data: &BlobSet, watch: WriteWatch) {
+    fn finish_in_background(&self, asked: Fanout, record: &EncodedRecord, data: &BlobSet, watch: WriteWatch) {
         let acks =
             self.ask_all(record.bucket, record.key(), |_| DriveOp::Ack { version: record.id(), ballot: record.ballot });
         let (drives, epoch, metrics, record) =
@@ -380,7 +380,7 @@ async fn insert_where_refused(
     drives: &[Arc<dyn Drive>],
     epoch: u64,
     tally: &Tally,
-    record: &Coded,
+    record: &EncodedRecord,
     data: &BlobSet,
 ) -> u64 {
     let mut inserted = 0;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// Longest fence; no drill takes longer.
 pub const FENCE_MAX: Duration = Duration::from_secs(3600);
 /// How long to wait for writes that began before the fence.
-const PATIENCE: Duration = Duration::from_secs(8);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
 /// How often to check whether they have ended.
 const POLL: Duration = Duration::from_millis(5);
 /// Buckets remembered before those without writes under way are forgotten.
@@ -84,7 +84,7 @@ impl Fences {
                 sleep(POLL).await;
             }
         };
-        timeout(PATIENCE, ended).await.is_ok()
+        timeout(DRAIN_TIMEOUT, ended).await.is_ok()
     }
 
     /// Whether a request is turned away, and by which drill; `None`: it may pass.

@@ -3,14 +3,14 @@
 //! A read right after a write finds the record without its flag. It would count the holders on all drives and send the flag
 //! a second time. Here it learns what the flag will say.
 use crate::quorum::participant::KeyView;
-use crate::record::Coded;
+use crate::record::EncodedRecord;
 use crate::version::Ballot;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The records by ballot, as a process never uses one twice; cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct PendingFlags(Arc<Mutex<BTreeMap<Ballot, Coded>>>);
+pub(super) struct PendingFlags(Arc<Mutex<BTreeMap<Ballot, EncodedRecord>>>);
 
 /// Keeps one attempt known while it exists.
 pub(super) struct PendingFlag {
@@ -19,12 +19,12 @@ pub(super) struct PendingFlag {
 }
 
 impl PendingFlags {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Ballot, Coded>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Ballot, EncodedRecord>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A write quorum holds this record.
-    pub(super) fn add(&self, record: &Coded) -> PendingFlag {
+    pub(super) fn add(&self, record: &EncodedRecord) -> PendingFlag {
         self.lock().insert(record.ballot, record.clone());
         PendingFlag { all: self.clone(), ballot: record.ballot }
     }
@@ -52,7 +52,7 @@ mod tests {
     use crate::record::{BucketId, Record};
     use crate::version::{Version, VersionId};
 
-    fn attempt(key: &str, millis: u64) -> Coded {
+    fn attempt(key: &str, millis: u64) -> EncodedRecord {
         Record::new(BucketId::SYSTEM, Version::blank(key, VersionId::NULL), Ballot::from_millis(millis)).into()
     }
 

@@ -5,7 +5,7 @@
 use super::blob::read_parts;
 use super::tier::ColdId;
 use super::{Body, Bucket, ColdCopy, Error, Objects, ReadRange, RemoteVersion, Versioning, packed};
-use crate::record::{Coded, Record};
+use crate::record::{EncodedRecord, Record};
 use crate::seal::CustomerKey;
 use crate::version::{Encryption, EncryptionMethod, Version, VersionId, VersionKind};
 use futures::future::ready;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 pub struct OpenedVersion {
     pub is_latest: bool,
     pub versioned: bool,
-    pub(crate) record: Coded,
+    pub(crate) record: EncodedRecord,
     pub(crate) objects: Objects,
     /// The key of the client that reads it, for bytes that only this key opens.
     pub customer_key: Option<CustomerKey>,
@@ -114,7 +114,7 @@ impl Objects {
         self.0.neighbour.get().is_some_and(|neighbour| neighbour.is_incomplete())
     }
 
-    async fn opened(&self, bucket: &Bucket, record: Coded, is_latest: bool) -> Result<OpenedVersion, Error> {
+    async fn opened(&self, bucket: &Bucket, record: EncodedRecord, is_latest: bool) -> Result<OpenedVersion, Error> {
         let cold = match bucket.uses_tiers {
             true => Box::pin(self.0.cold_copy(ColdId::of(&record))).await?.map(Arc::new),
             false => None,

@@ -15,7 +15,7 @@ use super::{Error, Inner, Objects};
 use crate::drive::planted::{self, Planted};
 use crate::drive::slot::{JoinPlan, Occupant};
 use crate::drive::{
-    Drive, DriveSlot, DriveSource, FilledLog, Healing, HealingStage, LogPlaces, Lsn, OpenError, Standing,
+    Drive, DriveSlot, DriveSource, FilledLog, Healing, HealingStage, LogPlaces, Lsn, Membership, OpenError,
 };
 use crate::entropy;
 use crate::feed::cursor::Position;
@@ -282,7 +282,7 @@ impl Healer {
         let seconds_left = (part > 0.0).then(|| begun.elapsed().mul_f64((1.0 - part) / part).as_secs());
         for Target { drive, .. } in targets {
             if let Some(places) = &places {
-                let standing = Standing { whole_through: Some(places.clone()), ..drive.standing() };
+                let standing = Membership { whole_through: Some(places.clone()), ..drive.standing() };
                 // If it fails, the drive is offline, and filled from an earlier place when it is back.
                 drop(drive.stand(standing).await);
             }
@@ -301,7 +301,7 @@ impl Healer {
         // Its own end first: whatever is in its log is in those of the others by then, or follows there.
         let head: Lsn = *drive.head().borrow();
         let filled = Some(FilledLog { head, others: self.places_of(&self.inner().heads()) });
-        let standing = Standing { joins_above: None, filled, ..drive.standing() };
+        let standing = Membership { joins_above: None, filled, ..drive.standing() };
         match drive.stand(standing).await {
             Ok(()) => {
                 slot.occupy(Occupant::Voting { drive: drive.clone(), healing: Some(Healing::default()) });
@@ -333,7 +333,7 @@ impl Healer {
             return tracing::debug!(%err, "Drive catch-up failed and will be retried.");
         }
         for target in targets.iter().filter(|target| target.has_all()) {
-            let standing = Standing { whole_through: Some(mark.clone()), ..target.drive.standing() };
+            let standing = Membership { whole_through: Some(mark.clone()), ..target.drive.standing() };
             if target.drive.stand(standing).await.is_ok() {
                 self.slots[target.drive.slot()].set_whole(&target.drive, target.missed);
             }
@@ -345,7 +345,7 @@ impl Healer {
         for drive in self.voters().into_iter().filter(|drive| self.slots[drive.slot()].lagging().is_none()) {
             let standing = drive.standing();
             if standing.whole_through.as_ref() != Some(mark) {
-                drop(drive.stand(Standing { whole_through: Some(mark.clone()), ..standing }).await);
+                drop(drive.stand(Membership { whole_through: Some(mark.clone()), ..standing }).await);
             }
         }
     }

@@ -6,10 +6,10 @@ use super::collect::Leftover;
 use super::delivery::DeliveryCache;
 use super::flags::PendingFlags;
 use super::heal::Misses;
+use super::last_errors::LastErrors;
 use super::lifecycle::KnownLifecycles;
 use super::pins::Pins;
 use super::tier::Tiers;
-use super::troubles::Troubles;
 use super::turns::Turns;
 use super::{Fences, Neighbour};
 use crate::clock::{Clock, ClockDoubt, HlcClock};
@@ -77,7 +77,7 @@ pub(crate) struct Inner {
     /// Where the bytes of old versions may go.
     pub(crate) tiers: Tiers,
     /// Why inventories cannot be written.
-    pub(crate) inventory_troubles: Troubles,
+    pub(crate) inventory_troubles: LastErrors,
     /// Bounds the bytes kept for slow drives, in KiB.
     stragglers: Arc<Semaphore>,
     fences: Arc<Fences>,
@@ -131,7 +131,7 @@ impl Objects {
             deliveries: DeliveryCache::default(),
             keys: Keyring::default(),
             tiers: Tiers::default(),
-            inventory_troubles: Troubles::default(),
+            inventory_troubles: LastErrors::default(),
             stragglers: Arc::new(Semaphore::new(STRAGGLERS_KIB)),
             fences: Arc::default(),
             accounts_trouble: Mutex::default(),

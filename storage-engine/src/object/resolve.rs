@@ -12,7 +12,7 @@ use crate::quorum::reader::{
     AttemptFate, AttemptResolver, Challenge, KeyReader, LossVerdict, ReadScope, ReadStep, agreed,
 };
 use crate::quorum::writer::TallyState;
-use crate::record::{BucketId, Coded, Record};
+use crate::record::{BucketId, EncodedRecord, Record};
 use crate::version::VersionId;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ const ROUNDS_MAX: usize = 32;
 
 /// How long a young undecided attempt is only watched before it is forced: its writer is most likely alive and about
 /// to finish, and a fence would make it start again.
-const PATIENCE_MILLIS: u64 = 100;
+const WRITER_TIMEOUT_MILLIS: u64 = 100;
 
 /// The newest version that S3 may show, delete markers included.
 pub(crate) fn newest(records: &[Record]) -> Option<&Record> {
@@ -49,14 +49,14 @@ impl Inner {
     /// # Errors
     /// [`Error::Unavailable`]: fewer than R drives answered, or an attempt cannot be decided now.
     pub(crate) async fn read_key(&self, bucket: BucketId, key: &str) -> Result<Vec<Record>, Error> {
-        Ok(self.read_for(ReadScope::All, bucket, key).await?.into_iter().map(Coded::into_record).collect())
+        Ok(self.read_for(ReadScope::All, bucket, key).await?.into_iter().map(EncodedRecord::into_record).collect())
     }
 
     /// The newest version that S3 may show, delete markers included; `None`: there is none.
     ///
     /// # Errors
     /// As [`Inner::read_key`], but older attempts that cannot be decided do not matter.
-    pub(crate) async fn read_latest(&self, bucket: BucketId, key: &str) -> Result<Option<Coded>, Error> {
+    pub(crate) async fn read_latest(&self, bucket: BucketId, key: &str) -> Result<Option<EncodedRecord>, Error> {
         let records = self.read_for(ReadScope::Latest, bucket, key).await?;
         Ok(records.into_iter().find(|r| r.version.is_live()))
     }
@@ -70,7 +70,7 @@ impl Inner {
         bucket: BucketId,
         key: &str,
         id: VersionId,
-    ) -> Result<Option<(Coded, bool)>, Error> {
+    ) -> Result<Option<(EncodedRecord, bool)>, Error> {
         let records = self.read_for(ReadScope::Version(id), bucket, key).await?;
         let latest = records.iter().find(|r| r.version.is_live()).is_some_and(|r| r.id() == id);
         Ok(records.into_iter().find(|r| r.id() == id).map(|r| (r, latest)))
@@ -101,7 +101,7 @@ impl Inner {
         Ok(records.into_iter().find(|record| record.id() == id))
     }
 
-    async fn read_for(&self, scope: ReadScope, bucket: BucketId, key: &str) -> Result<Vec<Coded>, Error> {
+    async fn read_for(&self, scope: ReadScope, bucket: BucketId, key: &str) -> Result<Vec<EncodedRecord>, Error> {
         // The store reads its own documents without any client, too.
         self.requests.fetch_add(u64::from(bucket != BucketId::SYSTEM), Ordering::Relaxed);
         let extent = match scope {
@@ -116,7 +116,7 @@ impl Inner {
             return Ok(records.to_vec());
         }
         let records = Box::pin(self.decide_first_views(scope, bucket, key, views)).await?;
-        Ok(records.into_iter().map(Coded::from).collect())
+        Ok(records.into_iter().map(EncodedRecord::from).collect())
     }
 
     async fn decide_first_views(
@@ -267,8 +267,8 @@ impl Inner {
             if let Some(fate) = resolver.fate() {
                 return self.conclude(record, fate).await;
             }
-            if self.clock.now_millis().saturating_sub(record.ballot.millis()) > PATIENCE_MILLIS
-                || pause > PATIENCE_MILLIS
+            if self.clock.now_millis().saturating_sub(record.ballot.millis()) > WRITER_TIMEOUT_MILLIS
+                || pause > WRITER_TIMEOUT_MILLIS
             {
                 return self.force_decision(resolver, record, answered).await;
             }
@@ -307,7 +307,7 @@ impl Inner {
         if !record.blobs.is_empty() {
             forward.missing |= u32::try_from(all_slots & !resolver.holders_with_shard()).unwrap_or(u32::MAX);
         }
-        let forward = Coded::from(forward);
+        let forward = EncodedRecord::from(forward);
         let (holders, without_shard) = (resolver.holders(), u64::from(forward.missing));
         let watch = (ask == Challenge::Forward).then(|| self.misses.watch());
         let mut asked = self.ask_some(
@@ -339,7 +339,7 @@ impl Inner {
     }
 
     /// Rule 24: commits an attempt that may have been acked by drives which were replaced since.
-    async fn adopt(&self, record: &Record, decided: Coded) -> Result<AttemptFate, Error> {
+    async fn adopt(&self, record: &Record, decided: EncodedRecord) -> Result<AttemptFate, Error> {
         let views = self.all_views(record.bucket, record.key(), &Extent::All).await?;
         // Conditional writes that were made only because this attempt was not there.
         let rivals = views.iter().flat_map(|view| &view.records).filter(|rival| {

@@ -14,7 +14,7 @@ pub(crate) use copy::ColdId;
 pub use copy::{ColdCopy, Restore};
 pub use keeper::TierKeeper;
 
-use super::troubles::Troubles;
+use super::last_errors::LastErrors;
 use super::{Error, Objects};
 use crate::lifecycle::Lifecycle;
 use async_trait::async_trait;
@@ -39,7 +39,7 @@ pub trait Tier: Send + Sync + 'static {
 pub(crate) struct Tiers {
     by_class: OnceLock<BTreeMap<String, Arc<dyn Tier>>>,
     restores: restore::RestoreQueue,
-    pub(crate) troubles: Troubles,
+    pub(crate) troubles: LastErrors,
 }
 
 impl Tiers {

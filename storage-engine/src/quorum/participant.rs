@@ -1,5 +1,5 @@
 //! What one drive decides alone: commit protocol, rules 1 to 9. Pure.
-use crate::record::{BucketId, Coded, Record};
+use crate::record::{BucketId, EncodedRecord, Record};
 use crate::version::{Ballot, Guards, Order, Purges, Stamp, Version, VersionId, merge};
 use bytes::Bytes;
 use std::cmp::Ordering;
@@ -23,14 +23,14 @@ pub struct DriveRequest {
 #[derive(Clone, Debug)]
 pub enum DriveOp {
     /// Rule 3: store this attempt. `shards` are this drive's small shards, by blob.
-    Accept { record: Coded, shards: Vec<(Uuid, Bytes)> },
+    Accept { record: EncodedRecord, shards: Vec<(Uuid, Bytes)> },
     /// Rule 4: promise to refuse lower ballots, and return what is held; of a key with many versions the newest one, the
     /// null version and this one.
     Prepare { ballot: Ballot, version: VersionId },
     /// Rule 5: promise to refuse this attempt, unless it is held already.
     Fence { version: VersionId, ballot: Ballot },
     /// Rule 5: like accept, but a refusal counts as a denial.
-    Forward { record: Coded, shards: Vec<(Uuid, Bytes)> },
+    Forward { record: EncodedRecord, shards: Vec<(Uuid, Bytes)> },
     /// Rule 6: this attempt shall never count.
     Abort { version: VersionId, ballot: Ballot },
     /// Rule 7, for every later component: join this state (a purge, tags, guards) into the version, whether it is held
@@ -42,7 +42,7 @@ pub enum DriveOp {
     Ack { version: VersionId, ballot: Ballot },
     /// Rule 8: store a record that is decided; promises do not matter. A record that is held gets what it lacks:
     /// components, and shards that were missing.
-    Insert { record: Coded, shards: Vec<(Uuid, Bytes)> },
+    Insert { record: EncodedRecord, shards: Vec<(Uuid, Bytes)> },
     /// Say that you are there.
     Read,
 }
@@ -107,7 +107,7 @@ pub enum DriveVerdict {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct KeyView {
     /// Attempts, one per (version id, ballot). A version known only by later components has ballot zero.
-    pub records: Vec<Coded>,
+    pub records: Vec<EncodedRecord>,
     /// Attempts that never count.
     pub aborts: Vec<(VersionId, Ballot)>,
     /// Attempts at or below this ballot may have been deleted.
@@ -156,14 +156,14 @@ pub struct Decision {
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Store this attempt, with this drive's small shards.
-    Put { record: Coded, shards: Vec<(Uuid, Bytes)> },
+    Put { record: EncodedRecord, shards: Vec<(Uuid, Bytes)> },
     /// The attempt never counts.
     Abort { version: VersionId, ballot: Ballot },
     /// The attempt is known to be held by a write quorum.
     Ack { version: VersionId, ballot: Ballot },
     /// Join these components (a record with ballot zero and no birth) into every record of the version. If it is
     /// flagged `settled`, they are held already, and a write quorum holds them too.
-    Join { record: Coded },
+    Join { record: EncodedRecord },
     /// All that is held of one version, logged again with these small shards. Earlier entries about it are not needed.
     Restate { state: VersionState, shards: Vec<(Uuid, Bytes)> },
 }
@@ -185,7 +185,7 @@ impl Effect {
         }
     }
     /// Whether it brings a record of this kind.
-    pub fn brings(&self, is_of_kind: fn(&Coded) -> bool) -> bool {
+    pub fn brings(&self, is_of_kind: fn(&EncodedRecord) -> bool) -> bool {
         match self {
             Effect::Put { record, .. } | Effect::Join { record } => is_of_kind(record),
             Effect::Restate { state, .. } => state.records.iter().any(|(record, _)| is_of_kind(record)),
@@ -199,7 +199,7 @@ impl Effect {
 pub struct VersionState {
     pub id: VersionId,
     /// Its records as they came, and whether each is flagged acked since.
-    pub records: Vec<(Coded, bool)>,
+    pub records: Vec<(EncodedRecord, bool)>,
     /// Its attempts that never count.
     pub aborts: Vec<Ballot>,
     /// Its place in the drive's feed; `None`: it has none.
@@ -259,7 +259,7 @@ pub fn decide(view: &KeyView, context: &DriveContext, request: &DriveRequest) ->
 }
 
 /// Rule 3.
-fn accept(view: &KeyView, context: &DriveContext, record: &Coded, shards: &[(Uuid, Bytes)]) -> Decision {
+fn accept(view: &KeyView, context: &DriveContext, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> Decision {
     let (id, ballot) = (record.id(), record.ballot);
     if view.aborted(id, ballot) {
         return Decision::answer(DriveVerdict::Aborted);
@@ -357,7 +357,7 @@ fn settle(view: &KeyView, bucket: BucketId, version: &Version) -> Decision {
 }
 
 /// Rule 8: a decided record needs no promise. A held record gets what it lacks: the flag, components, shards.
-fn insert(view: &KeyView, record: &Coded, shards: &[(Uuid, Bytes)]) -> Decision {
+fn insert(view: &KeyView, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> Decision {
     let (id, ballot) = (record.id(), record.ballot);
     if view.tombstoned_with(id, &record.version.guards()) && record.version.purges.is_empty() {
         return Decision::answer(DriveVerdict::Tombstoned);
@@ -382,7 +382,7 @@ fn insert(view: &KeyView, record: &Coded, shards: &[(Uuid, Bytes)]) -> Decision 
 }
 
 /// Gives a held record the shards and components that it lacks. `None`: it lacks none of these.
-fn complete(view: &KeyView, held: &Record, record: &Coded, shards: &[(Uuid, Bytes)]) -> Option<Decision> {
+fn complete(view: &KeyView, held: &Record, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> Option<Decision> {
     let has_more =
         held.missing & !record.missing != 0 || merge::join(&mut held.version.clone(), &record.version).changed;
     has_more.then(|| {
@@ -393,7 +393,7 @@ fn complete(view: &KeyView, held: &Record, record: &Coded, shards: &[(Uuid, Byte
 }
 
 /// Stores a record, joined with every later component the drive has of its version, unless a guard forbids it.
-fn put(view: &KeyView, record: &Coded, shards: &[(Uuid, Bytes)]) -> Decision {
+fn put(view: &KeyView, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> Decision {
     let record = joined(view, record);
     if view.forbids(&record) {
         return Decision::answer(DriveVerdict::Guarded);
@@ -401,14 +401,14 @@ fn put(view: &KeyView, record: &Coded, shards: &[(Uuid, Bytes)]) -> Decision {
     Decision::change(Effect::Put { record, shards: shards.to_vec() })
 }
 
-fn joined(view: &KeyView, record: &Coded) -> Coded {
+fn joined(view: &KeyView, record: &EncodedRecord) -> EncodedRecord {
     let id = record.id();
     // The sender's flag says nothing about the components that are joined here.
     let mut joined = record.settled.then(|| Record { settled: false, ..(**record).clone() });
     for held in view.records.iter().filter(|r| r.id() == id && !id.is_null()) {
         merge::join(&mut joined.get_or_insert_with(|| (**record).clone()).version, &later_components(&held.version));
     }
-    joined.map_or_else(|| record.clone(), Coded::from)
+    joined.map_or_else(|| record.clone(), EncodedRecord::from)
 }
 
 /// The lowest ballot the drive accepts for this key. Aborted attempts count too: a STALE that was answered because of
@@ -469,7 +469,7 @@ impl KeyView {
     }
     /// The newest version that is not deleted for good.
     pub fn newest(&self) -> Option<(&Order, VersionId)> {
-        let is_object = |r: &&Coded| !r.id().is_null() || r.version.is_live();
+        let is_object = |r: &&EncodedRecord| !r.id().is_null() || r.version.is_live();
         let records = self.records.iter().filter(is_object);
         let mut born: Vec<(&Order, VersionId)> =
             records.filter_map(|r| Some((&r.version.birth.as_ref()?.order, r.id()))).collect();
@@ -536,7 +536,8 @@ impl KeyView {
     /// Whether a committed null version above this null version is held (rule 17): nobody will ever ask for it.
     fn hides(&self, record: &Record) -> bool {
         let order = |r: &Record| r.version.birth.as_ref().map(|b| b.order.clone());
-        let is_above = |r: &&Coded| r.id().is_null() && r.acked && r.ballot > record.ballot && order(r) > order(record);
+        let is_above =
+            |r: &&EncodedRecord| r.id().is_null() && r.acked && r.ballot > record.ballot && order(r) > order(record);
         record.id().is_null() && self.records.iter().any(|r| is_above(&r))
     }
 
@@ -544,12 +545,13 @@ impl KeyView {
     /// or, for the null version, by a newer null while the guards are in force and no displaced copy has them.
     fn forbids(&self, record: &Record) -> bool {
         let order = |r: &Record| r.version.birth.as_ref().map(|b| b.order.clone());
-        let binding = |held: &&Coded| held.id() == record.id() && held.acked && !held.version.guards().is_empty();
+        let binding =
+            |held: &&EncodedRecord| held.id() == record.id() && held.acked && !held.version.guards().is_empty();
         self.records.iter().filter(binding).any(|held| {
             // Guards that a later write of the same version set or lifted count too; that write may still get its
             // flag.
             let mut guards = Guards::default();
-            let same = |r: &&Coded| r.id() == held.id() && order(r) == order(held);
+            let same = |r: &&EncodedRecord| r.id() == held.id() && order(r) == order(held);
             self.records.iter().filter(same).for_each(|r| guards.join(&r.version.guards()));
             match order(record).cmp(&order(held)) {
                 Ordering::Less => false,
@@ -620,7 +622,8 @@ impl KeyView {
             Effect::Restate { state, .. } => {
                 self.records.retain(|r| r.id() != state.id);
                 self.aborts.retain(|(id, _)| *id != state.id);
-                let flag = |(record, acked): &(Coded, bool)| if *acked { record.flagged() } else { record.clone() };
+                let flag =
+                    |(record, acked): &(EncodedRecord, bool)| if *acked { record.flagged() } else { record.clone() };
                 self.records.extend(state.records.iter().map(flag));
                 self.aborts.extend(state.aborts.iter().map(|ballot| (state.id, *ballot)));
             }

@@ -4,7 +4,7 @@
 //! attempt, or answer. An [`AttemptResolver`] decides one attempt. `object/resolve.rs` drives both with real drives.
 use super::Quorum;
 use super::participant::{DriveReply, DriveVerdict, KeyView, has_no_components, later_components};
-use crate::record::{Coded, Record};
+use crate::record::{EncodedRecord, Record};
 use crate::version::{Ballot, Order, Version, VersionId, merge};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -169,8 +169,8 @@ impl KeyReader {
     }
 
     /// Attempts that are not aborted, greatest (order, ballot) first, one record each.
-    fn candidates(&self) -> BTreeMap<(Reverse<Order>, Reverse<Ballot>), &Coded> {
-        let mut found: BTreeMap<_, &Coded> = BTreeMap::new();
+    fn candidates(&self) -> BTreeMap<(Reverse<Order>, Reverse<Ballot>), &EncodedRecord> {
+        let mut found: BTreeMap<_, &EncodedRecord> = BTreeMap::new();
         for record in self.views.iter().flat_map(|v| &v.records) {
             let attempt = (record.id(), record.ballot);
             let dead = self.fates.get(&attempt) == Some(&AttemptFate::Aborted)
@@ -202,7 +202,7 @@ impl KeyReader {
 
 /// The answer to a read that has nothing to decide, which is the usual case: every reply is empty, or has the same
 /// decided record and nothing else.
-pub fn agreed<'a>(views: impl IntoIterator<Item = &'a KeyView>) -> Option<&'a [Coded]> {
+pub fn agreed<'a>(views: impl IntoIterator<Item = &'a KeyView>) -> Option<&'a [EncodedRecord]> {
     let mut views = views.into_iter().peekable();
     let first: &KeyView = views.peek().copied()?;
     let records = &first.records[..];
@@ -306,7 +306,7 @@ impl AttemptResolver {
     /// Whether the drive holds a committed null version above this null attempt.
     fn is_hidden(&self, view: &KeyView) -> bool {
         let Some(mine) = &self.null_order else { return false };
-        let above = |r: &&Coded| r.version.birth.as_ref().is_some_and(|b| b.order > *mine);
+        let above = |r: &&EncodedRecord| r.version.birth.as_ref().is_some_and(|b| b.order > *mine);
         view.records.iter().filter(|r| r.id().is_null() && r.acked).any(|r| above(&r))
     }
 

@@ -3,7 +3,7 @@
 //! All drives hold the same bytes of a record, so a read quorum and the feed read each record many times. Equal bytes
 //! are decoded once and share the result. The cache is keyed by the bytes and not by drive, so it can never show a
 //! state that a drive does not hold.
-use super::{Coded, Record};
+use super::{EncodedRecord, Record};
 use crate::wire;
 use bytes::Bytes;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,20 +22,20 @@ pub struct Recent(Arc<[Mutex<Option<Decoded>>]>);
 /// A record, and the bytes that it came from.
 #[derive(Clone)]
 pub struct Decoded {
-    pub record: Coded,
+    pub record: EncodedRecord,
     pub bytes: Bytes,
     /// The record was flagged acked after it was decoded.
     is_flagged: bool,
 }
 
 impl Decoded {
-    /// Decodes a record, and flags it if it is `acked`. That spares the copy which [`Coded::flagged`] makes.
+    /// Decodes a record, and flags it if it is `acked`. That spares the copy which [`EncodedRecord::flagged`] makes.
     ///
     /// # Errors
     /// [`wire::Error`] when the bytes are no record.
     pub fn new(bytes: &[u8], acked: bool) -> Result<Decoded, wire::Error> {
         if !acked {
-            let record = Coded::from_bytes(bytes)?;
+            let record = EncodedRecord::from_bytes(bytes)?;
             return Ok(Decoded { bytes: record.bytes().clone(), record, is_flagged: false });
         }
         let mut record = Record::from_bytes(bytes)?;

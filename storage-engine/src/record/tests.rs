@@ -191,18 +191,18 @@ fn parity_follows_the_data_round_the_drives() {
 
 #[test]
 fn a_record_is_short_exactly_if_nothing_of_it_is_lost() {
-    assert!(Coded::from(usual()).bytes().len() <= 112, "{} as fields", usual().to_bytes().len());
+    assert!(EncodedRecord::from(usual()).bytes().len() <= 112, "{} as fields", usual().to_bytes().len());
     for chosen in 0..1 << SAID.len() {
         let mut record = usual();
         SAID.iter().enumerate().filter(|(n, _)| chosen >> n & 1 == 1).for_each(|(_, change)| change(&mut record));
         let mut other = record.clone();
         UNSAID[chosen % UNSAID.len()](&mut other);
         for (record, is_short) in [(record, true), (other, false)] {
-            let coded = Coded::from(record.clone());
+            let coded = EncodedRecord::from(record.clone());
             assert_eq!((coded.has_short_form(), Record::from_bytes(coded.bytes())), (is_short, Ok(record)));
         }
     }
-    let bytes = Coded::from(usual()).bytes().clone();
+    let bytes = EncodedRecord::from(usual()).bytes().clone();
     assert!((0..bytes.len()).all(|cut| Record::from_bytes(&bytes[..cut]).is_err()));
     assert!(Record::from_bytes(&[&bytes[..], &[0]].concat()).is_err());
 }

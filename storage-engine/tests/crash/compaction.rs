@@ -108,7 +108,7 @@ async fn compaction_keeps_the_feed_and_syncs_the_acks_that_it_relies_on() {
         let (drive, mut compactions) = (with_small_segments(), 0);
         for n in 1..60 {
             let (key, number) = if is_versioned { ((n / 3).to_string(), n.into()) } else { ("k".into(), 0) };
-            let record = Coded::from(Record::new(BUCKET, version(&key, number, at(n)), at(n)));
+            let record = EncodedRecord::from(Record::new(BUCKET, version(&key, number, at(n)), at(n)));
             let ack = DriveOp::Ack { version: record.id(), ballot: record.ballot };
             ask(&drive, &key, DriveOp::Accept { record, shards: Vec::new() }).await.unwrap();
             ask(&drive, &key, ack).await.unwrap();

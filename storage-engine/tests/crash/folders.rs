@@ -102,7 +102,7 @@ fn bytes_in(dir: &Path) -> u64 {
     entries.map(|e| if e.path().is_dir() { bytes_in(&e.path()) } else { e.metadata().unwrap().len() }).sum()
 }
 
-type Shown = (Vec<(String, KeyView)>, Vec<(u64, Coded)>);
+type Shown = (Vec<(String, KeyView)>, Vec<(u64, EncodedRecord)>);
 
 async fn shown(drive: &Arc<dyn Drive>) -> Shown {
     let feed = drive.tail(BUCKET, 0, 1_000).await.unwrap();

@@ -20,7 +20,7 @@ use storage_engine::drive::superblock::Superblock;
 use storage_engine::drive::{Drive, DroppedBlob, Error, Heads, Logged, OpenError, open_store};
 use storage_engine::quorum::forget::DeletedVersion;
 use storage_engine::quorum::participant::{DriveOp, DriveRequest, DriveVerdict, Effect, KeyView, VersionState};
-use storage_engine::record::{Blob, BucketId, Coded, Record};
+use storage_engine::record::{Blob, BucketId, EncodedRecord, Record};
 use storage_engine::version::{Ballot, Birth, Hlc, Order, Origin, Part, Stamp, Tags, Version, VersionId, VersionKind};
 use storage_engine::wire::Fields;
 use uuid::Uuid;

@@ -15,7 +15,7 @@ const RUNS: u64 = 20_000;
 /// Longest changed input: what grows faster than its input shows below that.
 const INPUT_BYTES_MAX: usize = 64 << 10;
 /// How long one input may take, on a busy machine too.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Inputs with an answer of their own that are kept.
 const KEPT_MAX: usize = 2_000;
 /// What readers treat in a way of its own.
@@ -87,7 +87,7 @@ fn files(folder: &Path) -> Vec<Vec<u8>> {
 fn answer<A: Hash>(folder: &Path, input: &[u8], read: &impl Fn(&[u8]) -> A) -> u64 {
     let (began, mut hasher) = (Instant::now(), DefaultHasher::new());
     let broken = match catch_unwind(AssertUnwindSafe(|| read(input).hash(&mut hasher))) {
-        Ok(()) if began.elapsed() < PATIENCE => return hasher.finish(),
+        Ok(()) if began.elapsed() < TIMEOUT => return hasher.finish(),
         Ok(()) => Box::new(format!("{} bytes took {:?}", input.len(), began.elapsed())),
         Err(panic) => panic,
     };

@@ -8,7 +8,7 @@ use super::table::RowChanges;
 use crate::drive::Lsn;
 use crate::drive::log::segment::LogEntry;
 use crate::quorum::participant::{Effect, KeyView, RestOfKey, VersionState};
-use crate::record::{Coded, Decoded, Recent, Record};
+use crate::record::{Decoded, EncodedRecord, Recent, Record};
 use crate::version::{Ballot, Hlc, VersionId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -138,7 +138,7 @@ impl IndexedKey {
     pub fn gather(versions: Vec<VersionState>) -> IndexedKey {
         let mut held = IndexedKey { is_spread: true, ..IndexedKey::default() };
         for VersionState { id, records, aborts, place } in versions {
-            let flag = |(record, acked): (Coded, bool)| if acked { record.flagged() } else { record };
+            let flag = |(record, acked): (EncodedRecord, bool)| if acked { record.flagged() } else { record };
             held.view.records.extend(records.into_iter().map(flag));
             held.view.aborts.extend(aborts.into_iter().map(|ballot| (id, ballot)));
             held.feed.extend(place.map(|lsn| (id, lsn)));
@@ -179,7 +179,7 @@ pub fn read_versions<'a>(
 }
 
 /// The records that an entry brings, without flags that were set later.
-pub(super) fn as_they_came(effect: &Effect) -> impl Iterator<Item = &Coded> {
+pub(super) fn as_they_came(effect: &Effect) -> impl Iterator<Item = &EncodedRecord> {
     let (put, restated) = match effect {
         Effect::Put { record, .. } => (Some(record), &[][..]),
         Effect::Restate { state, .. } => (None, &state.records[..]),
@@ -269,7 +269,7 @@ pub fn write_head(held: &IndexedKey) -> Vec<u8> {
         + 7;
     let mut out = Vec::with_capacity(room);
     out.push(WHOLE);
-    let came = |r: &Coded| {
+    let came = |r: &EncodedRecord| {
         &held.encoded(r.id(), r.ballot).expect("an encoding is kept for every record of a head entry").bytes
     };
     let feed = held.feed.iter().map(|(id, lsn)| (*id, *lsn)).collect();
@@ -280,7 +280,7 @@ pub fn write_head(held: &IndexedKey) -> Vec<u8> {
 fn write_attempts<'a>(
     view: &'a KeyView,
     feed: Vec<(VersionId, u64)>,
-    bytes_of: impl Fn(&'a Coded) -> &'a Bytes,
+    bytes_of: impl Fn(&'a EncodedRecord) -> &'a Bytes,
     out: &mut Vec<u8>,
 ) {
     let count = |n: usize| u16::try_from(n).expect("one version has a few attempts").to_be_bytes();
@@ -321,7 +321,7 @@ pub fn read_version(head: &[u8], id: VersionId) -> Option<VersionState> {
     let (rest, mut state) = (&mut head.strip_prefix(&[WHOLE])?, VersionState::empty(id));
     for _ in 0..count(rest)? {
         let (acked, bytes) = attempt(rest)?;
-        let record = Coded::from_bytes(bytes).ok()?;
+        let record = EncodedRecord::from_bytes(bytes).ok()?;
         state.records.extend((record.id() == id).then_some((record, acked)));
     }
     for _ in 0..count(rest)? {

@@ -3,7 +3,7 @@
 use super::records::Records;
 use crate::drive::Lsn;
 use crate::quorum::participant::{Effect, VersionState};
-use crate::record::{BucketId, Coded};
+use crate::record::{BucketId, EncodedRecord};
 use crate::version::{Hlc, VersionId};
 use crate::wire::plain::{Plain, put_number, put_sized};
 use crate::wire::{self, Fields};
@@ -206,7 +206,7 @@ pub fn decode(kind: u8, payload: &[u8]) -> Result<(LogEntry, ShardPlaces), wire:
         let effect = if kind == ABORT { Effect::Abort { version, ballot } } else { Effect::Ack { version, ballot } };
         return Ok((LogEntry { bucket: BucketId(bucket), key, effect }, placed));
     }
-    let record = Coded::from_bytes(head)?;
+    let record = EncodedRecord::from_bytes(head)?;
     let (bucket, key) = (record.bucket, record.key().to_owned());
     let effect = match kind {
         JOIN => Effect::Join { record },
@@ -221,7 +221,7 @@ pub fn decode(kind: u8, payload: &[u8]) -> Result<(LogEntry, ShardPlaces), wire:
 }
 
 /// Whether the record has its short form, and at most the shard of its one blob comes with it.
-fn has_short_kind(record: &Coded, shards: &[(Uuid, Bytes)]) -> bool {
+fn has_short_kind(record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> bool {
     record.has_short_form()
         && shards.len() <= 1
         && shards.iter().all(|(id, shard)| *id == record.blobs[0].id && !shard.is_empty())
@@ -230,7 +230,7 @@ fn has_short_kind(record: &Coded, shards: &[(Uuid, Bytes)]) -> bool {
 fn take_short(kind: u8, payload: &[u8]) -> Option<(LogEntry, ShardPlaces)> {
     let mut rest = Plain(payload);
     let restated = if kind == SHORT_RESTATE { Some((rest.number()?, rest.number()? != 0)) } else { None };
-    let record = Coded::from_bytes(rest.sized()?).ok()?;
+    let record = EncodedRecord::from_bytes(rest.sized()?).ok()?;
     let blob = Some(record.blobs.first()?.id).filter(|_| !rest.0.is_empty());
     let placed =
         ShardPlaces { shards: Vec::from_iter(blob.map(|id| (id, payload.len() - rest.0.len(), rest.0.len()))) };
@@ -289,7 +289,7 @@ fn state(id: VersionId, mut f: Fields) -> Result<VersionState, wire::Error> {
     if records.len() != acked.len() {
         return Err(wire::Error::Malformed("the log record has different numbers of versions and acked flags".into()));
     }
-    let records = records.iter().map(|bytes| Coded::from_bytes(bytes)).collect::<Result<Vec<_>, _>>()?;
+    let records = records.iter().map(|bytes| EncodedRecord::from_bytes(bytes)).collect::<Result<Vec<_>, _>>()?;
     let aborts: Vec<u64> = f.need(6)?;
     Ok(VersionState {
         id,

@@ -2,7 +2,7 @@
 use super::MemoryDisk;
 use crate::drive::disk::Disk;
 use crate::drive::index::Error;
-use crate::drive::index::layers::{FOLDER, Layers, Sizes};
+use crate::drive::index::lsm::{FOLDER, LsmTree, Sizes};
 use crate::drive::index::table::{MemoryTable, RowTable};
 use std::sync::Arc;
 
@@ -27,6 +27,6 @@ impl SimulatedTable {
         if fresh {
             disk.list(FOLDER)?.iter().try_for_each(|file| disk.remove(&format!("{FOLDER}/{file}")))?;
         }
-        Ok(Arc::new(Layers::with_sizes(disk.clone(), SIZES, 0)?))
+        Ok(Arc::new(LsmTree::with_sizes(disk.clone(), SIZES, 0)?))
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How long the slowest drives get to finish a write.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Watches all writes of the process.
@@ -50,7 +50,7 @@ impl Misses {
             if earlier().is_empty() {
                 return;
             }
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > WRITE_TIMEOUT {
                 earlier().clear();
                 return self.drives.iter().for_each(|drive| drive.note_miss(HealingStage::Compared));
             }

@@ -5,7 +5,7 @@
 //! more, and the drive is filled anew.
 use super::Healer;
 use crate::drive::slot::Occupant;
-use crate::drive::{self, Drive, DriveSlot, Lsn, OpenError, ScrubPlace, Standing};
+use crate::drive::{self, Drive, DriveSlot, Lsn, Membership, OpenError, ScrubPlace};
 use crate::object::Bucket;
 use crate::object::blob::RebuildError;
 use crate::record::{BucketId, Record};
@@ -62,7 +62,7 @@ impl Healer {
                 ScrubPlace { reached: through, ..place }
             }
         };
-        drive.stand(Standing { scrub, ..drive.standing() }).await.is_ok()
+        drive.stand(Membership { scrub, ..drive.standing() }).await.is_ok()
     }
 
     /// Checks what the log of a drive has after record `after` up to record `through`, and mends it. `false`: something

@@ -6,7 +6,7 @@ use super::*;
 use crate::quorum::Quorum;
 use crate::quorum::participant::{DriveContext, DriveOp, DriveReply, DriveRequest, decide};
 use crate::quorum::reader::{AttemptFate, AttemptResolver, KeyReader, ReadScope, ReadStep};
-use crate::record::{Coded, Record};
+use crate::record::{EncodedRecord, Record};
 use crate::version::{Birth, Hlc, Order, Origin, Stamp, VersionKind};
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -64,7 +64,7 @@ fn stamp(at: u64) -> Stamp {
     Stamp::new(Hlc::from_millis(at), Origin::new("here"))
 }
 
-fn born(acked: bool) -> Coded {
+fn born(acked: bool) -> EncodedRecord {
     let order = Order { hlc: PUT, origin: Origin::new("here"), version_id: id() };
     let version = Version { birth: Some(Birth::blank(order, VersionKind::Object)), ..Version::blank("k", id()) };
     Record { acked, ..Record::new(BUCKET, version, PUT) }.into()
@@ -90,7 +90,7 @@ impl ModelDrive {
     }
 
     fn key(&self) -> (Vec<(Ballot, bool, bool, bool)>, usize, Ballot, Ballot, [bool; 3], bool) {
-        let record = |r: &Coded| (r.ballot, r.acked, r.version.birth.is_some(), r.version.purges.is_empty());
+        let record = |r: &EncodedRecord| (r.ballot, r.acked, r.version.birth.is_some(), r.version.purges.is_empty());
         let mut records: Vec<_> = self.view.records.iter().map(record).collect();
         records.sort();
         (records, self.view.aborts.len(), self.view.gc_floor, self.promise, self.steps, self.is_blank)

@@ -1,4 +1,4 @@
-//! [`Layer`]: young rows in memory, in order. Pure.
+//! [`Memtable`]: memtable rows in memory, in order. Pure.
 use super::filter::{Filter, StemHash};
 use crate::drive::index::rows;
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::ops::{Bound, Range};
 const ROW_BYTES: usize = 128;
 
 /// Rows by name; without a value: removed.
-pub struct Layer {
+pub struct Memtable {
     rows: BTreeMap<Name, Option<Vec<u8>>>,
     stems: Filter,
     /// The memory that it takes, roughly.
@@ -31,10 +31,10 @@ impl From<Vec<u8>> for Name {
     }
 }
 
-impl Layer {
-    /// An empty layer that will take about so many bytes.
-    pub fn for_bytes(bytes: usize) -> Layer {
-        Layer { rows: BTreeMap::new(), stems: Filter::for_stems(bytes / ROW_BYTES), bytes: 0 }
+impl Memtable {
+    /// An empty memtable that will take about so many bytes.
+    pub fn for_bytes(bytes: usize) -> Memtable {
+        Memtable { rows: BTreeMap::new(), stems: Filter::for_stems(bytes / ROW_BYTES), bytes: 0 }
     }
 
     pub fn insert(&mut self, name: Vec<u8>, value: Option<Vec<u8>>) {
@@ -65,30 +65,36 @@ impl Layer {
     }
 }
 
-/// Young rows in order, copied into one buffer so that the lock on their layers is soon free again.
+/// Memtable rows in order, copied into one buffer so that the lock on their memtables is soon free again.
 #[derive(Default)]
-pub struct YoungPage {
+pub struct MemtablePage {
     bytes: Vec<u8>,
     /// Where the name and the value of each row are; without a value it was removed.
     rows: Vec<(Range<usize>, Option<Range<usize>>)>,
-    /// The first young row that is not in the page.
+    /// The first memtable rows that is not in the page.
     pub next: Option<Vec<u8>>,
 }
 
-impl YoungPage {
-    /// The first `most` rows in `from..to` of two layers.
-    pub fn copy(newer: Option<&Layer>, older: Option<&Layer>, from: &[u8], to: &[u8], most: usize) -> YoungPage {
-        let [mut newer, mut older] = [newer, older].map(|layer| {
-            let rows = layer.into_iter().flat_map(|layer| layer.rows_from(from));
+impl MemtablePage {
+    /// The first `most` rows in `from..to` of two memtables.
+    pub fn copy(
+        newer: Option<&Memtable>,
+        older: Option<&Memtable>,
+        from: &[u8],
+        to: &[u8],
+        most: usize,
+    ) -> MemtablePage {
+        let [mut newer, mut older] = [newer, older].map(|memtable| {
+            let rows = memtable.into_iter().flat_map(|memtable| memtable.rows_from(from));
             rows.take_while(|(name, _)| *name < to).peekable()
         });
-        let mut page = YoungPage::default();
+        let mut page = MemtablePage::default();
         loop {
             let row = older.next_if(|(old, _)| newer.peek().is_none_or(|(new, _)| old < new)).or_else(|| newer.next());
             let Some((name, value)) = row else { return page };
             older.next_if(|(hidden, _)| *hidden == name);
             if page.rows.len() == most {
-                return YoungPage { next: Some(name.to_vec()), ..page };
+                return MemtablePage { next: Some(name.to_vec()), ..page };
             }
             let mut add = |bytes: &[u8]| {
                 page.bytes.extend_from_slice(bytes);

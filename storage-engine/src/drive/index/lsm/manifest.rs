@@ -1,7 +1,7 @@
 //! The manifest: which files make the runs of an index. The intact one with the greatest number counts.
 use super::contents::Place;
-use super::file::{FOLDER, RowFile, RowFiles, checksum};
 use super::run::Run;
+use super::sstable::{FOLDER, SsTable, SsTables, checksum};
 use crate::drive::index::Error;
 use crate::wire::plain::{Plain, put_number, put_sized};
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ pub fn name(number: u64) -> String {
 }
 
 /// Makes these runs, whose files are synced, the durable state.
-pub fn store(files: &RowFiles, number: u64, runs: &[Run]) -> io::Result<()> {
+pub fn store(files: &SsTables, number: u64, runs: &[Run]) -> io::Result<()> {
     let mut bytes = MAGIC.to_vec();
     for run in runs.iter().filter(|run| !run.files.is_empty()) {
         put_sized(&mut bytes, &run.from);
@@ -33,7 +33,7 @@ pub fn store(files: &RowFiles, number: u64, runs: &[Run]) -> io::Result<()> {
 ///
 /// # Errors
 /// The folder holds something, but no whole index.
-pub fn load(files: &RowFiles) -> Result<(u64, Vec<Run>), Error> {
+pub fn load(files: &SsTables) -> Result<(u64, Vec<Run>), Error> {
     let mut left: BTreeSet<String> = files.disk.list(FOLDER)?.iter().map(|file| format!("{FOLDER}/{file}")).collect();
     if left.is_empty() {
         return Ok((0, Vec::new()));
@@ -54,7 +54,7 @@ pub fn load(files: &RowFiles) -> Result<(u64, Vec<Run>), Error> {
 }
 
 /// `None`: it or one of its files cannot be read.
-fn read(files: &RowFiles, number: u64) -> Option<Vec<Run>> {
+fn read(files: &SsTables, number: u64) -> Option<Vec<Run>> {
     let len = files.disk.len(&name(number)).ok()??.checked_sub(4)?.try_into().ok()?;
     let bytes = files.read(number, &name(number), Place { offset: 0, len }).ok()?;
     let (mut rest, mut runs) = (Plain(bytes.strip_prefix(MAGIC)?), Vec::new());
@@ -62,7 +62,7 @@ fn read(files: &RowFiles, number: u64) -> Option<Vec<Run>> {
         let mut run = Run { from: rest.sized()?.to_vec(), files: Vec::new() };
         for _ in 0..rest.number()? {
             let (file, top) = (rest.number()?, Place { offset: rest.narrow()?, len: rest.narrow()? });
-            run.files.push(Arc::new(RowFile::open(files, file, top).ok()?));
+            run.files.push(Arc::new(SsTable::open(files, file, top).ok()?));
         }
         runs.push(run);
     }

@@ -1,8 +1,8 @@
-//! [`FileWriter`]: makes a [`RowFile`] of rows that come in order.
-use super::{Contents, Place, RowFile, RowFiles, checksum, file_name};
+//! [`SsTableWriter`]: makes a [`SsTable`] of rows that come in order.
+use super::{Contents, Place, SsTable, SsTables, checksum, file_name};
 use crate::drive::disk::Disk;
-use crate::drive::index::layers::block::BlockWriter;
-use crate::drive::index::layers::filter::{Filter, StemHash};
+use crate::drive::index::lsm::block::BlockWriter;
+use crate::drive::index::lsm::filter::{Filter, StemHash};
 use crate::drive::index::rows;
 use crate::wire::plain::{put_number, put_sized};
 use std::io;
@@ -17,7 +17,7 @@ const PAGE_BLOCKS_MIN: usize = 8;
 const WRITE_BYTES: usize = 256 << 10;
 
 /// A file that is being written. If it is dropped before it is finished, nothing remains.
-pub struct FileWriter<'a> {
+pub struct SsTableWriter<'a> {
     out: Pieces<'a>,
     block: BlockWriter,
     /// The blocks and the stems of the current page.
@@ -30,11 +30,11 @@ pub struct FileWriter<'a> {
     removed: u64,
 }
 
-impl<'a> FileWriter<'a> {
-    pub fn new(files: &'a RowFiles, number: u64) -> Self {
+impl<'a> SsTableWriter<'a> {
+    pub fn new(files: &'a SsTables, number: u64) -> Self {
         let out = Pieces { disk: &*files.disk, number, waiting: Vec::new(), written: 0, is_kept: false };
         let (block, blocks, stems, pages, first_name) = Default::default();
-        FileWriter { out, block, blocks, block_count: 0, stems, pages, first_name, rows: 0, removed: 0 }
+        SsTableWriter { out, block, blocks, block_count: 0, stems, pages, first_name, rows: 0, removed: 0 }
     }
 
     /// Adds a row whose name is above all before.
@@ -81,7 +81,7 @@ impl<'a> FileWriter<'a> {
     }
 
     /// Ends the file and syncs it. `None`: it has no rows, so there is no file.
-    pub fn finish(mut self) -> io::Result<Option<RowFile>> {
+    pub fn finish(mut self) -> io::Result<Option<SsTable>> {
         if self.rows == 0 {
             return Ok(None);
         }
@@ -93,7 +93,7 @@ impl<'a> FileWriter<'a> {
         top.append(&mut self.pages);
         let place = self.out.add(&top)?;
         self.out.keep()?;
-        Ok(Some(RowFile::with_top(self.out.number, place, &top).expect("the top-level index was just written")))
+        Ok(Some(SsTable::with_top(self.out.number, place, &top).expect("the top-level index was just written")))
     }
 }
 

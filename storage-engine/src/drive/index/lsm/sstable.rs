@@ -1,10 +1,10 @@
-//! [`RowFile`]: rows in order, in a file that never changes.
+//! [`SsTable`]: rows in order, in a file that never changes.
 //!
 //! Rows stand in blocks. A page lists some blocks and has a filter of their stems; the top lists the pages. Only the top is
 //! always in memory, so a row costs two reads at most, and some hundred usual rows share one name in memory.
 mod write;
 
-pub use write::FileWriter;
+pub use write::SsTableWriter;
 
 use super::block::{BlockReader, Malformed};
 use super::cache::Cache;
@@ -29,7 +29,7 @@ const CACHED_BYTES_MAX: u32 = 8 << 10;
 
 /// The files of one index, and what was read from them lately. Clones share that.
 #[derive(Clone)]
-pub struct RowFiles {
+pub struct SsTables {
     pub disk: Arc<dyn Disk>,
     pages: Arc<Cache<Page>>,
     blocks: Arc<Cache<Vec<u8>>>,
@@ -37,10 +37,10 @@ pub struct RowFiles {
     pub may_wait: bool,
 }
 
-impl RowFiles {
+impl SsTables {
     pub fn new(disk: Arc<dyn Disk>) -> Self {
         let (pages, blocks) = (Cache::with_slots(CACHED_PAGES).into(), Cache::with_slots(CACHED_BLOCKS).into());
-        RowFiles { disk, pages, blocks, may_wait: true }
+        SsTables { disk, pages, blocks, may_wait: true }
     }
 
     /// Reads a piece of the file with this number and name, and verifies it.
@@ -88,7 +88,7 @@ impl Page {
 }
 
 /// One file with at least one row.
-pub struct RowFile {
+pub struct SsTable {
     pub number: u64,
     pub name: String,
     /// Its last piece.
@@ -101,17 +101,17 @@ pub struct RowFile {
     pages: Contents,
 }
 
-impl RowFile {
-    pub fn open(files: &RowFiles, number: u64, top: Place) -> Result<RowFile, Error> {
+impl SsTable {
+    pub fn open(files: &SsTables, number: u64, top: Place) -> Result<SsTable, Error> {
         let name = file_name(number);
-        RowFile::with_top(number, top, &files.read(number, &name, top)?).ok_or(Error::Damaged(name))
+        SsTable::with_top(number, top, &files.read(number, &name, top)?).ok_or(Error::Damaged(name))
     }
 
-    fn with_top(number: u64, top: Place, bytes: &[u8]) -> Option<RowFile> {
+    fn with_top(number: u64, top: Place, bytes: &[u8]) -> Option<SsTable> {
         let mut rest = Plain(bytes);
         let (rows, removed, first_name) = (rest.number()?, rest.number()?, rest.sized()?.to_vec());
         let pages = Contents::read(rest)?;
-        Some(RowFile {
+        Some(SsTable {
             number,
             name: file_name(number),
             top,
@@ -124,12 +124,12 @@ impl RowFile {
     }
 
     /// Whether it may have rows with this stem. `from`: the first name that is of interest, and not above its last.
-    pub fn may_have(&self, files: &RowFiles, from: &[u8], stem: StemHash) -> Result<bool, Error> {
+    pub fn may_have(&self, files: &SsTables, from: &[u8], stem: StemHash) -> Result<bool, Error> {
         Ok(self.page(files, self.pages.find(from))?.is_some_and(|page| page.stems.may_have(stem)))
     }
 
     /// The row with this name: `Some(None)` if it was removed, `None` if this file does not know it.
-    pub fn get(&self, files: &RowFiles, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
+    pub fn get(&self, files: &SsTables, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
         let page = self.page(files, self.pages.find(name))?;
         let page = page.filter(|page| stem.is_none_or(|stem| page.stems.may_have(stem)));
         let Some(place) = page.and_then(|page| page.blocks.place(page.blocks.find(name))) else { return Ok(None) };
@@ -138,13 +138,13 @@ impl RowFile {
         Ok((has_row && row.name() == name).then(|| row.into_value()))
     }
 
-    fn page(&self, files: &RowFiles, page: usize) -> Result<Option<Arc<Page>>, Error> {
+    fn page(&self, files: &SsTables, page: usize) -> Result<Option<Arc<Page>>, Error> {
         let Some(place) = self.pages.place(page) else { return Ok(None) };
         let read = || Page::read(&files.read(self.number, &self.name, place)?).ok_or_else(|| self.damaged());
         files.pages.get((self.number, page as u64), read).map(Some)
     }
 
-    fn block(&self, files: &RowFiles, place: Place) -> Result<Arc<Vec<u8>>, Error> {
+    fn block(&self, files: &SsTables, place: Place) -> Result<Arc<Vec<u8>>, Error> {
         let read = || files.read(self.number, &self.name, place);
         match place.len <= CACHED_BYTES_MAX {
             true => files.blocks.get((self.number, place.offset.into()), read),
@@ -158,21 +158,21 @@ impl RowFile {
 }
 
 /// Stands on one row of a file.
-pub struct FileReader<'a> {
-    files: &'a RowFiles,
-    file: &'a RowFile,
+pub struct SsTableReader<'a> {
+    files: &'a SsTables,
+    file: &'a SsTable,
     page: (usize, Arc<Page>),
     block: usize,
     pub row: BlockReader,
 }
 
-impl<'a> FileReader<'a> {
+impl<'a> SsTableReader<'a> {
     /// On the first row whose name is not below `from`, which is not above the last name of the file.
-    pub fn seek(files: &'a RowFiles, file: &'a RowFile, from: &[u8]) -> Result<Self, Error> {
+    pub fn seek(files: &'a SsTables, file: &'a SsTable, from: &[u8]) -> Result<Self, Error> {
         let number = file.pages.find(from);
         let page = file.page(files, number)?.ok_or_else(|| file.damaged())?;
         let block = page.blocks.find(from);
-        let mut reader = FileReader { files, file, page: (number, page), block, row: BlockReader::default() };
+        let mut reader = SsTableReader { files, file, page: (number, page), block, row: BlockReader::default() };
         reader.enter_block(from)?;
         Ok(reader)
     }

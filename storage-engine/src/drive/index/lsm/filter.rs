@@ -1,4 +1,4 @@
-//! [`Filter`]: tells quickly that a layer or a page lacks a stem, which is what most of them do. Pure.
+//! [`Filter`]: tells quickly that a memtable or a page lacks a stem, which is what most of them do. Pure.
 
 /// With so many bits for each stem, about one absent stem in a hundred passes.
 const STEM_BITS: usize = 12;

@@ -1,8 +1,8 @@
-//! [`IndexWriter`]: the thread that writes full layers to files and merges runs. It alone changes the folder of an index.
-use super::file::{FileWriter, RowFile, RowFiles};
+//! [`IndexWriter`]: the thread that writes full memtables to files and merges runs. It alone changes the folder of an index.
+use super::memtable::Memtable;
 use super::merge::Merge;
 use super::run::Run;
-use super::young::Layer;
+use super::sstable::{SsTable, SsTableWriter, SsTables};
 use super::{SharedRows, manifest};
 use crate::drive::index::Error;
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ const NICE: i32 = 5;
 
 pub struct IndexWriter {
     shared: Arc<SharedRows>,
-    files: RowFiles,
+    files: SsTables,
     /// The oldest first.
     runs: Vec<Run>,
     /// The number of the manifest that counts; zero: there is none.
@@ -24,18 +24,18 @@ pub struct IndexWriter {
     number: u64,
     /// Merges under way. Each is about newer runs than the one before it, and ends before that goes on.
     merges: Vec<Merge>,
-    /// The last step of a merge could not be written; it is tried again after the next layer.
+    /// The last step of a merge could not be written; it is tried again after the next memtable.
     is_stuck: bool,
-    /// The newest run has the rows of the frozen layer.
+    /// The newest run has the rows of the frozen memtable.
     has_frozen: bool,
     /// The runs have changed since the manifest was stored.
     has_news: bool,
     /// Files that no run has any more, and that somebody may still read.
-    replaced: Vec<Arc<RowFile>>,
+    replaced: Vec<Arc<SsTable>>,
 }
 
 impl IndexWriter {
-    pub fn new(shared: Arc<SharedRows>, files: RowFiles, manifest: u64, runs: Vec<Run>) -> Self {
+    pub fn new(shared: Arc<SharedRows>, files: SsTables, manifest: u64, runs: Vec<Run>) -> Self {
         let (merges, replaced) = (Vec::new(), Vec::new());
         IndexWriter {
             shared,
@@ -83,7 +83,7 @@ impl IndexWriter {
             drop(state);
             let done = match frozen {
                 _ if self.has_news => self.publish(),
-                Some(layer) if !can_merge || is_closed || self.runs.len() < RUNS_MAX => self.write(&layer),
+                Some(memtable) if !can_merge || is_closed || self.runs.len() < RUNS_MAX => self.write(&memtable),
                 _ if is_closed => return Ok(()),
                 _ if can_merge => self.merge(),
                 _ => Ok(()),
@@ -104,11 +104,11 @@ impl IndexWriter {
         self.number
     }
 
-    /// Writes a layer as the newest run, and takes it out of memory.
-    fn write(&mut self, layer: &Layer) -> Result<(), Error> {
+    /// Writes a memtable as the newest run, and takes it out of memory.
+    fn write(&mut self, memtable: &Memtable) -> Result<(), Error> {
         let number = self.next_number();
-        let mut file = FileWriter::new(&self.files, number);
-        layer.rows_from(&[]).try_for_each(|(name, value)| file.add(name, value))?;
+        let mut file = SsTableWriter::new(&self.files, number);
+        memtable.rows_from(&[]).try_for_each(|(name, value)| file.add(name, value))?;
         self.runs.push(Run { files: file.finish()?.map(Arc::new).into_iter().collect(), from: Vec::new() });
         (self.is_stuck, self.has_frozen) = (false, true);
         self.publish()
@@ -123,7 +123,7 @@ impl IndexWriter {
                 self.publish()
             }
             Err(damaged @ Error::Damaged(_)) => Err(damaged),
-            // There may still be room for layers, which matter more.
+            // There may still be room for memtables, which matter more.
             Err(error) => {
                 tracing::warn!(%error, "Index compaction failed and will be retried.");
                 self.is_stuck = true;
@@ -144,7 +144,7 @@ impl IndexWriter {
         (self.has_news, state.is_full) = (false, false);
         let before = std::mem::replace(&mut state.runs, runs);
         state.frozen.take_if(|_| has_frozen);
-        state.layers_written += u64::from(has_frozen);
+        state.memtables_flushed += u64::from(has_frozen);
         drop(state);
         self.shared.changed.notify_all();
         let kept: BTreeSet<u64> = self.runs.iter().flat_map(|run| &run.files).map(|file| file.number).collect();

@@ -1,12 +1,12 @@
-//! [`Troubles`]: why work in the background fails at the moment. The health of the store shows it.
+//! [`LastErrors`]: why work in the background fails at the moment. The health of the store shows it.
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// One sentence for each thing that fails, by its name.
 #[derive(Default)]
-pub(crate) struct Troubles(Mutex<BTreeMap<String, String>>);
+pub(crate) struct LastErrors(Mutex<BTreeMap<String, String>>);
 
-impl Troubles {
+impl LastErrors {
     /// Notes why something fails, or that it works (`None`). Logs when that changes.
     pub(crate) fn note(&self, name: &str, why: Option<String>) {
         let before = match &why {

@@ -1,6 +1,6 @@
 //! [`Run`]: files whose names follow each other, and [`Merged`], which reads several runs as one.
-use super::file::{FileReader, RowFile, RowFiles};
 use super::filter::StemHash;
+use super::sstable::{SsTable, SsTableReader, SsTables};
 use crate::drive::index::Error;
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use std::sync::Arc;
 #[derive(Clone, Default)]
 pub struct Run {
     /// In the order of their names.
-    pub files: Vec<Arc<RowFile>>,
+    pub files: Vec<Arc<SsTable>>,
     /// Rows below this name do not count: a merge has moved them to a newer run.
     pub from: Vec<u8>,
 }
@@ -19,12 +19,12 @@ impl Run {
     }
 
     /// Its files from the first on that has a name which is not below `from`.
-    fn files_from(&self, from: &[u8]) -> &[Arc<RowFile>] {
+    fn files_from(&self, from: &[u8]) -> &[Arc<SsTable>] {
         &self.files[self.files.partition_point(|file| *file.last_name < *from)..]
     }
 
-    /// As [`RowFile::get`].
-    pub fn get(&self, files: &RowFiles, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
+    /// As [`SsTable::get`].
+    pub fn get(&self, files: &SsTables, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
         match self.files_from(name).first() {
             Some(file) if *file.first_name <= *name && *self.from <= *name => file.get(files, name, stem),
             _ => Ok(None),
@@ -32,7 +32,7 @@ impl Run {
     }
 
     /// Whether it may have rows with this stem.
-    pub fn may_have(&self, files: &RowFiles, stem: &[u8], hash: StemHash) -> Result<bool, Error> {
+    pub fn may_have(&self, files: &SsTables, stem: &[u8], hash: StemHash) -> Result<bool, Error> {
         self.files_from(stem).first().map_or(Ok(false), |file| file.may_have(files, stem, hash))
     }
 
@@ -48,8 +48,8 @@ struct RunReader<'a> {
     /// Of two rows with one name, that with the lower age counts.
     age: usize,
     /// The file that is being read, and those after it.
-    files: &'a [Arc<RowFile>],
-    file: FileReader<'a>,
+    files: &'a [Arc<SsTable>],
+    file: SsTableReader<'a>,
 }
 
 impl RunReader<'_> {
@@ -60,7 +60,7 @@ impl RunReader<'_> {
 
 /// Stands on the lowest name of several runs, and shows its newest row.
 pub struct Merged<'a> {
-    files: &'a RowFiles,
+    files: &'a SsTables,
     /// The runs that have rows left, by the row they stand on.
     #[allow(clippy::vec_box)] // they change places with many rows, and a pointer is less to move
     readers: Vec<Box<RunReader<'a>>>,
@@ -68,12 +68,12 @@ pub struct Merged<'a> {
 
 impl<'a> Merged<'a> {
     /// On the first name that is not below `from`. `runs`: the newest first.
-    pub fn seek(files: &'a RowFiles, runs: impl Iterator<Item = &'a Run>, from: &[u8]) -> Result<Self, Error> {
+    pub fn seek(files: &'a SsTables, runs: impl Iterator<Item = &'a Run>, from: &[u8]) -> Result<Self, Error> {
         let mut merged = Merged { files, readers: Vec::new() };
         for (age, run) in runs.enumerate() {
             let from = from.max(&run.from);
             if let left @ [first, ..] = run.files_from(from) {
-                let file = FileReader::seek(files, first, from)?;
+                let file = SsTableReader::seek(files, first, from)?;
                 merged.readers.insert(0, Box::new(RunReader { age, files: left, file }));
                 merged.sort_in(0);
             }
@@ -95,7 +95,7 @@ impl<'a> Merged<'a> {
     }
 
     /// The file that begins with the row, if no other run has a name within it.
-    pub fn lone_file(&self) -> Option<&'a Arc<RowFile>> {
+    pub fn lone_file(&self) -> Option<&'a Arc<SsTable>> {
         let (reader, others) = self.readers.split_first()?;
         let file = &reader.files[0];
         let is_alone = || others.first().is_none_or(|other| *other.file.row.name() > *file.last_name);
@@ -120,7 +120,7 @@ impl<'a> Merged<'a> {
         reader.files = &reader.files[1..];
         match reader.files.first() {
             Some(file) => {
-                reader.file = FileReader::seek(self.files, file, &[])?;
+                reader.file = SsTableReader::seek(self.files, file, &[])?;
                 self.sort_in(at);
             }
             None => drop(self.readers.remove(at)),

@@ -2,8 +2,8 @@
 //!
 //! It works in steps of one file. After each the old runs give up the names that the new one has, so a merge needs little
 //! free space however large its runs are, and may stop anywhere.
-use super::file::{FileWriter, RowFiles};
 use super::run::{Merged, Run};
+use super::sstable::{SsTableWriter, SsTables};
 use crate::drive::index::Error;
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,12 +30,12 @@ impl Merge {
 
     /// Moves the next rows to the new run, in a file with this number of about `file_bytes`. `true`: it has all, and the old
     /// runs are gone. After an error the runs are unchanged.
-    pub fn step(&self, runs: &mut Vec<Run>, files: &RowFiles, number: u64, file_bytes: usize) -> Result<bool, Error> {
+    pub fn step(&self, runs: &mut Vec<Run>, files: &SsTables, number: u64, file_bytes: usize) -> Result<bool, Error> {
         // Nothing older is left to hide.
         let drops_removed = self.0.start == 0;
         let mut old = Merged::seek(files, runs[self.0.clone()].iter().rev(), &[])?;
-        let (mut new, mut kept) = (FileWriter::new(files, number), Vec::new());
-        // Rows that are dropped count too, or a step could keep the next layer waiting for long.
+        let (mut new, mut kept) = (SsTableWriter::new(files, number), Vec::new());
+        // Rows that are dropped count too, or a step could keep the next memtable waiting for long.
         let mut rows_left = file_bytes / LEAST_ROW_BYTES;
         while let Some((name, value)) = old.row() {
             // Many names rise with time, so large files often stay as they are.

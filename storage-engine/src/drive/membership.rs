@@ -10,7 +10,7 @@ pub type LogPlaces = Vec<(Uuid, Lsn)>;
 
 /// How much of the store a drive holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct Membership {
     /// The drive is being filled. It takes writes, but nothing follows from what it lacks, except of attempts above this
     /// ballot: they began after the drive before it was gone.
     pub joins_above: Option<Ballot>,
@@ -21,6 +21,10 @@ pub struct Standing {
     /// How far it was read again.
     pub scrub: ScrubPlace,
 }
+
+/// The former name of [`Membership`].
+#[deprecated(note = "renamed to `Membership`")]
+pub type Standing = Membership;
 
 /// How far a drive was read again to find damage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

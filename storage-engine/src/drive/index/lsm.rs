@@ -1,35 +1,35 @@
-//! [`Layers`]: the rows of an index, the young ones in memory, the others in sorted files (a log-structured merge tree).
+//! [`LsmTree`]: the rows of an index, the young ones in memory, the others in sorted files (a log-structured merge tree).
 //!
-//! The index is derived, so young rows need no journal: if the process dies they are replayed from the log. A full layer
+//! The index is derived, so memtable rows need no journal: if the process dies they are replayed from the log. A full memtable
 //! (`young`) is written as one `file` of `block`s by a thread of its own (`writer`), together with the applied lsn, all or
 //! nothing. So a row that is soon replaced (an ack follows each write) is written once. The same thread `merge`s the `run`s
 //! that these files make, and the `manifest` lists them. Of what rows mean this folder knows only their stems.
 mod block;
 mod cache;
 mod contents;
-mod file;
 mod filter;
 mod manifest;
+mod memtable;
 mod merge;
 mod run;
+mod sstable;
 #[cfg(test)]
 mod tests;
 mod writer;
-mod young;
 
-pub use file::FOLDER;
+pub use sstable::FOLDER;
 
 use super::table::{RowChanges, RowTable, SeeRow};
 use super::{Error, rows};
 use crate::drive::disk::Disk;
-use file::RowFiles;
 use filter::StemHash;
+use memtable::{Memtable, MemtablePage};
 use run::{Merged, Run};
+use sstable::SsTables;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use writer::IndexWriter;
-use young::{Layer, YoungPage};
 
 /// How large the parts of an index become.
 #[derive(Clone, Copy)]
@@ -38,40 +38,44 @@ pub struct Sizes {
     pub file_bytes: usize,
 }
 
-/// At most two layers exist, one taking rows and one being written, so eight drives whose disks have room hold at most
-/// 64 MiB of young rows. A merge needs free space for about one file of each of its runs.
+/// At most two memtables exist, one taking rows and one being written, so eight drives whose disks have room hold at most
+/// 64 MiB of memtable rows. A merge needs free space for about one file of each of its runs.
 const SIZES: Sizes = Sizes { layer_bytes: 4 << 20, file_bytes: 8 << 20 };
-/// Drives that take turns in writing their layers instead of all writing at the same moment.
+/// Drives that take turns in writing their memtables instead of all writing at the same moment.
 const STAGGERED: usize = 8;
-/// How many times its size a layer may reach while the disk has no room for the one before.
+/// How many times its size a memtable may reach while the disk has no room for the one before.
 const OVERFULL: usize = 8;
 /// How soon the writer looks again whether there is room, or the last reader of a replaced file is done.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Rows in memory over rows in files.
-pub struct Layers {
+pub struct LsmTree {
     shared: Arc<SharedRows>,
     /// How it reads.
-    files: RowFiles,
+    files: SsTables,
     /// `None`: it is closed, or only [another way to read](RowTable::cached) an index.
     writer: Mutex<Option<JoinHandle<()>>>,
 }
+
+/// The former name of [`LsmTree`].
+#[deprecated(note = "renamed to `LsmTree`")]
+pub type Layers = LsmTree;
 
 /// What readers, the committer and the writer share.
 struct SharedRows {
     sizes: Sizes,
     state: Mutex<RowState>,
-    /// A layer was frozen or written, or the index has ended.
+    /// A memtable was frozen or written, or the index has ended.
     changed: Condvar,
 }
 
 struct RowState {
-    young: Layer,
+    memtable: Memtable,
     /// Full and being written.
-    frozen: Option<Arc<Layer>>,
+    frozen: Option<Arc<Memtable>>,
     /// The newest first.
     runs: Arc<[Run]>,
-    layers_written: u64,
+    memtables_flushed: u64,
     /// The writer finds no room on the disk, and tries again and again.
     is_full: bool,
     /// Why no more rows are accepted.
@@ -79,28 +83,28 @@ struct RowState {
     is_closed: bool,
 }
 
-impl Layers {
+impl LsmTree {
     /// Opens or creates the index of a drive. All drives of a set take rows at the same rate; `slot` shifts the time at which
-    /// each writes its layers, so that they do not all write and merge together.
+    /// each writes its memtables, so that they do not all write and merge together.
     ///
     /// # Errors
     /// The files are not an index; delete [`FOLDER`], and the index is rebuilt from the log.
     pub fn open(disk: Arc<dyn Disk>, slot: usize) -> Result<Self, Error> {
-        Layers::with_sizes(disk, SIZES, slot)
+        LsmTree::with_sizes(disk, SIZES, slot)
     }
 
     /// The same with other sizes, for simulations.
     pub fn with_sizes(disk: Arc<dyn Disk>, sizes: Sizes, slot: usize) -> Result<Self, Error> {
-        let files = RowFiles::new(disk);
+        let files = SsTables::new(disk);
         let (manifest, runs) = manifest::load(&files)?;
-        let mut young = Layer::for_bytes(sizes.layer_bytes);
-        young.bytes = sizes.layer_bytes / STAGGERED * (STAGGERED - 1 - slot % STAGGERED);
+        let mut memtable = Memtable::for_bytes(sizes.layer_bytes);
+        memtable.bytes = sizes.layer_bytes / STAGGERED * (STAGGERED - 1 - slot % STAGGERED);
         let shown = runs.iter().rev().cloned().collect();
         let state = RowState {
-            young,
+            memtable,
             frozen: None,
             runs: shown,
-            layers_written: 0,
+            memtables_flushed: 0,
             is_full: false,
             failed: None,
             is_closed: false,
@@ -110,18 +114,18 @@ impl Layers {
         // A thread of its own: it blocks while it writes whole files, and the committer goes on.
         #[allow(clippy::disallowed_methods)]
         let writer = std::thread::Builder::new().name("index".into()).spawn(move || writer.run())?;
-        Ok(Layers { shared, files, writer: Mutex::new(Some(writer)) })
+        Ok(LsmTree { shared, files, writer: Mutex::new(Some(writer)) })
     }
 
-    /// Hands the young layer to the writer; waits while the one before is still being written.
+    /// Hands the young memtable to the writer; waits while the one before is still being written.
     fn freeze<'a>(&self, mut state: MutexGuard<'a, RowState>) -> Result<MutexGuard<'a, RowState>, Error> {
         while state.frozen.is_some() {
             state.check_writer()?;
             state = self.shared.wait(state, false);
         }
         state.check_open()?;
-        let layer = std::mem::replace(&mut state.young, Layer::for_bytes(self.shared.sizes.layer_bytes));
-        state.frozen = Some(Arc::new(layer));
+        let memtable = std::mem::replace(&mut state.memtable, Memtable::for_bytes(self.shared.sizes.layer_bytes));
+        state.frozen = Some(Arc::new(memtable));
         self.shared.changed.notify_all();
         Ok(state)
     }
@@ -134,19 +138,19 @@ impl Layers {
 
     /// Shows at most `most` rows from one snapshot. Returns how many, and where to go on if there may be more.
     fn page(&self, from: &[u8], to: &[u8], most: usize, see: SeeRow<'_>) -> Result<(usize, Option<Vec<u8>>), Error> {
-        // Only those layers and runs are read that may have the stem, if all the names have the same.
+        // Only those memtables and runs are read that may have the stem, if all the names have the same.
         let stem = rows::stem_of_range(from, to).map(|stem| (stem, StemHash::of(stem)));
-        let (young, runs) = {
+        let (memtable, runs) = {
             let state = self.shared.state();
-            let [newer, older] = state.layers(stem.map(|(_, hash)| hash));
-            (YoungPage::copy(newer, older, from, to, most), state.runs.clone())
+            let [newer, older] = state.memtables(stem.map(|(_, hash)| hash));
+            (MemtablePage::copy(newer, older, from, to, most), state.runs.clone())
         };
         let files = &self.files;
         // A run whose filter cannot be read is asked, which tells the error.
         let may_have = |run: &&Run| stem.is_none_or(|(stem, hash)| run.may_have(files, stem, hash).unwrap_or(true));
         let mut old = Merged::seek(files, runs.iter().filter(may_have), from)?;
-        let (end, mut shown) = (young.next.as_deref().unwrap_or(to), 0);
-        let mut new = young.rows().peekable();
+        let (end, mut shown) = (memtable.next.as_deref().unwrap_or(to), 0);
+        let mut new = memtable.rows().peekable();
         while shown < most {
             let in_files = old.row().filter(|(name, _)| *name < end);
             let in_memory = new.next_if(|(name, _)| in_files.is_none_or(|(old, _)| *name <= old));
@@ -161,7 +165,7 @@ impl Layers {
             }
         }
         drop(new);
-        Ok((shown, young.next))
+        Ok((shown, memtable.next))
     }
 
     /// Damage ends the index, so that the drive goes offline and makes it anew when it is opened again.
@@ -193,9 +197,10 @@ impl SharedRows {
 }
 
 impl RowState {
-    /// The young layer and the frozen one, each if it may have this stem.
-    fn layers(&self, stem: Option<StemHash>) -> [Option<&Layer>; 2] {
-        [Some(&self.young), self.frozen.as_deref()].map(|layer| layer.filter(|layer| layer.may_have(stem)))
+    /// The young memtable and the frozen one, each if it may have this stem.
+    fn memtables(&self, stem: Option<StemHash>) -> [Option<&Memtable>; 2] {
+        [Some(&self.memtable), self.frozen.as_deref()]
+            .map(|memtable| memtable.filter(|memtable| memtable.may_have(stem)))
     }
 
     /// Whether it makes sense to wait for the writer.
@@ -212,11 +217,11 @@ impl RowState {
     }
 }
 
-impl RowTable for Layers {
+impl RowTable for LsmTree {
     fn get(&self, name: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let stem = rows::stem(name).map(StemHash::of);
         let state = self.shared.state();
-        if let Some(row) = state.layers(stem).into_iter().flatten().find_map(|layer| layer.get(name)) {
+        if let Some(row) = state.memtables(stem).into_iter().flatten().find_map(|memtable| memtable.get(name)) {
             return Ok(row.clone());
         }
         let runs = state.runs.clone();
@@ -237,23 +242,23 @@ impl RowTable for Layers {
     fn cached(&self) -> Option<Arc<dyn RowTable>> {
         let mut files = self.files.clone();
         files.may_wait = false;
-        Some(Arc::new(Layers { shared: self.shared.clone(), files, writer: Mutex::default() }))
+        Some(Arc::new(LsmTree { shared: self.shared.clone(), files, writer: Mutex::default() }))
     }
 
     fn commit(&self, rows: RowChanges) -> Result<(), Error> {
         let mut state = self.shared.state();
         state.check_open()?;
-        if state.young.bytes >= self.shared.sizes.layer_bytes {
+        if state.memtable.bytes >= self.shared.sizes.layer_bytes {
             state = match self.freeze(state) {
                 // Freeing space changes rows too, so they are taken for a while longer.
                 Err(Error::Full) => self.shared.state(),
                 frozen => frozen?,
             };
-            if state.young.bytes >= OVERFULL * self.shared.sizes.layer_bytes && state.is_full {
+            if state.memtable.bytes >= OVERFULL * self.shared.sizes.layer_bytes && state.is_full {
                 return Err(Error::Full);
             }
         }
-        rows.into_iter().for_each(|(name, value)| state.young.insert(name, value));
+        rows.into_iter().for_each(|(name, value)| state.memtable.insert(name, value));
         Ok(())
     }
 
@@ -270,21 +275,21 @@ impl RowTable for Layers {
 
     fn save(&self) -> Result<(), Error> {
         let mut state = self.shared.state();
-        if state.young.is_empty() && state.frozen.is_none() {
+        if state.memtable.is_empty() && state.frozen.is_none() {
             return Ok(());
         }
-        if !state.young.is_empty() {
+        if !state.memtable.is_empty() {
             state = self.freeze(state)?;
         }
-        let before = state.layers_written;
-        while state.layers_written == before {
+        let before = state.memtables_flushed;
+        while state.memtables_flushed == before {
             state.check_writer()?;
             state = self.shared.wait(state, false);
         }
         Ok(())
     }
 
-    /// Finishes the layer that is being written; the other rows are replayed from the log.
+    /// Finishes the memtable that is being written; the other rows are replayed from the log.
     fn close(&self) {
         let Some(writer) = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take() else { return };
         self.shared.state().is_closed = true;
@@ -294,7 +299,7 @@ impl RowTable for Layers {
     }
 }
 
-impl Drop for Layers {
+impl Drop for LsmTree {
     fn drop(&mut self) {
         self.close();
     }
