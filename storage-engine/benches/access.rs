@@ -1,8 +1,9 @@
-//! What a request costs beside its object: signature, policies and the head of the answer.
+//! Benchmarks the per-request overhead of authentication, authorization and response headers.
 //!
-//! `cargo bench -p storage-engine --bench access`. One client sends the same HEAD of a small object again and again: without a
-//! signature, as a user without policies, as one with 20 policies of 5 statements in a bucket with a policy, and the last once more
-//! with an audit log. Processor time of the whole process, client included, is printed, never asserted.
+//! Run `cargo bench -p storage-engine --bench access`. One client repeats a HEAD request for a small object in four
+//! setups: anonymous, as a user without policies, as a user with 20 policies of 5 statements in a bucket with a policy,
+//! and the last again with audit logging. It prints the CPU time of the whole process, including the client, and
+//! asserts nothing.
 mod presign;
 
 use presign::{SECRET, presigned};

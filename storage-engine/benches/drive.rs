@@ -1,9 +1,9 @@
-//! The cost of the drives of one store: operations per second and CPU time per operation, for eight drives on one
-//! disk, without S3 and without the object layer.
+//! Benchmarks the drive layer alone: operations per second and CPU time per operation, with eight drives on one disk.
+//! The S3 API and the object layer are not involved.
 //!
-//! `cargo bench -p storage-engine --bench drive -- [--dir DIR] [--seconds N] [--tasks N]`. Each operation asks all
-//! eight drives as a coordinator would. The CPU time is that of the whole process, including the callers. The figures
-//! are printed, never asserted.
+//! Run `cargo bench -p storage-engine --bench drive -- [--dir DIR] [--seconds N] [--tasks N]`. Each operation calls all
+//! eight drives, as a coordinator would. The CPU time covers the whole process, including the callers. Results are
+//! printed, not asserted.
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};

@@ -1,8 +1,8 @@
-//! How fast a wiped drive is filled again, and what clients notice of it, for eight drives (4+4) on one disk.
+//! Benchmarks the rebuild of a wiped drive and its effect on client latency, with eight drives (4+4) on one disk.
 //!
-//! `cargo bench -p storage-engine --bench heal -- [--dir DIR] [--mib N]`. Objects of 4 KiB to 16 MiB are written, N MiB in
-//! all. Then a drive is wiped while nobody uses the store, and another one while clients read and write. The figures are
-//! printed, never asserted.
+//! Run `cargo bench -p storage-engine --bench heal -- [--dir DIR] [--mib N]`. It writes N MiB in objects of 4 KiB to 16
+//! MiB. It then wipes one drive while the store is idle, and another while clients read and write. Results are printed,
+//! not asserted.
 use futures::{StreamExt, TryStreamExt, stream};
 use std::io::Write;
 use std::path::{Path, PathBuf};

@@ -1,9 +1,10 @@
-//! What a key with a long history costs, beside a key that was just made, for eight drives (4+4) on one disk.
+//! Benchmarks operations on a key with many versions against the same operations on a new key, with eight drives (4+4)
+//! on one disk.
 //!
-//! `cargo bench -p storage-engine --bench history -- [--dir DIR] [--versions N]`. One key is written N times. Then each
-//! operation is timed on it and on fresh keys by turns, once with its versions and once after all but one of them are
-//! deleted for good. Pages of its versions are timed beside a page of as many keys, also while one of a hundred versions is
-//! left. Medians are printed, never asserted.
+//! Run `cargo bench -p storage-engine --bench history -- [--dir DIR] [--versions N]`. It writes one key N times and
+//! times each operation alternately on that key and on new keys, first with all versions present and then with all but
+//! one permanently deleted. It also compares a page of a version listing with a page of as many keys, including when
+//! only one version in a hundred remains. Medians are printed, not asserted.
 use futures::{StreamExt, stream};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Counts the instructions of each hot path of a store, and fails if one takes 5 % more than `instructions.txt` says.
+//! Counts the CPU instructions of each hot path, and fails if one exceeds its baseline in `instructions.txt` by 5 %.
 //!
-//! `just instructions` compares, `just instructions --record` writes the file anew. The program runs itself under Callgrind.
-//! Requests come one at a time and nothing runs beside them but the drives, so the speed of the machine does not count.
+//! `just instructions` compares against the baseline, and `just instructions --record` rewrites it. The program runs
+//! itself under Callgrind. Requests are sent one at a time with no background work except the drives, so the result
+//! does not depend on the speed of the machine.
 mod presign;
 
 use presign::{SECRET, presigned};

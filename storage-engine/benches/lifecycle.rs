@@ -1,8 +1,9 @@
-//! How fast objects expire, and what clients feel of it, for eight drives (4+4) on one disk.
+//! Benchmarks lifecycle expiration and its effect on client latency, with eight drives (4+4) on one disk.
 //!
-//! `cargo bench -p storage-engine --bench lifecycle -- [--dir DIR] [--objects N]`. N objects of 1 KiB are written and two days
-//! pass by the clock of the store. Half of them expire while nobody uses it. The other half expires while clients write and read
-//! other objects, whose times are compared with those before. Figures are printed, never asserted.
+//! Run `cargo bench -p storage-engine --bench lifecycle -- [--dir DIR] [--objects N]`. It writes N objects of 1 KiB and
+//! advances the store's clock by two days. Half of the objects expire while the store is idle. The other half expire
+//! while clients write and read other objects, and their latency is compared with the latency before. Results are
+//! printed, not asserted.
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
-//! The disk space that an object takes, by its size, for eight drives (4+4).
+//! Measures the disk space used per object for several object sizes, with eight drives (4+4).
 //!
-//! `cargo bench -p storage-engine --bench overhead -- [--dir DIR]`. Objects of each size are written to a store of their
-//! own; what its files take is divided by their number. The figures are printed, never asserted.
+//! Run `cargo bench -p storage-engine --bench overhead -- [--dir DIR]`. Each size gets a separate store, whose disk
+//! usage is divided by the number of objects. Results are printed, not asserted.
 use futures::{StreamExt, stream};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

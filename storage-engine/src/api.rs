@@ -1,8 +1,8 @@
-//! The private API: what a replicator asks of its own store, by function calls in one process or over mutual TLS.
+//! The private API, which a replicator uses to call its local store: directly within one process, or over mutual TLS.
 //!
-//! Most calls are methods of [`Objects`](crate::object::Objects); those that only a replicator needs are here.
-//! `message` defines requests and replies as bytes, `framing` puts them into HTTP bodies, and `serve` is the listener
-//! that answers them. The client is part of the replicator.
+//! Most calls are methods of [`Objects`](crate::object::Objects); this module adds those that only a replicator needs.
+//! `message` defines the wire format of requests and replies, `framing` puts them into HTTP bodies, and `serve` is the
+//! server. The client is part of the replicator.
 pub mod bucket;
 pub mod drill;
 pub mod framing;

@@ -1,4 +1,4 @@
-//! The only access to time: trait [`Clock`], and the hybrid logical clock built on it.
+//! The [`Clock`] trait, which is the engine's only source of time, and the hybrid logical clock (HLC) built on it.
 use crate::version::Hlc;
 use futures::future::BoxFuture;
 use std::sync::Arc;

@@ -1,14 +1,16 @@
-//! Trait [`Drive`]: what one drive can do, and when a change is durable.
+//! The [`Drive`] trait: the operations of a single drive, and their durability guarantees.
 //!
-//! A drive judges each request by the pure rules of `quorum/participant.rs` against its own records, appends the
-//! effect to its commit log, syncs once per batch and only then answers. It never starts a quorum operation and never
-//! asks another drive.
+//! A drive is an acceptor in the commit protocol. It evaluates each request against its own records
+//! (`quorum/participant.rs`), appends the change to its commit log, and replies after the batch is synced (group
+//! commit). It never coordinates a quorum operation or calls another drive.
 //!
-//! `open` checks and opens the directories of a store, `folder` one of them, `mounts` whether its disk is mounted; `local` is the drive in it. A `slot` is the
-//! place of a drive in the set, which may be empty, or get another drive while the store runs; `standing` says whether a
-//! drive votes. The `commit` thread of a drive takes requests from its `queue` and writes the `log` and the `index` derived from it;
-//! `reclaim` and `compaction` give space back. `memory` is the same
-//! drive without files, for tests that cut the power.
+//! - Startup: `open` validates and opens the directories of a store, `folder` handles one directory, and `mounts`
+//!   checks that its disk is mounted. `local` is the running drive.
+//! - Membership: a `slot` is a position in the drive set, which may be empty or get a new drive at run time.
+//!   `membership` records whether a drive counts towards quorum.
+//! - Writes: the `commit` thread takes requests from the `queue`, and writes the `log` and the `index` derived from it.
+//! - Free space: `reclaim` deletes unreferenced shards, and `compaction` frees log segments.
+//! - Tests: `memory` runs the same drive on in-memory files, to simulate power loss.
 pub mod commit;
 pub mod compaction;
 pub mod count;

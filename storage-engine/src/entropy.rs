@@ -1,4 +1,5 @@
-//! The only source of randomness: ids, made from random bytes of the operating system.
+//! The engine's only source of randomness. It generates IDs and keys from the operating system's random number
+//! generator.
 use std::cell::RefCell;
 use uuid::Uuid;
 

@@ -1,8 +1,9 @@
-//! Erasure coding: how a blob's bytes are cut into stripes, coded into shards and found again. Pure.
+//! Erasure coding: how a blob is split into stripes and encoded into shards, and where a given byte is found.
 //!
-//! A blob is a sequence of stripes of `stripe_bytes` of data, the last one shorter. A stripe of `len` bytes gives k
-//! data pieces of ceil(len / k) bytes, the last ones padded with zeros, and m parity pieces of the same length. Shard
-//! i holds piece i of every stripe. `code` is the Reed-Solomon code, `block` the layout of a shard on its drive.
+//! A blob is a sequence of stripes with `stripe_bytes` of data each; the last may be shorter. A stripe of `len` bytes
+//! yields k data pieces of ceil(len / k) bytes, the last ones padded with zeros, and m parity pieces of the same
+//! length. Shard i holds piece i of every stripe. `code` implements the Reed-Solomon code, and `block` defines the
+//! on-disk layout of a shard. This module does no I/O.
 pub mod block;
 pub mod code;
 

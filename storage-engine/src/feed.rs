@@ -1,5 +1,7 @@
-//! The change feed of a bucket: every committed change, at least once, from a cursor on. This room holds what a reader
-//! gets and how the logs of many drives become one feed; `object/changes.rs` reads the drives.
+//! The change feed of a bucket, which delivers every committed change after a cursor at least once.
+//!
+//! This module defines the events that a reader receives, and merges the logs of several drives into one feed.
+//! `object/changes.rs` does the reads from the drives.
 pub mod backlog;
 pub mod cursor;
 pub mod delivery;

@@ -1,9 +1,9 @@
-//! The identity of a process and the CAs it trusts: TLS 1.3 with certificates on both sides, read from files and read
-//! again when they change.
+//! Mutual TLS 1.3: the certificate of this process and the CAs that it trusts, loaded from files and reloaded when they
+//! change.
 //!
-//! It verifies a certificate chain and reads the one URI in it. What the owner of that URI may do is decided by the
-//! listener or client that asks. There is no fallback: no other TLS version, no anonymous side, no resumption without
-//! a fresh proof of the certificate. `server` is separate: the certificate of a listener for clients without one.
+//! This module verifies the remote certificate chain and extracts its single URI. The listener or client then
+//! authorizes that URI. There is no fallback to older TLS versions, anonymous connections or session resumption.
+//! `server` handles listeners whose clients have no certificate.
 mod fresh;
 mod server;
 

@@ -1,9 +1,12 @@
-//! The whole store node as a library: versioned objects, erasure-coded over many drives, with an S3 front door and a
-//! change feed. It does not know sites, peers or rules. Where a version was born is an opaque [`version::Origin`] to
-//! it.
+//! The storage engine as a library: a versioned object store that is erasure-coded over local drives, with an S3 API
+//! and a change feed.
 //!
-//! Data flows one way: `node` runs the listeners of `s3` and `api`, both call `object`, and `object` talks to `drive`.
-//! `feed` merges what the drives logged. `version`, `record`, `wire`, `quorum`, `erasure`, `lifecycle` and `access` are pure.
+//! The engine knows nothing about sites, peers or replication rules. The site that created a version is only an opaque
+//! [`version::Origin`].
+//!
+//! Calls go in one direction: `node` runs the `s3` and `api` listeners, both call `object`, and `object` calls `drive`.
+//! `feed` merges the logs of the drives. The modules `version`, `record`, `wire`, `quorum`, `erasure`, `lifecycle` and
+//! `access` are pure: they use no I/O, clock or randomness.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod node;

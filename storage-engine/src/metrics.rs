@@ -1,4 +1,4 @@
-//! The counters of a store, as plain numbers. The process that reads them decides on their text format.
+//! The store's metrics as plain counters and histograms. The process that embeds the store renders them for Prometheus.
 pub mod filters;
 pub mod kept;
 

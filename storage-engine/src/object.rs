@@ -1,20 +1,20 @@
-//! The object layer: buckets and versions over one set of drives, one file per operation.
+//! The object layer: buckets and object versions on one set of drives, with one file per operation.
 //!
-//! [`Objects`] is what the S3 front door and the replicator's API call. It keeps no state that decides anything: every
-//! decision is taken by a quorum of drives, by the rules of `quorum`.
+//! The S3 API and the private API both call [`Objects`]. It holds no authoritative state: a quorum of drives makes
+//! every decision, using the protocol in `quorum`.
 //!
-//! - Objects: `put`, `get`, `delete`, `list`, `tag`, `lock`, `multipart`; `condition` tests If-Match and
+//! - Objects: `put`, `get`, `delete`, `list`, `tag`, `lock` and `multipart`. `condition` evaluates If-Match and
 //!   If-None-Match.
-//! - Replication: `apply`, `null` and `pieces` take versions from other sites; `changes`, `backlog`, `end` and `consumer` serve
-//!   the change feed; `scan` gives all that is held of a range of keys, with the tombstones that were `packed`; `delivery`
-//!   knows the replication status of versions.
-//! - Buckets: `bucket`; `fence` turns clients of a bucket away for a while.
-//! - Drives: `heal` fills new ones and gives the others what they missed; `collect` frees what nobody needs, except what
-//!   `pins` says is in use.
-//! - Age: `lifecycle` removes what the rules of a bucket say, or moves its bytes to a `tier`.
-//! - Below them: `ballot` and `join` write a record, `resolve` reads and decides a key, `flags` tells it what was just
-//!   written, `blob` stores and reads bytes, `document` keeps the store's own records, `turns` spares races about them;
-//!   `master_keys` knows which keys may encrypt.
+//! - Replication: `apply`, `null` and `pieces` store versions from other sites. `changes`, `backlog`, `end` and
+//!   `consumer` serve the change feed. `scan` returns the full state of a key range, including `packed` tombstones.
+//!   `delivery` reports the replication status.
+//! - Buckets: `bucket` manages them, and `fence` rejects client requests during a failover drill.
+//! - Maintenance: `heal` rebuilds new drives and repairs missed writes. `collect` is the garbage collector, and `pins`
+//!   protects blobs that are in use.
+//! - Lifecycle: `lifecycle` expires versions, or moves their data to a storage `tier`.
+//! - Building blocks: `ballot` and `join` do quorum writes, `resolve` does quorum reads, and `flags` remembers recent
+//!   commits for it. `blob` stores object data, `document` stores system objects, `turns` serializes contended updates
+//!   to them, and `master_keys` loads the encryption keys.
 pub(crate) mod apply;
 pub(crate) mod backlog;
 mod backpressure;

@@ -1,9 +1,9 @@
-//! The commit protocol as a pure state machine: when a write is committed, and what a read may answer. No I/O, clock
-//! or dice.
+//! The commit protocol, a Paxos-style quorum protocol per key. It defines when a write is committed and what a read may
+//! return. It is a pure state machine, without I/O, clock or randomness.
 //!
-//! `participant` is what a drive decides alone; `writer` and `reader` count the replies of drives; `forget` says which deleted
-//! versions may go. Comments name the
-//! rules of the protocol by their number in `storage-engine/README.md`.
+//! `participant` is the acceptor logic of a drive. `writer` and `reader` count the drives' replies, and `forget`
+//! decides which tombstones can be garbage-collected. Comments refer to the numbered rules in
+//! `storage-engine/README.md`.
 pub mod forget;
 pub mod participant;
 pub mod reader;

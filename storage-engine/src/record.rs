@@ -1,4 +1,5 @@
-//! A version as one drive holds it: the state shared by all sites, and what this store adds to it. Pure.
+//! [`Record`]: a version as a drive stores it. It combines the state that all sites share with local details, such as
+//! the ballot and the blobs that hold the data.
 mod recent;
 mod short;
 #[cfg(test)]

@@ -1,6 +1,7 @@
-//! The only way to tracing. The engine reports where work begins and ends; the process installs a [`Tracer`], which
-//! decides what is sampled, how it is named and where it is sent. Without a tracer, and for work that is not sampled,
-//! nothing is recorded.
+//! The engine's tracing hooks.
+//!
+//! The engine only reports where work starts and ends. The embedding process installs a [`Tracer`], which handles
+//! sampling, span names and export. Nothing is recorded without a tracer, or for work that is not sampled.
 use crate::version::VersionId;
 use std::fmt::Display;
 use std::future::Future;

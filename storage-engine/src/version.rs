@@ -1,8 +1,10 @@
-//! The version record: the state of a version that all sites share. Pure: no I/O, clock or dice.
+//! [`Version`]: the state of an object version that all sites share. This module uses no I/O, clock or randomness.
 //!
-//! A [`Version`] consists of components that are merged one by one (`version/merge.rs`), so they may arrive in any
-//! order: tags or a purge that come before the birth are kept, invisible, and take effect later. What a drive adds to
-//! a version (ballot, shards, debt) is in `record.rs`.
+//! A version is a state-based CRDT. Its *birth* is the immutable part written at creation: order, size, ETag and
+//! metadata. Tags, the ACL, Object Lock settings (*guards*) and permanent deletes (*purges*) are separate components,
+//! which are merged independently (`version/merge.rs`) and may arrive in any order. A component that arrives before the
+//! birth is stored, and takes effect once the birth arrives. Local details, such as the ballot and the shards, are in
+//! `record.rs`.
 pub mod encryption;
 mod expiry;
 pub mod guard;

@@ -1,7 +1,7 @@
-//! Tagged fields: how every record, cursor and frame becomes bytes.
+//! Tagged fields: the serialization format of records, cursors and protocol frames.
 //!
-//! A [`Fields`] is a CBOR map with small integer keys. A reader keeps the fields it does not know unchanged, so that
-//! two successive versions of the program can store each other's data. Pure; never does I/O.
+//! [`Fields`] is a CBOR map with small integer keys, similar to Protocol Buffers field numbers. Unknown fields are
+//! preserved, so adjacent releases can store each other's data without loss. This module does no I/O.
 //!
 //! Source of the format: RFC 8949 (CBOR), deterministic encoding (section 4.2): keys ascending,
 //! shortest lengths.

@@ -1,4 +1,4 @@
-//! The messages of the private API: their bytes stay the same, are read back, and keep fields that neither end knows.
+//! Golden tests of private API messages: their encoding is stable, they round-trip, and unknown fields are preserved.
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,5 +1,7 @@
-//! Drives that are bad when the store starts, or lost while it runs. What was acked is read as long as enough drives are
-//! whole, and never answered 404. A drive that lost something is filled from the others; what is not ours is left alone.
+//! Tests with drives that are damaged at startup or fail at run time.
+//!
+//! Acknowledged objects stay readable while enough drives are healthy, and never return 404. A drive that lost data is
+//! rebuilt, and a directory with unrelated data is left untouched.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 #[allow(dead_code)] // of the conformance suite's client only a part is needed here

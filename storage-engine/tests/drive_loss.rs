@@ -1,4 +1,4 @@
-//! What S3 clients see while drives are offline, damaged or full: correct bytes or an error, never wrong bytes.
+//! Tests that S3 clients get correct data or an error, and never wrong data, while drives are offline, damaged or full.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 #[allow(dead_code)] // of the conformance suite's client only a part is needed here

@@ -1,4 +1,4 @@
-//! The change feed over drives in memory: no acked change is skipped, whatever happens to readers, writers and drives.
+//! Tests that the change feed never skips an acknowledged change when readers, writers or in-memory drives fail.
 use bytes::Bytes;
 use futures::StreamExt;
 use std::collections::{BTreeMap, BTreeSet};

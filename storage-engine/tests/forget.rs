@@ -1,4 +1,5 @@
-//! Of what is deleted nothing stays on the drives, but a packed tombstone where another site may have it.
+//! Tests of tombstone garbage collection: a deleted version leaves nothing on the drives, except a packed tombstone if
+//! another site may have it.
 mod tier;
 
 use futures::StreamExt;

@@ -1,4 +1,5 @@
-//! Revocation lists: no connection with a revoked certificate is accepted or opened, and a configured list must exist.
+//! Tests of certificate revocation lists: a revoked certificate is refused in both directions, and a configured list
+//! must exist.
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, IsCa, KeyIdMethod, KeyPair,
     KeyUsagePurpose, RevokedCertParams, SanType, SerialNumber, date_time_ymd,

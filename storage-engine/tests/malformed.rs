@@ -1,5 +1,5 @@
-//! Bytes from drives, replicators and peers that are not what they should be: each reader refuses them with a sentence or
-//! reads what it would write again. The seeds are the golden files.
+//! Fuzz tests for the decoders of data from drives, replicators and peers. Each decoder must return an error or a value
+//! that round-trips. The golden files are the seed inputs.
 mod fuzz;
 
 use fuzz::fuzz;

@@ -1,5 +1,5 @@
-//! A simple model of buckets, versions and lists runs next to the store. Random requests must get the same answers
-//! from both, while at most one of four drives is offline.
+//! Model-based tests: random requests must get the same responses from the store and from a simple model of buckets,
+//! versions and listings, while at most one of four drives is offline.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use bytes::Bytes;

@@ -1,7 +1,7 @@
-//! Independent S3 clients against the store: the scripts of `s3_clients/` over a real socket.
+//! Runs third-party S3 clients against the store over a real socket, using the scripts in `s3_clients/`.
 //!
-//! `.ci/run` installs the clients below `target/`; `ISTHMUS_PYTHON` may name another Python with boto3. A client that is not
-//! there is named in a line that begins with SKIPPED.
+//! `.ci/run` installs the clients under `target/`. Set `ISTHMUS_PYTHON` to use another Python with boto3. A missing
+//! client is reported in a line that begins with SKIPPED.
 #![allow(clippy::disallowed_methods)] // the store under test runs in a task of the test
 mod authority;
 

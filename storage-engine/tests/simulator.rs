@@ -1,8 +1,13 @@
-//! A store on simulated disks that lose their power, are pulled, replaced by new ones and put back from old copies, while
-//! clients write and read, the drives are healed, the space of what was deleted is freed, and what is left of it forgotten. Each world is a function of its seed, but for the timing of threads.
+//! Randomized simulation of a store whose disks lose power, are pulled, are replaced, or are restored from old copies.
+//! Meanwhile clients read and write, and healing and garbage collection run. A seed reproduces each run, apart from
+//! thread timing.
 //!
-//! What must hold: what was acked is read with its own bytes, also when only a read quorum of drives is left; what was
-//! deleted stays deleted; a value that was read once is not replaced by an older one; the change feed shows everything.
+//! It checks these invariants:
+//!
+//! - An acknowledged object is read back intact, even when only a read quorum of drives remains.
+//! - A deleted version stays deleted.
+//! - A read never returns an older value than an earlier read did.
+//! - The change feed delivers every change.
 mod tier;
 
 use futures::future::join_all;

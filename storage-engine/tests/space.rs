@@ -1,4 +1,5 @@
-//! What was deleted, overwritten or aborted takes no space any more, and nobody loses what he reads or has locked.
+//! Tests that the space of deleted, overwritten and aborted data is freed, except while it is being read or is under
+//! Object Lock.
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The cost of a tombstone on a drive, for docs/decisions/tombstones.md. Run it by hand:
-//! `cargo test -p storage-engine --test tombstones -- --ignored --nocapture`
+//! Measures the disk space of a tombstone, for docs/decisions/tombstones.md. Run it manually with `cargo test -p
+//! storage-engine --test tombstones -- --ignored --nocapture`.
 use futures::StreamExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Requests that are signed once and sent many times, so that the client costs next to nothing.
+//! Presigned requests for benchmarks. Each is signed once and sent many times, so the client uses almost no CPU.
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 use storage_engine::clock::{Clock, SystemClock};

@@ -1,4 +1,4 @@
-//! A bucket as a replicator needs to know it.
+//! [`BucketInfo`]: the bucket settings that a replicator needs, such as versioning and Object Lock.
 use crate::object::{BucketDocument, Error, Objects, Versioning};
 
 /// A bucket, as far as its replication depends on it.

@@ -1,6 +1,8 @@
-//! Failover drills: buckets that the replicator creates for a drill, writes and reads as a client does, and removes
-//! with their content. In a bucket of a user, a drill may only use keys with its id in them, and fence the bucket for
-//! a while. Everything else is refused: the caller is a replicator and no user of the store.
+//! The store operations that failover drills use.
+//!
+//! The replicator creates temporary buckets for a drill, writes and reads them like a client, and deletes them with
+//! their contents. In a user's bucket, a drill may only use keys that contain its ID and fence the bucket for a limited
+//! time. Everything else is refused, because the replicator is not an S3 user of the store.
 use super::{DrillReply, DrillRequest};
 use crate::object::{Conditions, Error, ListEntry, ListQuery, NewObject, Objects, Versioning};
 use bytes::{Bytes, BytesMut};

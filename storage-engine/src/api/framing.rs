@@ -1,7 +1,7 @@
-//! Messages in the body of a request or an answer: each is a length of 4 bytes, big-endian, and that many bytes. The
-//! raw bytes of an object may follow the last message.
+//! Length-prefixed framing of private API messages in an HTTP body, shared by the client and the server.
 //!
-//! No input makes a reader buffer more than [`MESSAGE_BYTES_MAX`]. Both ends of the private API use this file.
+//! Each message is a 4-byte big-endian length followed by that many bytes. Raw object data may follow the last message.
+//! A reader never buffers more than [`MESSAGE_BYTES_MAX`], whatever the input.
 use super::message::{ERROR_TRAILER, error_from_bytes};
 use crate::object::{Body, Error};
 use base64::Engine;

@@ -1,4 +1,4 @@
-//! The state of a store for people: its drives, its debt, its certificates, its clock. Nothing is decided by it.
+//! The store's health report: drives, under-replicated writes, certificates and clock. It is only used for monitoring.
 use crate::drive::{DriveStatus, Healing};
 use crate::metrics::kept::KeptBytes;
 use crate::object::{BucketUsage, Objects};

@@ -1,8 +1,8 @@
-//! The messages of the private API and their bytes. Pure: no I/O, clock or dice.
+//! The request and reply types of the private API and their wire format. This module uses no I/O, clock or randomness.
 //!
-//! A request is the name of an operation, in the path, and tagged fields ([`Fields`]); a reply is only fields. The
-//! number of a field has the same meaning in every operation and every version. Fields that this build does not know
-//! are kept ([`ApiRequest::unknown`], [`ApiReply::unknown`]). Each reply says what follows it in the body.
+//! A request consists of an operation name in the URL path and tagged fields ([`Fields`]); a reply has only fields. A
+//! field number has the same meaning in every operation and every release. Unknown fields are preserved
+//! ([`ApiRequest::unknown`], [`ApiReply::unknown`]). Each reply type documents what follows it in the body.
 pub mod drill;
 mod error;
 pub mod piece;

@@ -1,8 +1,9 @@
-//! Reads of versions that are not here yet, where the replicator is another process.
+//! Proxies reads of versions that have not been replicated here yet, when the replicator runs in another process.
 //!
-//! The store opens no connections itself. A read waits in [`RemoteReads`] until the replicator, which asks for such
-//! reads over the private API, takes it and brings the answer from another site. Where no replicator asks for reads of
-//! a bucket, they fail at once. `object/get.rs` decides what is deleted here; the other site decides what it gives.
+//! The store never connects to its replicator. A read therefore waits in [`RemoteReads`] until the replicator picks it
+//! up by long polling the private API and returns the result from another site. If no replicator polls for the bucket,
+//! the read fails immediately. `object/get.rs` checks that the version was not deleted locally, and the other site
+//! decides whether to serve it.
 use super::{RemoteAnswer, RemoteRead};
 use crate::object::{Body, Error, Neighbour, RemoteVersion};
 use crate::version::VersionId;

@@ -1,8 +1,8 @@
-//! The committer: the one thread that judges requests, writes the log and updates the index.
+//! The committer: the single thread per drive that evaluates requests, appends to the commit log and updates the index.
 //!
-//! It takes all waiting requests, judges them one by one against the index and the changes of the same batch, writes
-//! all effects at once, syncs once, and only then answers. It never asks another drive. Requests share a sync because
-//! they wait together, not because of a timer: a single request never waits for others.
+//! It uses group commit. It takes all queued requests, evaluates each against the index and the earlier changes of the
+//! batch, writes them together, syncs once, and then replies. There is no batching timer, so a lone request never waits
+//! for others.
 use super::Error;
 use super::count::BucketCounts;
 use super::disk::Disk;

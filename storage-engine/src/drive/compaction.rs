@@ -1,7 +1,8 @@
-//! [`Compaction`]: frees a segment of the log of which much is dead.
+//! [`Compaction`] of the commit log: frees a segment that holds a lot of dead data.
 //!
-//! A segment is freed after everything in it that is still held was logged again, one version after another
-//! ([`Effect::Restate`]). The committer does that between its batches, so nobody waits for more than a few of them.
+//! The live records of the segment are appended to the log again, version by version ([`Effect::Restate`]), and then
+//! the segment is deleted. The committer rewrites a few versions between its batches, so client requests are only
+//! delayed briefly.
 use super::commit::{CommitBatch, Committer};
 use super::index::{Locator, Staged, rows};
 use super::local::LocalDrive;

@@ -1,4 +1,4 @@
-//! [`BucketCounts`]: how many versions each bucket has on a drive, and their bytes.
+//! [`BucketCounts`]: the number of versions and their total size for each bucket on one drive.
 use crate::record::BucketId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,4 @@
-//! How many files the process and each of its drives may keep open.
+//! File descriptor limits: how many files the process, and each of its drives, may keep open.
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Raises the limit of the process as far as the system allows. Shells and systemd start with 1,024, which a store's

@@ -1,7 +1,7 @@
-//! Trait [`Disk`]: the named files under one drive, and [`Directory`], the real ones.
+//! The [`Disk`] trait, a file system abstraction for one drive, and [`Directory`], its implementation on real files.
 //!
-//! Everything a drive must not lose goes through it (superblock, log, shard files), so that the disk in
-//! `memory/disk.rs` can lose, tear and fail exactly there. It knows no format. Only short reads run on async threads.
+//! All durable data (superblock, log, shard files) goes through this trait, so that `memory/disk.rs` can inject lost
+//! writes, torn writes and I/O errors. It knows nothing about file formats. Only short reads run on async threads.
 #[cfg(target_os = "linux")]
 mod direct;
 

@@ -1,4 +1,5 @@
-//! How a drive forgets deleted versions: its part of rule 29 (`quorum/forget.rs`).
+//! A drive's part in the garbage collection of tombstones: it raises its GC floor and drops the deleted versions at or
+//! below it. See rule 29 of the commit protocol and `quorum/forget.rs`.
 use super::Error;
 use super::commit::{CommitBatch, Committer, KeyCache};
 use super::index::Index;

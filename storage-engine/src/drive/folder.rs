@@ -1,5 +1,5 @@
-//! [`DriveFolder`]: the directory of one slot. It finds, opens and makes the drive in it, and leaves alone what is not
-//! ours.
+//! [`DriveFolder`]: the directory configured for one drive slot. It detects, opens or formats the drive there, and
+//! never modifies a directory that holds other data.
 use super::disk::{Directory, Disk};
 use super::index::lsm::{self, LsmTree};
 use super::index::table::RowTable;

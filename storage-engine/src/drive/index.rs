@@ -1,9 +1,9 @@
-//! The index of one drive. It is derived from the log: it can be deleted and is rebuilt at open.
+//! The index of one drive. It is derived from the commit log, so it can be deleted and is then rebuilt at startup.
 //!
-//! Its rows are a function of the log ([`Index::stage`] runs for new changes and during replay), and the lsn up to
-//! which they are complete is written with them in one batch. A checkpoint saves them; what came after it is replayed.
-//! [`RowTable`] is the ordered map below it: `layers` for files, `MemoryTable` for tests. Only the
-//! committer writes.
+//! [`Index::stage`] turns log records into index rows, both for new changes and during replay. Each batch of rows
+//! includes the last applied LSN (log sequence number). A checkpoint persists the rows, and later records are replayed
+//! after a restart. The rows are stored in a [`RowTable`]: an LSM tree (`lsm`) in production and `MemoryTable` in
+//! tests. Only the committer writes to the index.
 pub mod heads;
 pub mod key;
 pub mod lsm;

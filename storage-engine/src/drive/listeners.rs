@@ -1,5 +1,7 @@
-//! Readers that wait for changes of one bucket on one drive. A drive logs the changes of all buckets, and a reader of
-//! one should not wake up for the others. The committer notifies; `object/changes.rs` listens.
+//! Per-bucket change notifications for one drive.
+//!
+//! A drive logs the changes of all buckets, but a change feed reader should only wake up for its own bucket. The
+//! committer sends the notifications, and `object/changes.rs` waits for them.
 use super::Lsn;
 use crate::record::BucketId;
 use std::collections::{BTreeMap, BTreeSet};

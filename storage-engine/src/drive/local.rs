@@ -1,7 +1,7 @@
-//! [`LocalDrive`]: a drive of this process, in a directory or in memory.
+//! [`LocalDrive`]: a drive that this process runs, backed by a directory or by memory.
 //!
-//! It starts the drive (replay, orphans, committer thread), queues requests for the committer and does all reads
-//! itself. It decides nothing about records: the committer does, by the rules of `quorum/participant.rs`.
+//! At startup it replays the log, removes orphaned shard files and starts the committer thread. It then queues writes
+//! for the committer and serves reads itself. Protocol decisions are left to the committer (`quorum/participant.rs`).
 use super::commit::{CommitJob, CommitMessage, Committer, KeyCache, Promises, weight};
 use super::count::{BucketCounts, Count};
 use super::disk::{Disk, SHORT_READ_BYTES};

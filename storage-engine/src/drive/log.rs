@@ -1,8 +1,8 @@
-//! The commit log of one drive. A change is durable once it is synced here.
+//! The commit log (WAL) of one drive. A change is durable once it has been synced to this log.
 //!
-//! [`CommitLog`] appends encoded batches to segments and syncs them; `segment` defines the bytes, `recover` reads them
-//! at open, `usage` counts what is dead, `gaps` remembers what was freed. After a failed write
-//! or sync nothing is tried again: the caller takes the drive offline.
+//! [`CommitLog`] appends encoded batches to segment files and syncs them. `segment` defines the format, `recover`
+//! replays the log at startup, `usage` tracks dead bytes, and `gaps` records which segments were freed. A failed write
+//! or sync is never retried: the caller takes the drive offline.
 pub mod gaps;
 pub mod records;
 pub mod recover;

@@ -1,5 +1,6 @@
-//! What a drive is in its set: whether it votes, and how much of the store it holds. Every drive keeps this in its
-//! superblock, for itself and, as far as it knows, for the others.
+//! The membership state of a drive: whether it counts towards quorum, and how far it is in sync with the other drives.
+//!
+//! Each drive stores its own state in its superblock, together with the last known log positions of the others.
 use super::Lsn;
 use crate::version::Ballot;
 use std::sync::{Arc, Mutex, PoisonError};

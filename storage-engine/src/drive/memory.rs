@@ -1,6 +1,7 @@
-//! A drive over files in memory that can lose, tear, corrupt, delay and fail. For tests and simulations only.
+//! An in-memory drive with fault injection (lost and torn writes, corruption, delays, I/O errors), for tests and
+//! simulations.
 //!
-//! [`MemoryDisk`] replaces only the files, so that [`MemoryDrive`] runs the code of a real drive.
+//! [`MemoryDisk`] replaces only the file system, so [`MemoryDrive`] runs the same code as a real drive.
 mod bay;
 mod disk;
 mod table;

@@ -1,7 +1,7 @@
-//! Opening the drives of a store: every directory is checked before the first one is changed.
+//! Opens the drives of a store at startup. All directories are validated before any of them is modified.
 //!
-//! A directory that holds no whole drive of the store is left as it is at first: its slot is empty, and `object/heal.rs`
-//! fills it. Empty directories become a new store only if all of them are empty.
+//! A directory without an intact drive of this store is left untouched for now: its slot stays empty, and
+//! `object/heal.rs` rebuilds it later. A new store is only formatted if all directories are empty.
 use super::disk::{Directory, Disk};
 use super::folder::{DriveFolder, FoundDrive, SetLayout, find, inspect, lock};
 use super::local::{DriveStartError, LocalDrive, SharedByDrives};

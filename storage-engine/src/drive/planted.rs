@@ -1,5 +1,5 @@
-//! Bugs planted on purpose, to prove that the simulation of drives (`tests/simulator.rs`) finds such bugs. They exist in
-//! builds with debug assertions only, and are off until a test switches one on for its own thread.
+//! Deliberately injected bugs, which prove that the drive simulation (`tests/simulator.rs`) can detect such bugs. They
+//! are only compiled with debug assertions, and stay disabled until a test enables one for its own thread.
 
 /// One planted bug, named after what goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

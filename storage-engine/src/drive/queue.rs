@@ -1,8 +1,8 @@
-//! The queue to a committer, and when that thread is woken.
+//! The request queue of a drive's committer thread, with deferred wake-ups that improve group commit.
 //!
-//! A thread that is woken takes the processor from the one that woke it. Woken for each request, the committer would sync
-//! each alone while others are about to come. So it is woken once the async thread has run the tasks that are ready, which
-//! on a quiet store is at once.
+//! A thread that is woken often preempts the thread that woke it. If the committer were woken for every request, it
+//! would sync each one separately although more are about to arrive. It is therefore woken after the async thread has
+//! run its ready tasks, which on an idle store is immediately.
 use super::commit::CommitMessage;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};

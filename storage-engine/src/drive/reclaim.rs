@@ -1,5 +1,6 @@
-//! Gives space of one drive back: the shards that no version needs any more. Also what the committer does, between its batches,
-//! for `compaction.rs` and `floor.rs`.
+//! Frees space on one drive by deleting the shards that no version references any more.
+//!
+//! This file also has the maintenance steps that the committer runs between batches for `compaction.rs` and `floor.rs`.
 use super::Error;
 use super::commit::{CommitMessage, Committer};
 use super::compaction::RestatedVersion;

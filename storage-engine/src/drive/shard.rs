@@ -1,6 +1,6 @@
-//! Shard files: large shards, each in a file of its own under `data/`. Small shards are in the log.
+//! Shard files. Each large shard is a separate file under `data/`, whereas small shards are stored inline in the log.
 //!
-//! A file counts once a record in the log names its blob. Files that no record names are removed at the next open.
+//! A shard file is committed once a log record references its blob. Unreferenced files are deleted at the next startup.
 mod write;
 
 use super::disk::{self, Disk};

@@ -1,5 +1,7 @@
-//! [`DriveSlot`]: the place of a drive in the set. The object layer always talks to the same slots; the drive in a slot
-//! may be lost, replaced and filled again while the store runs. `object/heal.rs` changes it.
+//! [`DriveSlot`]: a fixed position in the drive set.
+//!
+//! The object layer always addresses the same slots, while the drive in a slot may fail, be replaced and be rebuilt at
+//! run time. `object/heal.rs` makes those transitions.
 use super::membership::Membership;
 use super::planted::{self, Planted};
 use super::{Count, Drive, DriveStatus, DroppedBlob, Error, Heads, Logged, Lsn, OlderVersions, OpenError, ShardSink};

@@ -1,4 +1,5 @@
-//! [`Space`]: how full a disk is, and what follows from that for writes and for compaction.
+//! [`Space`]: the free space of a disk, and the thresholds at which writes are refused and compaction becomes more
+//! aggressive.
 use super::log::SEGMENT_BYTES;
 
 const MIB: u64 = 1 << 20;

@@ -1,4 +1,5 @@
-//! [`DriveState`]: what the committer of a drive shares with everybody who uses the drive.
+//! [`DriveState`]: the state that a drive's committer thread shares with the drive's callers, such as whether it is
+//! offline.
 use super::listeners::Listeners;
 use super::{Error, Lsn};
 use crate::metrics::{FSYNC_BOUNDS, GROUP_BOUNDS, Histogram};

@@ -1,7 +1,8 @@
-//! The superblock of a drive: which drive it is, its place in the store, and what it has promised.
+//! The superblock of a drive: its identity, its slot in the store, its epoch and its ballot ceiling (an upper bound on
+//! the ballots that it has promised).
 //!
-//! Two copies are written in turn, so that a torn write leaves the older one intact. It is read at open and written
-//! when the committer raises the ceiling or the epoch.
+//! Two copies are written alternately, so a torn write leaves the older copy intact. The superblock is read at startup,
+//! and rewritten when the committer changes it, for example to raise the ceiling or the epoch.
 use super::Lsn;
 use super::disk::Disk;
 use super::membership::{FilledLog, LogPlaces, Membership, ScrubPlace};

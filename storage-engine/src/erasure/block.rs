@@ -1,10 +1,10 @@
-//! Blocks: how a shard is stored on a drive, each block behind a checksum that binds it to its place. Pure.
+//! The on-disk layout of a shard: checksummed blocks that detect bit rot and misplaced data.
 //!
-//! A shard is the pieces of its stripes, one after another. A piece is cut into blocks of 64 KiB, the last one
-//! shorter; each block is stored as `checksum (8 bytes, little endian) ++ bytes`. The checksum is CRC-64/NVME
-//! over (blob id, shard index, block number) and the bytes, so it detects a flipped bit as well as a swapped
-//! block, shard or file. Block numbers run through the whole shard. Lengths are not stored: they follow from the
-//! blob's size.
+//! A shard is the concatenation of its pieces, one per stripe. Each piece is split into blocks of 64 KiB, of which the
+//! last may be shorter. A block is stored as `checksum (8 bytes, little endian) ++ bytes`. The checksum is CRC-64/NVME
+//! over (blob id, shard index, block number) and the bytes, so it detects a flipped bit as well as a swapped block,
+//! shard or file. Blocks are numbered consecutively across the whole shard. Lengths are not stored, because they follow
+//! from the blob's size.
 use bytes::{Buf, Bytes};
 use crc_fast::{CrcAlgorithm, Digest};
 use std::ops::Range;

@@ -1,8 +1,9 @@
-//! The Reed-Solomon code: k data shards to m parity shards and back. Pure; it knows neither stripes, blobs nor drives.
+//! The Reed-Solomon code: computes m parity shards from k data shards, and reconstructs missing shards. It works on
+//! plain buffers and knows nothing about stripes, blobs or drives.
 //!
-//! The matrix is the one of the `reed-solomon-erasure` crate (Vandermonde, made systematic, over GF(2^8)/0x11d). It
-//! is part of the format on the drives: any coder that builds this matrix can read the shards written today. The
-//! golden vectors below check that.
+//! The matrix is that of the `reed-solomon-erasure` crate (Vandermonde, made systematic, over GF(2^8)/0x11d). It is
+//! part of the on-disk format: any implementation with this matrix can read existing shards. The golden test vectors
+//! below verify that.
 use rusty_erasure::{Coder, coder, compat};
 
 /// Most shards of a stripe. A set has at most 16 drives, so this leaves room.

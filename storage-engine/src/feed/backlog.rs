@@ -1,5 +1,7 @@
-//! What waits for a reader of the feed: the changes it is interested in, how many there are, and the parts of the logs
-//! known to hold none of them. Moves no cursor. `object/backlog.rs` reads the drives for it.
+//! Types that describe the backlog of a change feed reader: a filter for the changes it wants, their count, and the log
+//! ranges known to contain none.
+//!
+//! Measuring a backlog never moves a cursor. `object/backlog.rs` does the reads from the drives.
 use super::cursor::Position;
 use crate::drive::Lsn;
 use crate::record::BucketId;

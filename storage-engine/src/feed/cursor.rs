@@ -1,8 +1,8 @@
-//! The content of a cursor: for each drive its incarnation and a position in its log. Pure.
+//! The change feed cursor: the incarnation and a log position for each drive. Readers treat it as opaque bytes.
 //!
-//! For readers a cursor is opaque bytes. A log that the cursor does not know is read from its beginning, unless it only
-//! repeats what the reader has seen in others. A drive that is away keeps its place in the cursor until it is back. A
-//! cursor that knows none of the drives belongs to another store: it has expired.
+//! If a cursor does not know a drive's log, that log is read from the start, except for a part that only repeats what
+//! the reader has seen on other drives. An offline drive keeps its position until it returns. A cursor that knows none
+//! of the drives belongs to another store and is reported as expired.
 use super::Cursor;
 use crate::drive::{FilledLog, LogPlaces, Lsn};
 use crate::wire::{self, Fields};

@@ -1,9 +1,9 @@
-//! The replication status of a version, derived from what the feed's consumers report. Pure.
+//! Derives the replication status of a version from the progress that change feed consumers report.
 //!
-//! Nothing is stored per version. The replicator lists the [`Destination`]s of each bucket, and the consumer that
-//! serves a destination reports its [`Progress`] as positions in the feed with a short list of exceptions. A version is
-//! at a destination if its present state was logged before those positions. A change of its tags or retention logs it
-//! again, so it is pending again. `object/delivery.rs` stores the reports and looks up where a version is logged.
+//! Nothing is stored per version. The replicator lists the [`Destination`]s of each bucket, and the consumer for each
+//! destination reports its [`Progress`] as feed positions plus a short list of exceptions. A version has reached a
+//! destination if its current state was logged before those positions. A change to its tags or retention logs it again,
+//! which makes it pending again. `object/delivery.rs` stores the reports and looks up log positions.
 use super::Cursor;
 use crate::version::{Version, VersionId};
 use base64::Engine;

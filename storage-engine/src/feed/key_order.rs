@@ -1,9 +1,10 @@
-//! Keeps the changes of a key in the order in which they were made, for readers who need that. Pure.
+//! Delivers the changes of each key in commit order, for change feed readers that require it.
 //!
-//! Drives log alike, but not equally far: one that was away has a gap, so that a page of its log reaches changes that the
-//! pages of the others do not. Then a newer change of a key could be shown before an older one. Whoever makes a change after
-//! another one was answered gets a higher clock reading, and by then a write quorum had logged the older one. So a change may
-//! be shown once a read quorum of the logs is dealt with up to something of its age or younger: the older one was among that.
+//! A drive that was offline has a gap in its log, so a page from its log can reach further than the pages from other
+//! drives. A newer change of a key could then be delivered before an older one. However, a change that starts after
+//! another was acknowledged has a higher HLC timestamp, and by then a write quorum has logged the older change. So a
+//! change is safe to deliver once a read quorum of logs has been processed up to an entry that is at least as new: the
+//! older change must have been among those entries.
 use super::merge::{DriveTail, MergedFeed};
 use crate::drive::Lsn;
 use crate::record::Record;

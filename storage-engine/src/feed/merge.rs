@@ -1,10 +1,11 @@
-//! Merges the logs of many drives into one feed: which changes may be shown, and how far each log is dealt with. Pure.
+//! Merges the logs of several drives into one change feed. It decides which changes can be delivered, and how far the
+//! cursor advances in each log.
 //!
-//! Drives log the same change at different places and times. A change is shown once it is settled: a write quorum of
-//! drives has it, or one drive has it with the flags for its birth and for what joined it later. A change that is not
-//! settled holds back every drive that has it. So no place is passed before its change was shown or is known to be
-//! aborted, and a change that no place would pass is not shown yet. `object/changes.rs` reads the logs and resolves
-//! undecided changes.
+//! Drives log the same change at different positions and times. A change is delivered once it is *settled*: either a
+//! write quorum of drives has it, or one drive has flagged both the version and its later metadata as committed. An
+//! unsettled change holds back the cursor of every drive that has it. So the cursor never passes a change that was
+//! neither delivered nor aborted, and a change is only delivered once the cursor passes it. `object/changes.rs` reads
+//! the logs and resolves undecided changes.
 use super::FeedEvent;
 use crate::drive::{Logged, Lsn};
 use crate::quorum::participant::{has_no_components, later_components};

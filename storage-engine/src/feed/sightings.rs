@@ -1,8 +1,8 @@
-//! The changes that the feed showed lately, so that a drive that logs a change later does not make it appear again.
+//! Deduplicates the change feed, so that a change is not delivered again when a slower drive logs it later.
 //!
-//! A change is in the logs of all drives, so a reader finds it once per drive. It was shown to a reader before if one
-//! of its places, in exactly this state, is before the cursor of that reader. This holds for every reader. A change
-//! that was dropped from this memory is shown again, never lost.
+//! Every drive logs each change, so a reader finds it once per drive. This cache remembers the log positions of
+//! recently delivered changes. If one position of exactly the same state lies before a reader's cursor, that reader has
+//! already received it. An evicted entry can cause a duplicate, but never a lost change.
 use super::cursor::Position;
 use crate::drive::Lsn;
 use crate::record::BucketId;

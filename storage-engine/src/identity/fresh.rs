@@ -1,5 +1,5 @@
-//! The loop that reads certificate files again, and logs each change once. What a reload does is up to the owner of
-//! the certificate.
+//! The background loop that reloads certificate files and logs each change once. The owner of the certificate
+//! implements the reload itself.
 use super::Error;
 use std::future::Future;
 use std::path::Path;

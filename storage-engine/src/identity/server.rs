@@ -1,7 +1,6 @@
-//! The certificate of a listener whose clients authenticate in another way. It is read from files and read again when
-//! they change.
+//! The server certificate of a listener that does not use client certificates, such as the S3 listener.
 //!
-//! It asks clients for no certificate. The S3 listener uses the newest one for every handshake.
+//! It is loaded from files and reloaded when they change. Every handshake uses the latest certificate.
 use super::{Error, certificates, fresh, malformed, read, unusable, validity_millis};
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;

@@ -1,4 +1,4 @@
-//! [`FilterCounts`]: requests and bytes under the prefixes for which buckets ask for request metrics.
+//! [`FilterCounts`]: request and byte counters for the key prefixes in each bucket's request metrics configurations.
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,4 +1,4 @@
-//! [`KeptShards`]: how much of what no version needs has to stay on the drives, and for whom.
+//! [`KeptShards`]: the amount of deleted data that cannot be freed yet, grouped by the reason for keeping it.
 use std::collections::BTreeMap;
 use std::ops::Add;
 use std::sync::{Mutex, PoisonError};

@@ -1,7 +1,8 @@
-//! Applies versions from other sites: they keep id, order and origin and join what is held here.
+//! Stores replicas of versions from other sites. A replica keeps its version ID, order and origin, and is merged with
+//! the local state of that version.
 //!
-//! A replica gets a local ballot; only the ballot is subject to the promises of drives. The receiving side of the
-//! replicator calls this; who sent a version is unknown here.
+//! Each replica is written under a new local ballot, so the drives' promises constrain only that ballot and not the
+//! version's original timestamp. The receiving replicator calls this module, which does not know who sent the version.
 use super::ballot::{NewId, RecordDraft, Test};
 use super::blob::{BlobSet, Owner, StoredBody};
 use super::{Body, BodyClaims, Bucket, Error, Inner, Objects, PieceLayout, Protection};

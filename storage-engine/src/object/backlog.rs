@@ -1,5 +1,7 @@
-//! How much waits behind a cursor, counted without reading the changes out. Of a long backlog the oldest part is
-//! counted and the rest estimated. Shows no change and moves no cursor; links measure their lag by it.
+//! Measures the backlog after a change feed cursor, without delivering changes or moving the cursor. Replication links
+//! compute their lag from it.
+//!
+//! For a long backlog, the oldest part is counted and the rest is estimated.
 use super::{Error, Objects};
 use crate::feed::backlog::QuietSpan;
 use crate::feed::{Backlog, Cursor, Interest};

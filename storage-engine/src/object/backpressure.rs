@@ -1,6 +1,7 @@
-//! [`Backpressure`]: writes wait for room that is being made, instead of being refused.
+//! [`Backpressure`]: delays writes while compaction frees space, instead of rejecting them.
 //!
-//! Overwrites can fill a disk faster than compaction frees it. Such a store is slow, not full.
+//! Overwrites can fill a disk faster than compaction frees it. The store should then slow down rather than report that
+//! it is full.
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;

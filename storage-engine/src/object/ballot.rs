@@ -1,11 +1,12 @@
-//! How a record is written: plain writes (rules 10 to 12) and conditional ones (rules 13 and 14).
+//! The coordinator of quorum writes: plain writes (commit protocol rules 10 to 12) and conditional writes (rules 13 and
+//! 14).
 //!
-//! This file sends requests to all drives and runs the loop of the coordinator around `quorum/writer.rs`. There is no
-//! lock: only ballots and promises exclude other writers.
+//! It sends requests to all drives and counts the replies with `quorum/writer.rs`. There are no locks: concurrent
+//! writers are ordered by Paxos-style ballots and promises.
 //!
-//! A version made here is dated by its ballot, which is above everything held here. Ballots that are ahead of the clock
-//! are no dates: then the date is the present time, and the write first asks a read quorum for the newest version of its
-//! key, so that it still sorts above that one.
+//! A new version normally takes its timestamp from its ballot, which is higher than everything stored here. If ballots
+//! have run ahead of the wall clock, the version gets the current time instead. The write then first reads the key's
+//! newest version from a quorum, so that the new version still sorts after it.
 use super::blob::BlobSet;
 use super::error::unavailable;
 use super::heal::WriteWatch;

@@ -1,4 +1,4 @@
-//! An object's bytes on their way in or out, and what a client states about them in advance.
+//! The byte stream of an object being read or written, and the length and checksums that a client declares for it.
 use crate::seal::CustomerKey;
 use bytes::Bytes;
 use futures::stream::BoxStream;

@@ -1,11 +1,11 @@
-//! Buckets: created, changed and deleted as documents of the store, by compare-and-set.
+//! Creates, updates and deletes buckets. Each bucket is a system object that is changed by compare-and-set.
 //!
-//! A bucket that is deleted and made again gets another id and shows nothing of the first one.
+//! A bucket that is deleted and created again gets a new ID, so none of its earlier contents reappear.
 //!
-//! **Deleting** takes three steps without a lock: mark the document, list the versions, replace the marked document by
-//! a delete marker. Every write calls [`Inner::confirm_bucket`] before its ack, which removes a mark it finds, and
-//! then the third step fails. So either the list saw the version, or the bucket stays, or the version was never acked.
-//! A crash leaves at most a mark, which does no harm.
+//! **Deletion** takes three steps and no lock: mark the bucket as being deleted, check that it is empty, and replace
+//! the marked system object with a delete marker. Before acknowledging, every write calls [`Inner::confirm_bucket`],
+//! which clears such a mark and so makes the third step fail. Therefore the emptiness check sees the new version, or
+//! the bucket survives, or the write is never acknowledged. A crash leaves at most a harmless mark.
 mod cache;
 pub mod document;
 pub mod lock;

@@ -1,8 +1,8 @@
-//! The change feed: reads the drives' logs after a cursor, waits where there is nothing new, and returns settled
+//! Serves the change feed: reads the drives' logs after a cursor, waits if there is nothing new, and returns committed
 //! changes.
 //!
-//! `feed/merge.rs` says what may be shown, `resolve` decides attempts that nobody finished. A place is never passed
-//! before its change was shown; if a change cannot be decided, the feed stalls.
+//! `feed/merge.rs` decides what can be delivered, and `resolve` commits or aborts interrupted writes. The cursor never
+//! passes a change that has not been delivered, so the feed stalls while a change cannot be resolved.
 use super::{Bucket, Error, Inner, Objects};
 use crate::drive::{self, Drive, Lsn};
 use crate::feed::cursor::{DriveLog, Position, SetLogs};

@@ -1,8 +1,8 @@
-//! Gives back the space of what was deleted, overwritten or aborted.
+//! Garbage collection: frees the space of deleted, overwritten and aborted data.
 //!
-//! Every drive notes the blobs that a version stopped to need. [`Collector`] frees them there a while later, unless another
-//! one needs them or somebody reads them, and lets each drive compact its log. It also deletes what uploads and transfers
-//! that have ended leave behind.
+//! Each drive records the blobs that a version has stopped referencing. After a grace period, [`Collector`] frees them
+//! unless another version references them or a read is in progress, and then triggers log compaction. It also cleans up
+//! after finished multipart uploads and chunked transfers.
 use super::error::unavailable;
 use super::{Bucket, Error, Objects};
 use crate::drive::{Drive, DroppedBlob, Lsn, Space};

@@ -1,4 +1,4 @@
-//! Conditions on a write (If-Match, If-None-Match), tested on the decided versions of the key. Pure.
+//! Evaluates the preconditions of a write (If-Match, If-None-Match) against the committed versions of the key.
 use super::Error;
 use super::resolve::newest;
 use crate::record::Record;

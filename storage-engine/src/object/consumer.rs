@@ -1,6 +1,6 @@
-//! Registered consumers of a bucket's feed: how far each has read, and what must be kept for it.
+//! The registered consumers of a bucket's change feed: how far each has read, and which data must be retained for it.
 //!
-//! A consumer is a document of the store (`document.rs`), so it is as durable as an object and changed by
+//! Each registration is a system object (`document.rs`), so it is as durable as any object and is updated by
 //! compare-and-set.
 use super::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use super::{Error, Inner, Objects};

@@ -1,7 +1,8 @@
-//! DELETE: adds a delete marker, or removes one version permanently.
+//! DeleteObject: adds a delete marker, or permanently deletes one version.
 //!
-//! A version with an id is purged by a component that joins it (rule 15). The null version is purged by an ordered
-//! record of its own (rule 16), because a later null version is another object under the same id.
+//! A version with an ID is deleted by merging a *purge* into its record, which turns it into a tombstone (commit
+//! protocol rule 15). The null version is deleted by writing a new record (rule 16), because a later null version is a
+//! different object with the same ID.
 use super::ballot::{NewId, RecordDraft, Test};
 use super::blob::BlobSet;
 use super::condition::conditions_hold;

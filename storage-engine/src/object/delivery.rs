@@ -1,9 +1,9 @@
-//! Stores the destinations of buckets and the progress of their consumers, and answers with the replication status of
-//! a version. `feed/delivery.rs` makes the decision.
+//! Stores each bucket's replication destinations and its consumers' progress, and reports the replication status of a
+//! version. `feed/delivery.rs` derives the status.
 //!
-//! The destinations of a bucket are one system object under the bucket's name, so they also apply to a bucket that is
-//! created later. A consumer's progress is part of its registration, and is written together with its cursor. Both are
-//! read from the drives once and then kept in memory, which is correct while all reports go through this process.
+//! A bucket's destinations are one system object keyed by the bucket's name, so they also apply to a bucket that is
+//! created later. A consumer's progress is written together with its cursor. Both are read from the drives once and
+//! then cached, which relies on all reports going through this process.
 use super::bucket::CACHED_BUCKETS_MAX;
 use super::document::DocumentContent;
 use super::{Error, Inner, Objects, OpenedVersion};

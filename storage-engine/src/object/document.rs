@@ -1,9 +1,9 @@
-//! The store's own documents, such as buckets, uploads and consumers. They are null versions in [`BucketId::SYSTEM`]
-//! under the same quorum rules as every object.
+//! System objects (called documents in the code): the store's internal metadata, such as buckets, multipart uploads and
+//! change feed consumers.
 //!
-//! This file defines the form of such a record and compare-and-set on it; what a document means is defined by its
-//! users. A deleted document is a delete marker, so that its absence has an order and can be tested like any other
-//! state.
+//! They are null versions in [`BucketId::SYSTEM`] and use the same quorum protocol as any object. This file defines
+//! their record format and compare-and-set; the callers define their contents. Deleting one writes a delete marker, so
+//! that compare-and-set also works on its absence.
 use super::ballot::{NewId, RecordDraft};
 use super::blob::BlobSet;
 use super::scan::Depth;

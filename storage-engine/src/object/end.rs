@@ -1,5 +1,5 @@
-//! The end of the store: how far the logs of all its drives have come. A replicator recognises by it that the store has
-//! lost data.
+//! Reports the current end of the logs of all drives. A replicator compares it with earlier values to detect that the
+//! store has lost data.
 use super::Objects;
 use crate::feed::Cursor;
 use crate::feed::cursor::Position;

@@ -1,4 +1,4 @@
-//! Why an operation on objects or buckets did not happen.
+//! The error type of object and bucket operations.
 use crate::seal::KeyError;
 use crate::version::{VersionId, guard};
 

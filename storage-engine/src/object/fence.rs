@@ -1,7 +1,7 @@
-//! Fences: a failover drill turns the S3 clients of a bucket away for a while. The S3 front door asks here before it
-//! does anything; replicators use the private API and are never turned away.
+//! Bucket fences, with which a failover drill temporarily rejects S3 requests to a bucket.
 //!
-//! Fences are in memory and each has an end, so a restart lifts them, and so does time if the drill does not.
+//! The S3 API checks for a fence before it handles a request. Replicators use the private API and are not affected.
+//! Fences exist only in memory and have an expiry time, so a restart or a timeout lifts one that a drill leaves behind.
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

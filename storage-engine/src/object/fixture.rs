@@ -1,5 +1,5 @@
-//! A small store on drives in memory, for tests. It can write without the rules of S3, and its processes can die after
-//! a given number of calls.
+//! A small in-memory store for tests. It can write records that bypass S3 semantics, and simulate a process crash after
+//! a given number of drive calls.
 use super::ballot::{NewId, RecordDraft};
 use super::blob::BlobSet;
 use super::{Body, Bucket, ListQuery, Objects};

@@ -1,7 +1,7 @@
-//! [`PendingFlags`]: attempts that this process has committed, while their flags are on the way to the drives.
+//! [`PendingFlags`]: writes that this process has committed, but whose `acked` flags have not reached the drives yet.
 //!
-//! A read right after a write finds the record without its flag. It would count the holders on all drives and send the flag
-//! a second time. Here it learns what the flag will say.
+//! A read directly after a write finds the record without its flag. Without this set, it would query all drives to
+//! confirm the commit and send the flag a second time.
 use crate::quorum::participant::KeyView;
 use crate::record::EncodedRecord;
 use crate::version::Ballot;

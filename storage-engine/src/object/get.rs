@@ -1,7 +1,7 @@
-//! GET and HEAD: finds the version that S3 shows for a key, and reads its bytes.
+//! GetObject and HeadObject: finds the requested version of a key and reads its data.
 //!
-//! Metadata comes from a read quorum, bytes from any k shards (`blob`). A version that is not here yet can be read
-//! from the neighbour.
+//! Metadata comes from a read quorum, and data from any k shards (`blob`). A version that has not been replicated here
+//! yet can be read from another site (`neighbour`).
 use super::blob::read_parts;
 use super::tier::ColdId;
 use super::{Body, Bucket, ColdCopy, Error, Objects, ReadRange, RemoteVersion, Versioning, packed};

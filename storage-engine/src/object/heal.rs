@@ -1,9 +1,8 @@
-//! Healing: a drive that is new, came back or missed a write gets what it lacks, and a slot whose drive is lost gets a
-//! new one.
+//! Healing: rebuilds replaced drives, and repairs drives that were offline or missed a write.
 //!
-//! [`Healer`] runs beside the clients of a store. It looks at the folder of every slot that has no drive (rule 27), and
-//! `fill` follows the logs of the drives that vote and copies what is missing (rules 25, 26 and 28). `misses` tells which
-//! drives need that. `forget` lets the drives forget what is deleted.
+//! [`Healer`] runs in the background. It polls the directory of every empty slot for a drive (commit protocol rule 27).
+//! `fill` reads the logs of the voting drives and copies what is missing (rules 25, 26 and 28), `misses` tracks which
+//! drives need that, `scrub` looks for bit rot, and `forget` garbage-collects tombstones.
 mod fill;
 mod forget;
 mod misses;

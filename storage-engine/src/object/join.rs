@@ -1,4 +1,5 @@
-//! Writes components that join a version after its birth: a purge, tags, guards (rules 7 and 15).
+//! Quorum writes of changes to an existing version: tags, retention, legal hold and permanent deletes. Each change is
+//! merged (joined) into the version's record (commit protocol rules 7 and 15).
 use super::{Error, Inner};
 use crate::drive::Lsn;
 use crate::drive::planted::{self, Planted};

@@ -1,4 +1,4 @@
-//! [`LastErrors`]: why work in the background fails at the moment. The health of the store shows it.
+//! [`LastErrors`]: the last error of each background task that is currently failing, for the store's health report.
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,11 +1,13 @@
-//! Carries out the lifecycle of buckets: what is due expires, is deleted for good, or is aborted.
+//! Applies bucket lifecycle rules: expires objects, deletes noncurrent versions, moves data to tiers and aborts
+//! incomplete uploads.
 //!
-//! [`Expirer`] runs beside the clients of a store. It walks every bucket that has rules from its first key to its last, once
-//! a day and after the rules were changed, and leaves the drives to clients in between. `walk` finds what is due,
-//! `removal` removes it under the conditions by which it was due, `moves` sends bytes to tiers, `pass` keeps how far it is;
-//! `forecast` only counts, and `known` tells clients when an object expires.
+//! [`Expirer`] runs in the background and throttles itself while clients are active. It scans each bucket that has
+//! rules once a day, and after the rules change. `walk` finds the versions that are due, `removal` deletes them if they
+//! are still due, `moves` transitions data to tiers, and `pass` saves the progress. `forecast` is a dry run, and
+//! `known` computes the expiration date that clients see.
 //!
-//! What is guarded waits, and so does what a registered consumer of the bucket does not have yet.
+//! A version is skipped while it is under retention or legal hold, or while a registered change feed consumer has not
+//! received it.
 mod forecast;
 mod known;
 mod moves;

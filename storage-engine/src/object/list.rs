@@ -1,7 +1,7 @@
-//! LIST: ListObjects (v1, v2) and ListObjectVersions.
+//! ListObjects (v1 and v2) and ListObjectVersions.
 //!
-//! [`ListWalk`] is the pure half: it takes keys in order and decides what is an entry, what a common prefix, and where
-//! the page ends. The other half feeds it from `scan.rs`.
+//! [`ListWalk`] does no I/O: it takes keys in order, groups them into entries and common prefixes, and decides where
+//! the page ends. The rest of this file feeds it with keys from `scan.rs`.
 use super::resolve::newest;
 use super::scan::Depth;
 use super::tier::ColdId;

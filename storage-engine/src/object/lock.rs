@@ -1,7 +1,7 @@
-//! Object lock of versions: sets, changes and lifts retention and legal hold.
+//! Sets, changes and removes the Object Lock retention and legal hold of a version.
 //!
-//! `version/guard.rs` decides what is allowed; this file writes it to the drives. The lock of a bucket is in
-//! `bucket/lock.rs`.
+//! `version/guard.rs` decides what is allowed, and this file writes the result to the drives. A bucket's Object Lock
+//! configuration is in `bucket/lock.rs`.
 use super::bucket::lock::check_is_future;
 use super::{Error, Objects};
 use crate::version::guard::{GuardRefusal, Retention};

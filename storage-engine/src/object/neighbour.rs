@@ -1,7 +1,8 @@
-//! The neighbour of a store: it reads versions that this store does not hold yet.
+//! The interface through which the store proxies a read to another site, for a version that has not been replicated
+//! here yet.
 //!
-//! Implemented by the replicator, which knows other stores; this store knows none. Only S3 reads ask it, never writes,
-//! and never for a version that is known here to be deleted.
+//! The replicator implements it, because the store knows no other stores. It is only used for S3 reads, and never for a
+//! version that is known to be deleted here.
 use super::{Body, Error};
 use crate::version::{Version, VersionId};
 use async_trait::async_trait;

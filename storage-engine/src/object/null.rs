@@ -1,6 +1,7 @@
-//! Null versions in replicated buckets: applies those of other sites, and records those that a client replaces here.
+//! Null versions in replicated buckets: applies those from other sites, and records those that a local client
+//! overwrites.
 //!
-//! `version/null.rs` decides which null version stays and which one is displaced; this file does the reading and writing.
+//! `version/null.rs` decides which of two null versions wins, and this file does the reads and writes.
 use super::apply::{Applied, BytesSource, Protect};
 use super::ballot::{NewId, RecordDraft};
 use super::blob::BlobSet;

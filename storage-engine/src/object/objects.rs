@@ -1,4 +1,4 @@
-//! [`Objects`]: the object layer over one set of drives, and the state its operations share.
+//! [`Objects`]: the handle to the object layer of one drive set, and the state that its operations share.
 use super::backpressure::Backpressure;
 use super::blob::UnreadBytes;
 use super::bucket::BucketCache;

@@ -1,9 +1,9 @@
-//! Reads the versions of one key in pages, newest first, so that a list of them costs by its length and not by the
-//! history of the key.
+//! Paginated quorum reads of the versions of one key, newest first. The cost of a listing depends on its page size, not
+//! on the length of the key's history.
 //!
-//! Each drive of a read quorum gives the versions that were born in a stretch of time. What one drive shows and another does
-//! not (it missed the version, or has it as deleted for good) is asked for by its id, so that each version is decided from all
-//! that the quorum holds of it.
+//! Each drive of a read quorum returns the versions created in a time range. If one drive omits a version that another
+//! returns, because it missed the write or has a tombstone, the version is fetched by ID. Each version is thus resolved
+//! from everything that the quorum stores about it.
 use super::resolve::{Extent, ask_some};
 use super::{Error, Inner, Objects};
 use crate::drive::{Drive, OlderVersions};

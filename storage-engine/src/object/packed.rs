@@ -1,10 +1,12 @@
-//! Packed tombstones: what a store still knows of deleted versions that another site may have, after its drives forgot them.
+//! Tombstone packs: a compact archive of deleted versions that another site may still have, kept after the drives have
+//! dropped their records.
 //!
-//! Clients never read them. Comparisons and arriving versions do, so a peer that comes back with old data is told of the
-//! deletes and brings nothing back. `docs/decisions/tombstones.md` has the reasons.
+//! S3 clients never read them. Comparisons and incoming replicas do, so a site that returns with old data learns of the
+//! deletes and cannot resurrect anything. See `docs/decisions/tombstones.md`.
 //!
-//! Each pack is a document that covers a range of places. It is named by the end of that range, so the first document behind a
-//! place is the pack for it. Tombstones are packed before their records go, so readers look at records first.
+//! Each pack is a system object that covers a range of (key, version ID) pairs. It is named after the end of its range,
+//! so a lookup takes the first pack at or after the pair. Tombstones are packed before their records are dropped, so
+//! readers check the records first.
 mod pack;
 
 use super::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};

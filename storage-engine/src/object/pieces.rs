@@ -1,8 +1,10 @@
-//! Pieces of large versions from other sites. Each piece is durable by itself, so that a transfer that was cut off can
-//! resume. Nothing of them is visible until [`Objects::apply_pieces`] names their blobs in the record of the version.
+//! Receives large versions from other sites in chunks (called pieces in the code).
 //!
-//! A piece is a document, like a part of an upload (`multipart`). The pieces of an applied version are deleted soon, for
-//! the version names their blobs; those of a version that never arrived are deleted by age.
+//! Each chunk is durable on its own, so an interrupted transfer can resume. Nothing is visible until
+//! [`Objects::apply_pieces`] commits a record that references the chunks' blobs.
+//!
+//! A chunk is a system object, like a part of a multipart upload. These system objects are deleted soon after the
+//! version is committed. The chunks of abandoned transfers are deleted by age.
 mod layout;
 
 pub use layout::PieceLayout;

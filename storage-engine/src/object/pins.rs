@@ -1,4 +1,4 @@
-//! [`Pins`]: blobs that are being read or written, so that their shards stay.
+//! [`Pins`]: the blobs that are being read or written, which garbage collection must not free.
 use crate::record::Blob;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,7 +1,7 @@
-//! PUT: a body becomes a version.
+//! PutObject: stores a request body as a new version.
 //!
-//! The body is on the drives and verified before a version names it; the version counts once a write
-//! quorum holds it. Called by the S3 front door.
+//! The data is written to the drives and verified before a record references it. The version is committed once a write
+//! quorum has stored that record.
 use super::ballot::{NewId, RecordDraft, Test};
 use super::blob::{Owner, Sealing, StoredBody};
 use super::condition::conditions_hold;

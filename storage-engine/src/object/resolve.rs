@@ -1,10 +1,11 @@
-//! Reads a key from R drives and decides what is not decided yet (rules 18 to 24).
+//! Quorum reads of a key, with read repair: undecided writes are committed or aborted before a result is returned
+//! (commit protocol rules 18 to 24).
 //!
-//! It runs the state machines of `quorum/reader.rs`. Too few drives is an error, never an absence. Every operation
-//! that reads a key uses this file.
+//! Every operation that reads a key uses this file, which drives the state machines in `quorum/reader.rs`. If too few
+//! drives answer, the result is an error and never "not found".
 //!
-//! Of a key with many versions the drives first return only the newest one and what was asked for. If it turns out not to
-//! count, everything is read.
+//! For a key with many versions, the drives first return only the newest version and the requested one. All versions
+//! are read if the newest turns out to be aborted or deleted.
 use super::{Error, Inner};
 use crate::drive::{self, Drive};
 use crate::quorum::participant::{DriveOp, KeyView};

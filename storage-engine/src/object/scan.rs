@@ -1,7 +1,7 @@
-//! Reads keys in order from a read quorum of drives; the base of every list.
+//! Ordered key scans over a read quorum of drives, on which all listings are built.
 //!
-//! Merges the sorted pages of R drives and decides each key as a read would. Fewer than R drives is an error, never a
-//! shorter list. Delimiters, pages and S3 are unknown here.
+//! It merges the sorted pages of the drives and resolves each key as a read would. If too few drives answer, the result
+//! is an error and never a shorter list. Delimiters and S3 pagination are handled in `list.rs`.
 use super::resolve::{Extent, ask_some};
 use super::{Error, Inner, Objects};
 use crate::drive::{Drive, Head, Heads};

@@ -1,4 +1,4 @@
-//! Tags and access control list of a version: each is replaced as a whole, and the last writer wins.
+//! Updates the tags and the ACL of a version. Each is replaced as a whole, and the last writer wins.
 use super::ballot::{NewId, RecordDraft};
 use super::blob::BlobSet;
 use super::{Bucket, Error, Inner, Objects};

@@ -1,4 +1,4 @@
-//! The operations on objects, one by one, over four drives in memory (2+2).
+//! Tests of the object layer's operations, on four in-memory drives (2+2).
 mod apply;
 mod clocks;
 mod conditions;

@@ -1,8 +1,8 @@
-//! Tiers: colder stores outside that hold the bytes of old versions instead of the drives.
+//! Storage tiers: external stores that hold the data of old versions in place of the local drives.
 //!
-//! The record of such a version does not change, so other sites and the change feed notice nothing. A document of the store
-//! (`copy`) says where the bytes are. `transition` moves them, `read` reads them there, `restore` brings a copy back for some
-//! days, and `keeper` deletes what nobody needs any more. `chunk` is their layout in the tier.
+//! Tiering does not change a version's record, so it is invisible to the change feed and to other sites. A system
+//! object (`copy`) records where the data is. `transition` moves data to a tier, `read` reads it from there, `restore`
+//! makes a temporary local copy, and `keeper` deletes unreferenced data. `chunk` defines the layout in the tier.
 mod chunk;
 mod copy;
 mod keeper;

@@ -1,7 +1,8 @@
-//! [`Turns`]: lets requests that all need the same change of a document go one after another.
+//! [`Turns`]: serializes concurrent requests that all need the same change to a system object.
 //!
-//! Hundreds of them may arrive together, such as the first replicas of a bucket. If all tried compare-and-set, they would abort each
-//! other and fill the document with failed attempts. So the first makes the change, and the others find it made. Ballots still decide.
+//! Hundreds can arrive at once, such as the first replicas for a bucket. If they all tried compare-and-set, they would
+//! abort each other and leave many failed attempts behind. Instead, the first request makes the change and the others
+//! find it done. This is only an optimization: ballots still guarantee correctness.
 use tokio::sync::{Mutex, MutexGuard};
 
 /// Names share this many lines.

@@ -1,12 +1,14 @@
-//! Which deleted versions may be forgotten: commit protocol, rule 29. Pure.
+//! Decides which tombstones can be garbage-collected (commit protocol rule 29).
 //!
-//! The order of steps keeps deleted versions deleted:
-//! 1. Every drive of the set promises to take no attempt up to a ballot, the floor.
-//! 2. All writes that began before are over, and every drive holds what the others hold.
-//! 3. Every drive keeps the floor for ever. From then on no attempt up to it can come to any drive, in any way.
-//! 4. All drives show what they hold of a deleted version. If none of them holds anything that is live, each forgets it.
+//! These steps, in this order, ensure that a deleted version is never resurrected:
 //!
-//! `object/heal/forget.rs` takes these steps. A drive forgets only what [`KeyView::may_forget`] allows by its own records.
+//! 1. Every drive promises to refuse new writes up to a ballot, the GC floor.
+//! 2. All earlier writes finish, and all drives catch up with each other.
+//! 3. Every drive persists the floor. From then on, no write at or below it can reach any drive, even through healing.
+//! 4. All drives report what they store of a deleted version. If none has a live record, each drops the version.
+//!
+//! `object/heal/forget.rs` runs these steps. A drive only drops what [`KeyView::may_forget`] allows, based on its own
+//! records.
 use super::participant::KeyView;
 use crate::record::BucketId;
 use crate::version::{Ballot, Version, VersionId};

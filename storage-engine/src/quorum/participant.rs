@@ -1,4 +1,5 @@
-//! What one drive decides alone: commit protocol, rules 1 to 9. Pure.
+//! The acceptor side of the commit protocol (rules 1 to 9): how one drive answers a request, based only on its own
+//! state.
 use crate::record::{BucketId, EncodedRecord, Record};
 use crate::version::{Ballot, Guards, Order, Purges, Stamp, Version, VersionId, merge};
 use bytes::Bytes;

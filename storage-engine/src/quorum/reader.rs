@@ -1,7 +1,8 @@
-//! What the replies to a read mean: commit protocol, rules 18 to 23. Pure.
+//! The reader side of the commit protocol (rules 18 to 23), as state machines without I/O.
 //!
-//! A [`KeyReader`] takes the replies of a read quorum and says what to do next: write components forward, resolve an
-//! attempt, or answer. An [`AttemptResolver`] decides one attempt. `object/resolve.rs` drives both with real drives.
+//! A [`KeyReader`] takes the replies of a read quorum and returns the next step: repair a partly written change,
+//! resolve an undecided write, or answer. An [`AttemptResolver`] decides whether one write attempt is committed or
+//! aborted. `object/resolve.rs` runs both against real drives.
 use super::Quorum;
 use super::participant::{DriveReply, DriveVerdict, KeyView, has_no_components, later_components};
 use crate::record::{EncodedRecord, Record};

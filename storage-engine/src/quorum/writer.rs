@@ -1,7 +1,7 @@
-//! How a coordinator counts the replies to a write: commit protocol, rules 10 to 12 and 15. Pure.
+//! The writer side of the commit protocol (rules 10 to 12 and 15): how a coordinator counts the replies to a write.
 //!
-//! A [`Tally`] counts the replies to one request (an accept, an abort, a join) that was sent to every drive in one
-//! epoch. It never adds up replies of two epochs and never counts a drive twice.
+//! A [`Tally`] counts the replies to one request (accept, abort or join) that was sent to every drive in one epoch. It
+//! never combines replies from different epochs and never counts a drive twice.
 use super::Quorum;
 use super::participant::{DriveReply, DriveVerdict};
 use crate::version::Ballot;

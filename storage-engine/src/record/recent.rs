@@ -1,8 +1,8 @@
-//! [`Recent`]: a cache of decoded records, shared by the drives of a process. Pure but for its locks.
+//! [`Recent`]: a cache of decoded records that all drives of a process share.
 //!
-//! All drives hold the same bytes of a record, so a read quorum and the feed read each record many times. Equal bytes
-//! are decoded once and share the result. The cache is keyed by the bytes and not by drive, so it can never show a
-//! state that a drive does not hold.
+//! All drives store identical bytes for a record, so quorum reads and the change feed see each record many times.
+//! Identical bytes are decoded only once. The cache is keyed by those bytes, so it can never return a state that a
+//! drive does not hold.
 use super::{EncodedRecord, Record};
 use crate::wire;
 use bytes::Bytes;

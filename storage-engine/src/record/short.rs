@@ -1,8 +1,9 @@
-//! The short form of a record: an object as one PUT made it, in a third of the bytes that its fields take. Pure.
+//! The short form of a record: a compact encoding for objects from a plain PUT, about a third of the size of tagged
+//! fields.
 //!
-//! Every drive keeps each record twice, in its log and in its index, so for small objects these bytes outweigh the data. The
-//! short form says everything once and without tags. It never leaves the drives, and it never grows: a record with anything
-//! else in it keeps the form of fields. `storage-engine/README.md` has the table.
+//! Every drive stores each record twice, in its log and in its index, so for small objects the metadata outweighs the
+//! data. The short form has no field tags and stores no value twice. It is only used on the drives and is never
+//! extended: any other record uses tagged fields. `storage-engine/README.md` documents the layout.
 use super::{Blob, BucketId, Record};
 use crate::version::{Birth, Hlc, MadeBy, Order, Origin, Part, Version, VersionId, VersionKind};
 use crate::wire::Fields;

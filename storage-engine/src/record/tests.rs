@@ -1,4 +1,4 @@
-//! Bytes of records that every later version of the program must be able to read.
+//! Golden tests of the record encoding, which every future release must be able to read.
 use super::*;
 use crate::version::tests::{pieces, unknowns};
 use crate::version::{Birth, MadeBy, Order, Origin, Part, PartSeal, Stamp, Tags, VersionKind, merge};

@@ -1,5 +1,6 @@
-//! Access control lists of buckets and objects, and the ownership that decides whether they count. In most buckets they do
-//! not: the owner owns everything and policies grant access.
+//! Bucket and object ACLs, and the Object Ownership setting that enables them.
+//!
+//! In most buckets ACLs are disabled: the bucket owner owns every object, and policies grant access.
 //!
 //! Source: Amazon S3 User Guide, "Access control list (ACL) overview" and "Controlling ownership of objects and disabling
 //! ACLs for your bucket".

@@ -1,4 +1,4 @@
-//! Operations on buckets: create, delete, find, list, and versioning.
+//! S3 bucket operations: create, delete, head, list and versioning.
 use super::access::sender;
 use super::acl::NewBucketAccess;
 use super::door::{FrontDoor, owner, timestamp};

@@ -1,4 +1,4 @@
-//! The CORS configuration of a bucket: set, get and delete. `preflight.rs` answers browsers by it.
+//! PutBucketCors, GetBucketCors and DeleteBucketCors. `preflight.rs` applies the configuration to browser requests.
 //!
 //! Source: Amazon S3 API Reference, PutBucketCors; User Guide, "Elements of a CORS configuration".
 use super::door::FrontDoor;

@@ -1,4 +1,4 @@
-//! Errors of the object layer as S3 errors: code, status and headers. Pure.
+//! Maps errors of the object layer to S3 error codes, HTTP statuses and response headers.
 use super::html_form::WrongSize;
 use crate::object::{Error, Fenced};
 use crate::seal::KeyError;

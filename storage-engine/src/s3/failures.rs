@@ -1,8 +1,8 @@
-//! Counts failed logins per client and access key, so that guessing a secret takes forever.
+//! Throttles failed authentication per client address and access key, to slow down brute-force attacks.
 //!
-//! After too many failures each further wrong signature of the pair is answered late, until the window is over. A right
-//! one never is: one process with an old secret must not lock out the others behind its address. The counts are in memory
-//! only: a restart clears them.
+//! After too many failures, further invalid signatures from that pair are answered with a delay until the window ends.
+//! Valid signatures are never delayed, so one client with an outdated secret cannot lock out others at the same
+//! address. The counts are kept in memory and reset by a restart.
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};

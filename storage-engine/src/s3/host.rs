@@ -1,4 +1,5 @@
-//! Where a request names its bucket: in the path or, for the domains of the configuration, in the host name.
+//! Path-style and virtual-hosted-style addressing. For the configured S3 domains, the bucket is taken from the host
+//! name.
 //!
 //! Source: Amazon S3 User Guide, "Virtual hosting of general purpose buckets".
 use super::auth::is_of_signature;

@@ -1,5 +1,5 @@
-//! Lists of a bucket: objects (v1, v2) and versions. This file only translates; the object layer defines order and
-//! pages.
+//! ListObjects (v1 and v2) and ListObjectVersions. This file only translates requests and responses; the object layer
+//! handles ordering and pagination.
 mod rows;
 
 pub use rows::ListRows;

@@ -1,5 +1,5 @@
-//! Object lock: the configuration of a bucket, retention and legal hold of a version, and the headers that request and
-//! show them.
+//! The S3 Object Lock operations: bucket configuration, retention and legal hold, and the related request and response
+//! headers.
 //!
 //! Source of errors and messages: Amazon S3 API Reference, PutObjectLockConfiguration, PutObjectRetention.
 use super::access::sender;

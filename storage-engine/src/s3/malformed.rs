@@ -1,5 +1,5 @@
-//! Requests and documents that are not what S3 describes: what reads them before and beside the codec answers each with an
-//! S3 error or takes it, and never breaks.
+//! Fuzz tests for the parsers that run outside the `s3s` crate. Each must accept a malformed request or body, or reject
+//! it with an S3 error, and never panic.
 use super::host::Domains;
 use super::{acl, auth, checksum, form, lenient, rules, tag, text};
 use crate::access::Users;

@@ -1,5 +1,5 @@
-//! Configurations of which a bucket has several, each under an id: inventories and request metrics. One document of the bucket
-//! holds all of a kind, as JSON.
+//! Bucket configurations that are addressed by an ID: inventories and request metrics. All configurations of one type
+//! are stored together as JSON.
 use super::door::FrontDoor;
 use super::error::custom;
 use crate::object::DocumentKind;

@@ -1,7 +1,7 @@
-//! Answers browsers by the CORS configuration of a bucket: preflight requests, and the headers by which a page may
-//! read the answer to the request itself. What a request may do is decided by its signature.
+//! Applies a bucket's CORS configuration: answers preflight requests and adds CORS headers to other responses. CORS
+//! grants no permissions; requests are still authorized as usual.
 //!
-//! The configuration is read for every request with an origin, so that a change takes effect at once.
+//! The configuration is read for every request that has an Origin header, so a change takes effect immediately.
 //!
 //! Source: Amazon S3 User Guide, "How does Amazon S3 evaluate the CORS configuration on a bucket?"; Fetch Standard,
 //! "CORS protocol".

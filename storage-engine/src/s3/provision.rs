@@ -1,6 +1,7 @@
-//! Describes buckets and creates them from the settings of another store's bucket, for the store's replicator.
+//! Reads a bucket's settings, and creates a bucket from the settings of another store's bucket, on behalf of the
+//! replicator.
 //!
-//! It belongs to the S3 module because it validates settings as the S3 API does, and because a policy must be changed
+//! It is part of the `s3` module because it validates settings as the S3 API does, and because a policy change must go
 //! through the cache that authorizes requests.
 mod digest;
 pub mod settings;

@@ -1,4 +1,5 @@
-//! Replication as S3 clients see it: the status of a version, and the configuration of a bucket, which is read-only.
+//! Replication in the S3 API: the replication status of a version, and the read-only replication configuration of a
+//! bucket.
 //!
 //! Source: Amazon S3 API Reference, `GetBucketReplication`.
 use super::door::FrontDoor;

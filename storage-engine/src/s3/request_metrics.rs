@@ -1,5 +1,5 @@
-//! Request metrics of buckets: a client names a prefix, and the store counts the requests and bytes under it. They appear
-//! among its other metrics, where S3 would send them to CloudWatch.
+//! Bucket request metrics: a client configures a key prefix, and the store counts the requests and bytes under it. The
+//! counts are exported with the store's other metrics, where AWS would send them to CloudWatch.
 //!
 //! Source: Amazon S3 API Reference, `PutBucketMetricsConfiguration`.
 use super::door::FrontDoor;

@@ -1,5 +1,5 @@
-//! RestoreObject, and how clients see a restore. An object in a tier can be read without one; with one it is read from the
-//! drives.
+//! RestoreObject and the `x-amz-restore` header. A tiered object is readable without a restore; restoring it only makes
+//! reads come from the local drives.
 //!
 //! Source: Amazon S3 API Reference, `RestoreObject`; `HeadObject`, `x-amz-restore`.
 use super::door::FrontDoor;

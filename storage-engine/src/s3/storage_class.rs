@@ -1,4 +1,5 @@
-//! Storage classes. The one that a writer names is only kept and shown. An object in a tier shows the class of the tier.
+//! S3 storage classes. The class that a client specifies is stored and reported, but has no other effect. A tiered
+//! object reports the class of its tier.
 //!
 //! Source: Amazon S3 API Reference, `PutObject`, `x-amz-storage-class`.
 use crate::object::ColdCopy;

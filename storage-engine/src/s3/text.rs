@@ -1,4 +1,4 @@
-//! Percent encoding, query strings, dates and stored XML. Pure.
+//! Text helpers for the S3 API: percent encoding, query strings, dates and stored XML.
 use hyper::Uri;
 use jiff::Timestamp;
 use s3s::xml::{Deserialize, Deserializer, Serialize, Serializer};

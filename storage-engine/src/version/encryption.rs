@@ -1,6 +1,7 @@
-//! How a version must be encrypted wherever it is held. Whoever wrote it asked for that, or its bucket did.
+//! The server-side encryption that a version requires at every site, as set by its request or by the bucket's default.
 //!
-//! This is part of the birth and the same at every site. The keys are not: each store seals the bytes under its own.
+//! The requirement is immutable and is replicated with the version. Master keys are not replicated: each store encrypts
+//! the data with its own.
 use crate::wire::{self, Fields};
 
 /// The encryption of a version.

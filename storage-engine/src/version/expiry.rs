@@ -1,8 +1,8 @@
-//! What a lifecycle deletes, so that every site makes the same of it and can tell it from what a client deleted.
+//! Deterministic lifecycle deletes, which all sites produce identically and can distinguish from client deletes.
 //!
-//! The delete marker above an expired version has an id that follows from that version and from the time at which it was
-//! due: two sites with the same rules make one marker, whoever is first. Purges are stamped with an origin that no site
-//! has. Links send neither, for each site carries out its own rules.
+//! The ID of an expiration's delete marker is derived from the expired version and its due time, so two sites with the
+//! same rules create the same marker. Permanent deletes carry a reserved origin that no site uses. Neither is
+//! replicated, because each site applies its own lifecycle rules.
 use super::{Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
 use sha2::{Digest as _, Sha256};
 

@@ -1,9 +1,9 @@
-//! Guards: retention and legal hold, which keep a version from being purged, and the purges themselves.
+//! Object Lock as a CRDT: retention and legal hold (*guards*), and the permanent deletes (*purges*) that they block.
 //!
-//! Guards are merged per site, so that two sites can set and lift them at the same time and still agree. A purge
-//! carries the guards that its author had seen, and counts only if these include every guard known now. Pure: time
-//! comes in as the stamp of the purge. Drives judge a purge by their own record through this file and trust no
-//! coordinator.
+//! Guards are merged per site, so sites can set and remove them concurrently and still converge. A purge records the
+//! guards that its author had seen, and only takes effect if those include every guard that is now known. This module
+//! has no clock: it uses the purge's timestamp. Each drive validates a purge against its own record and does not trust
+//! the coordinator.
 //!
 //! Source: Amazon S3 User Guide, "Locking objects with Object Lock"; the per-site sets are
 //! last-writer-wins registers (Shapiro et al., "A comprehensive study of CRDTs", 2011).

@@ -1,5 +1,5 @@
-//! Merges two records of one version. The join is commutative, associative and idempotent. Pure; the only place with
-//! merge rules, for the store and for the replicator.
+//! The CRDT merge (join) of two states of one version. It is commutative, associative and idempotent. The store and the
+//! replicator both use it, and there are no other merge rules.
 use super::{Birth, Version};
 
 /// What a join did to its left side.

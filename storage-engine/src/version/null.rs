@@ -1,11 +1,11 @@
-//! Null versions that meet through replication. Pure.
+//! Conflict resolution between null versions from different sites.
 //!
-//! A key has one null version, but every site may have written its own before versioning was enabled. Where two of them
-//! meet, the one with the greater order stays the null version. The other one is *displaced*: it is kept as an ordinary
-//! version whose ID is derived from its key and order, so all sites choose the same ID without talking to each other.
+//! A key has only one null version, but each site may have written its own before versioning was enabled. When two
+//! meet, the newer one remains the null version. The older one is *displaced*: it is kept as a regular version whose ID
+//! is derived from its key and order, so all sites choose the same ID without coordination.
 //!
-//! The derived ID also names one particular write of the null version, which `null` cannot. Later changes that another site
-//! makes to that write (tags, retention, its deletion) are replicated under it.
+//! The derived ID also identifies one specific write of the null version, which `null` cannot. Later changes to that
+//! write, such as tags, retention or deletion, are replicated under this ID.
 use super::expiry::finish_id;
 use super::{Birth, Order, Purges, Stamp, Version, VersionId};
 use sha2::{Digest as _, Sha256};

@@ -1,4 +1,5 @@
-//! The order of versions: (HLC, origin, version id). Pure.
+//! Version IDs, hybrid logical clock (HLC) timestamps, and the total order of versions: by HLC, then origin, then
+//! version ID.
 use super::Version;
 use crate::wire::{self, Borrowed, Fields};
 use std::cmp::Ordering;

@@ -1,4 +1,5 @@
-//! Laws of the join, and bytes that every later version of the program must be able to read.
+//! Property tests of the version merge, and golden tests of the encoding that every future release must be able to
+//! read.
 use super::guard::tests::{guards, purges};
 use super::merge::{is_conflict, join};
 use super::*;

@@ -1,5 +1,5 @@
-//! [`Borrowed`]: reads fields where they lie. Every read and every key of a list decodes a record, so records take this way,
-//! which allocates only what they keep.
+//! [`Borrowed`]: a zero-copy decoder for tagged fields. Records use it because one is decoded for every read and for
+//! every listed key.
 use super::{Error, Fields, byte_string, decode, visit};
 use minicbor::Decode;
 use minicbor::bytes::ByteSlice;

@@ -1,5 +1,5 @@
-//! Values without tags, one after another, for formats in which every byte counts. Numbers are unsigned LEB128: seven bits
-//! a byte, the lowest first.
+//! Untagged binary encoding, for formats where size matters most. Integers are unsigned LEB128 varints: seven bits per
+//! byte, least significant first.
 
 /// Appends a number.
 #[inline]

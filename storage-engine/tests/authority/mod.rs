@@ -1,4 +1,4 @@
-//! A private CA for tests, and the certificates that it signs for 127.0.0.1 and localhost.
+//! A private CA for tests, which issues certificates for 127.0.0.1 and localhost.
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     KeyUsagePurpose,

@@ -1,4 +1,4 @@
-//! A log that is compacted keeps all that is held and brings nothing back, whenever the power fails.
+//! Tests that log compaction loses no live data and resurrects no deleted data, wherever the power fails.
 use super::*;
 
 #[tokio::test]

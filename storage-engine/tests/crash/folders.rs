@@ -1,4 +1,4 @@
-//! Drives in real folders: shard files, an index that is lost, and folders that are not the right ones.
+//! Tests of drives in real directories: shard files, a lost index, and misconfigured directories.
 use super::*;
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The bytes of log records. Each new kind gets a new file; no file is ever changed.
+//! Golden tests of the log record format. A new record kind gets a new golden file; existing files never change.
 use super::*;
 use storage_engine::drive::log::records::Records;
 

@@ -1,6 +1,6 @@
-//! The content of a drive after power cuts, torn writes, full disks and a lost index.
+//! Crash tests of a single drive: power loss, torn writes, full disks and a lost index.
 //!
-//! Every test runs the code of a real drive. Only its files may be simulated (`drive/memory/disk.rs`).
+//! Every test runs the real drive code. Only the file system may be simulated (`drive/memory/disk.rs`).
 mod compaction;
 mod folders;
 mod format;

@@ -1,4 +1,5 @@
-//! Large shards: those in files of their own, through the kernel's cache and past it, and those that the log takes without a copy.
+//! Tests of large shards: shard files written with buffered and direct I/O, and inline shards that are appended to the
+//! log without copying.
 use super::*;
 use std::os::unix::fs::MetadataExt;
 use storage_engine::drive::ShardSink;

@@ -1,8 +1,8 @@
-//! Every order in which writes, the freeing of shards, a checkpoint and the steps of compactions can follow each other in a small
-//! world, on the code of a real drive.
+//! Explores every interleaving of a few writes, shard deletions, a checkpoint and compaction steps, on the real drive
+//! code.
 //!
-//! After each step the drive must hold what one holds that never frees anything. So must the drive that starts after a power cut
-//! there, from its checkpoint and from its log alone.
+//! After each step, the drive must match a reference drive that never frees anything. It must also match after a power
+//! loss at that step, whether it recovers from its checkpoint or from its log alone.
 use super::*;
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,8 +1,8 @@
-//! Throws changed copies of good inputs at a reader of bytes from outside, and keeps those that it answers in a new way to
-//! change them further. Uses nothing of this crate, so that any test may include it by its path.
+//! A small mutation fuzzer for parsers of untrusted input. It mutates valid inputs, and keeps mutating those that
+//! produce a new result. It does not depend on this crate, so any test can include it by path.
 //!
-//! `FUZZ_SECONDS=600 cargo test fuzz` runs each reader for so long, `FUZZ_SEED` begins elsewhere. An input that breaks its reader
-//! is written to `tests/fuzz/<reader>/`, and stays there as a test once the reader is mended.
+//! `FUZZ_SECONDS=600 cargo test fuzz` runs each parser for that long, and `FUZZ_SEED` sets the seed. A failing input is
+//! written to `tests/fuzz/<reader>/`, where it remains as a regression test.
 use std::collections::HashSet;
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};

@@ -1,4 +1,4 @@
-//! Authentication, and the headers and errors that all answers have in common.
+//! Tests of authentication, and of the headers and errors that all responses share.
 use crate::client::{Call, Store, settings};
 use std::collections::BTreeMap;
 use std::sync::Arc;

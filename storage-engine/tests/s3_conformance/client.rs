@@ -1,5 +1,5 @@
-//! A store on temporary drives behind a real socket, and a small S3 client that can break the protocol. It signs
-//! requests itself (SigV4: header, query, aws-chunked) and can send any wrong byte.
+//! The test harness: a store on temporary drives behind a real socket, and a small S3 client. The client does its own
+//! SigV4 signing (header, query and aws-chunked), so it can send invalid requests.
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use hmac::{Hmac, KeyInit, Mac};

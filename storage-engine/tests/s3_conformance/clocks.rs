@@ -1,4 +1,4 @@
-//! A store on a machine with the wrong time. The clients have the right one, as the signatures need it.
+//! Tests of a store whose clock is wrong. The clients use the correct time, which their signatures require.
 use super::client::{Call, Store, settings};
 use std::sync::Arc;
 use storage_engine::clock::{Clock, SystemClock};

@@ -1,4 +1,4 @@
-//! Keys that only the client has: every way in and out, and the words for a missing or wrong one.
+//! Tests of customer-provided keys (SSE-C) on every read and write path, and of the errors for a missing or wrong key.
 use crate::client::{Call, Store};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

@@ -1,5 +1,5 @@
-//! Documents of a bucket (CORS, lifecycle, policy, tags): they are returned as they were set, and refused if S3
-//! refuses them.
+//! Tests of bucket configurations (CORS, lifecycle, policy, tags): they are returned as they were set, and rejected
+//! where AWS S3 rejects them.
 use crate::client::{Answer, Call, Store};
 
 const CORS: &str = "<CORSConfiguration><CORSRule><AllowedOrigin>https://*.example.org</AllowedOrigin>\

@@ -1,4 +1,4 @@
-//! Server-side encryption as S3 clients see it, and that nothing of it is plain on the drives.
+//! Tests of server-side encryption through the S3 API, including that no plaintext reaches the drives.
 use crate::client::{Answer, Call, Store};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

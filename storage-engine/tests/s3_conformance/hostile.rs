@@ -1,4 +1,4 @@
-//! Requests that are malformed, incomplete, forged or too large: each gets its S3 error and changes nothing.
+//! Tests of malformed, incomplete, forged and oversized requests. Each must get the right S3 error and change nothing.
 use crate::client::{ACCESS_KEY, Call, Payload, Store, crc32, md5, sha256};
 use storage_engine::config::Limits;
 

@@ -1,4 +1,4 @@
-//! A lifecycle as clients set it and see it work, on a store whose days a test lets pass.
+//! Tests of lifecycle rules through the S3 API, with a clock that the tests advance by days.
 use crate::client::{Answer, Call, Store, settings};
 use crate::tier::Later;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Access control lists, in buckets where they count.
+//! Tests of ACLs in buckets that have them enabled.
 use crate::client::{ACCESS_KEY, Answer, Call, PLAIN_KEY, Store};
 use storage_engine::config::User;
 

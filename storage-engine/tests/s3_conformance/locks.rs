@@ -1,4 +1,4 @@
-//! Object lock: configuration of a bucket, retention and legal hold of a version, and what they forbid.
+//! Tests of Object Lock: bucket configuration, retention, legal hold, and the requests that they block.
 use crate::client::{ACCESS_KEY, Answer, Call, PLAIN_KEY, Store};
 
 const FAR: &str = "2120-01-02T03:04:05Z";

@@ -1,4 +1,4 @@
-//! S3 conformance: requests over a real socket to a store on real drives, one test per behaviour.
+//! S3 conformance tests, one per behaviour. They send requests over a real socket to a store on real drives.
 #![allow(clippy::disallowed_methods)] // signatures carry the machine's time
 mod access;
 #[path = "../authority/mod.rs"]

@@ -1,4 +1,5 @@
-//! Objects: upload, download, wrong bodies, ranges, conditions, headers, tags, copies and lists.
+//! Tests of object operations: upload, download, invalid bodies, ranges, conditions, headers, tags, copies and
+//! listings.
 use crate::client::{Call, Payload, Store, crc32, etag, md5};
 
 fn trailer(value: &str) -> Vec<(String, String)> {

@@ -1,4 +1,4 @@
-//! What S3 takes from clients although a standard or another store does not: odd dates, ranges and keys.
+//! Tests of non-standard input that AWS S3 tolerates and this store therefore accepts: unusual dates, ranges and keys.
 use crate::client::{Call, Payload, Store, crc32};
 
 #[tokio::test]

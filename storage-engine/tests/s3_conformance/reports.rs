@@ -1,4 +1,4 @@
-//! Inventories and request metrics of buckets.
+//! Tests of bucket inventory reports and request metrics.
 use crate::client::{Call, PLAIN_KEY, Store, etag};
 use crate::lifecycles::Days;
 use serde_json::Value;

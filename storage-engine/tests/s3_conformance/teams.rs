@@ -1,4 +1,4 @@
-//! Several teams in one store: what each user, and nobody at all, may do.
+//! Tests of authorization with several teams in one store: what each user and an anonymous client may do.
 use crate::client::{ACCESS_KEY, Call, PLAIN_KEY, Payload, Store, crc32};
 use serde_json::{Value, json};
 use std::time::Duration;

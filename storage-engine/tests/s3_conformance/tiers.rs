@@ -1,4 +1,4 @@
-//! Objects that move to a tier, as clients see them.
+//! Tests of tiered objects through the S3 API.
 use crate::client::Call;
 use crate::lifecycles::Days;
 use crate::tier::{MOVE_ALL, MemoryTier};

@@ -1,5 +1,5 @@
-//! S3 over TLS: which clients are served, which certificate they get, and what clients that never finish the handshake
-//! cost others.
+//! Tests of S3 over TLS: which clients are accepted, which certificate they get, and how stalled handshakes affect
+//! other clients.
 use crate::authority::Authority;
 use crate::client::{Answer, Call, Store, settings};
 use rustls::pki_types::pem::PemObject;

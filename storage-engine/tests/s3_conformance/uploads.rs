@@ -1,4 +1,4 @@
-//! Multipart uploads.
+//! Tests of multipart uploads.
 use crate::client::{Answer, Call, Store, etag};
 
 const PART: usize = 5 << 20;

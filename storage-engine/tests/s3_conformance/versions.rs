@@ -1,4 +1,4 @@
-//! Versions: ids, delete markers, the null version.
+//! Tests of versioning: version IDs, delete markers and the null version.
 use crate::client::{Call, Store};
 
 #[tokio::test]

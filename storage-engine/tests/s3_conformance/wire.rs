@@ -1,4 +1,4 @@
-//! HTTP on the socket: connections that are reused, requests without bodies, interim responses.
+//! Tests of HTTP connection handling: keep-alive, requests without a body, and interim (1xx) responses.
 use crate::client::{Answer, Call, Store};
 use std::time::Duration;
 use storage_engine::config::Limits;

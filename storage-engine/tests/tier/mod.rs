@@ -1,4 +1,4 @@
-//! A tier in memory, and a clock on which days pass when a test says so.
+//! Test helpers: an in-memory storage tier, and a clock that tests advance by days.
 #![allow(dead_code)] // each test takes what it needs
 use async_trait::async_trait;
 use bytes::Bytes;

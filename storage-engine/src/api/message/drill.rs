@@ -1,4 +1,4 @@
-//! What a failover drill does to buckets of this store. `api/drill.rs` carries it out.
+//! Private API requests and replies for the steps of a failover drill. `api/drill.rs` executes them.
 use super::tag;
 use crate::version::VersionId;
 use crate::wire::{self, Fields};

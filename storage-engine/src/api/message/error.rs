@@ -1,4 +1,4 @@
-//! Errors as bytes, and their HTTP status.
+//! Encodes and decodes errors for the private API, and maps them to HTTP status codes.
 use super::tag;
 use crate::object::Error;
 use crate::seal::KeyError;

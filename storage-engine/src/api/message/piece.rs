@@ -1,5 +1,6 @@
-//! Requests about the pieces of large versions. A transfer that was cut off resumes with the pieces that are missing.
-//! `object/pieces.rs` keeps the pieces.
+//! Private API requests for the resumable transfer of a large version in chunks (called pieces in the code).
+//!
+//! An interrupted transfer resumes by sending only the missing chunks. `object/pieces.rs` stores them.
 use super::tag;
 use crate::object::PieceLayout;
 use crate::version::order::version_id;

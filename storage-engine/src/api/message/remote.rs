@@ -1,5 +1,5 @@
-//! Reads of versions that are not here yet, as they travel to a replicator in another process, and its answers.
-//! `api/remote.rs` keeps them until they are answered.
+//! Private API messages for proxied reads: the store asks a replicator in another process to read a version that has
+//! not been replicated here yet. `api/remote.rs` queues these reads until they are answered.
 use super::tag;
 use crate::version::order::version_id;
 use crate::version::{Version, VersionId};

@@ -1,4 +1,4 @@
-//! Replies, and the events that follow them, <-> bytes.
+//! Encodes and decodes private API replies, and the change feed events that follow them.
 use super::{ApiAnswer, ApiReply, documents, row, tag};
 use crate::api::{BucketInfo, DeadBytes, DriveHealth, RemoteRead, ShownCertificate, StoreHealth};
 use crate::drive::{Healing, HealingStage};

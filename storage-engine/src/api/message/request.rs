@@ -1,4 +1,4 @@
-//! Requests <-> bytes.
+//! Encodes and decodes private API requests.
 use super::{ApiCall, ApiRequest, PROTOCOL_VERSION, documents, row, tag};
 use crate::api::{DrillRequest, PieceRequest, RemoteAnswer};
 use crate::feed::Interest;

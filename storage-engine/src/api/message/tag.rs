@@ -1,5 +1,5 @@
-//! Field numbers of the private API, and the values that several messages contain. A number has the same meaning in
-//! every operation and is never reused.
+//! The field numbers of the private API, and encoders for values that several messages share. A field number has the
+//! same meaning in every operation and is never reused.
 use crate::feed::Cursor;
 use crate::version::order::version_id;
 use crate::version::{Version, VersionId};

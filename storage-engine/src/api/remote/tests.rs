@@ -1,3 +1,4 @@
+//! Tests of the queue of proxied reads, with a simulated replicator.
 use super::*;
 use crate::version::Version;
 use futures::TryStreamExt;

@@ -1,4 +1,4 @@
-//! Writes past the kernel's cache (`O_DIRECT`). The disk then takes the bytes from our memory, where they must be aligned.
+//! Direct I/O (`O_DIRECT`): writes that bypass the page cache, and the aligned buffers that they require.
 use super::DIRECT_BYTES;
 use bytes::{Buf, Bytes};
 use rustix::fs::{Mode, OFlags};

@@ -1,6 +1,6 @@
-//! [`Heads`]: a page of keys as one drive holds them, not decoded yet. Pure.
+//! [`Heads`]: a page of keys from one drive's index, still in encoded form.
 //!
-//! Drives almost always hold the same bytes of a key. So a list compares their bytes and decodes them once.
+//! Drives almost always hold identical bytes for a key, so a listing compares the encoded entries and decodes only one.
 use super::{key, rows};
 use crate::quorum::participant::KeyView;
 use crate::record::Record;

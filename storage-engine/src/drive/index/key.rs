@@ -1,8 +1,8 @@
-//! [`IndexedKey`]: everything a drive holds of one key, and how it is stored in index rows. Pure.
+//! [`IndexedKey`]: everything that one drive stores about an object key, and its encoding as index rows.
 //!
-//! A key with few versions is one row, its head, so that one read finds the key or its absence. A key with more
-//! versions is spread: it has a row per record, so that a new version does not rewrite all earlier ones, and of such a
-//! key only the versions are read that are needed.
+//! A key with few versions fits in a single row, its *head*, so one point lookup finds it or proves it absent. A key
+//! with many versions is *spread* over one row per record. A new version then does not rewrite the earlier ones, and
+//! reads fetch only the versions they need.
 use super::rows::{self, IndexRow, number};
 use super::table::RowChanges;
 use crate::drive::Lsn;

@@ -1,9 +1,12 @@
-//! [`LsmTree`]: the rows of an index, the young ones in memory, the others in sorted files (a log-structured merge tree).
+//! [`LsmTree`]: the size-tiered LSM tree that stores a drive's index.
 //!
-//! The index is derived, so memtable rows need no journal: if the process dies they are replayed from the log. A full memtable
-//! (`young`) is written as one `file` of `block`s by a thread of its own (`writer`), together with the applied lsn, all or
-//! nothing. So a row that is soon replaced (an ack follows each write) is written once. The same thread `merge`s the `run`s
-//! that these files make, and the `manifest` lists them. Of what rows mean this folder knows only their stems.
+//! Writes go to a `memtable`. A background thread (`writer`) flushes each full memtable to an `sstable`, atomically
+//! with the last applied LSN, and compacts sorted runs (`run`, `merge`). The `manifest` lists the live files. The tree
+//! has no WAL of its own: after a crash, the drive's commit log is replayed from that LSN. A row that is overwritten
+//! soon, as when an ack follows a write, usually reaches the disk only once.
+//!
+//! In this module a row's key is called its *name*. Keys are opaque, except for the *stem*: the key prefix that the
+//! Bloom filters hash.
 mod block;
 mod cache;
 mod contents;

@@ -1,4 +1,4 @@
-//! Reads the versions of a key with many of them in pages, newest first.
+//! Paginated index reads for a key with many versions, newest version first.
 use super::key::{self, IndexedKey};
 use super::rows::{self, IndexRow};
 use super::table::RowValue;

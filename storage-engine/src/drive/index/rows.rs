@@ -1,10 +1,17 @@
-//! Names and values of index rows. Pure.
+//! The encoding of the keys and values of index rows. `storage-engine/README.md` has the full table.
 //!
-//! `k bucket key 00 01` is the head of a key, `v bucket key 00 01 …` what the head has no room for, `f bucket
-//! lsn` the feed, `s blob` the location of a shard in the log, `s blob b` a blob that a record names as a file, `s blob o
-//! hash` a version that needs the blob, `d lsn blob` a blob that some version no longer needs, `g segment` how much of a
-//! segment is dead, `u bucket` how much a bucket has, `a` the applied lsn. Numbers are big-endian, so that rows sort by
-//! number; a zero byte in a key is written 00 FF.
+//! - `k bucket key 00 01`: the head entry of an object key.
+//! - `v bucket key 00 01 …`: the versions that do not fit in the head entry.
+//! - `f bucket lsn`: a change feed entry.
+//! - `s blob`: the location of a shard that is stored in the log.
+//! - `s blob b`: a record refers to this blob as a shard file.
+//! - `s blob o hash`: a version references this blob.
+//! - `d lsn blob`: a version has stopped referencing this blob.
+//! - `g segment`: the dead bytes of a log segment.
+//! - `u bucket`: the usage of a bucket.
+//! - `a`: the last applied LSN.
+//!
+//! Numbers are big-endian, so that rows sort numerically. A zero byte in an object key is escaped as `00 FF`.
 use crate::drive::Lsn;
 use crate::drive::count::Count;
 use crate::record::BucketId;

@@ -1,5 +1,5 @@
-//! Trait [`RowTable`]: an ordered map with atomic batches, and its implementation in memory. It knows nothing of what
-//! rows mean.
+//! The [`RowTable`] trait, an ordered key-value map with atomic write batches, and its in-memory implementation. Keys
+//! and values are opaque to it.
 use crate::drive::disk::is_full;
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -1,7 +1,7 @@
-//! Gaps: stretches of a log that were freed. What they still held of value was logged again before.
+//! Gap files, which record the ranges of the commit log that compaction has freed.
 //!
-//! Each is a small file beside the segments. It is durable before they are removed, so that a segment that is missing
-//! without one is a fault.
+//! A gap file is synced before its segments are deleted, and their live records have been rewritten by then. A segment
+//! that is missing without a gap file therefore indicates data loss.
 use super::{Error, Lsn};
 use crate::drive::disk::Disk;
 use crc_fast::CrcAlgorithm::Crc32Iscsi;

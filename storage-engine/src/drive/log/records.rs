@@ -1,4 +1,4 @@
-//! [`Records`]: encoded records on their way into the log. Pure.
+//! [`Records`]: a buffer of encoded records that are about to be appended to the commit log.
 use bytes::Bytes;
 
 /// A shard of this size is worth a write of its own, which spares its copy.

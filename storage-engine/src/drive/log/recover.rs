@@ -1,8 +1,8 @@
-//! Reads the log at open: replays its records, cuts off a torn end, and detects media faults.
+//! Crash recovery of the commit log: replays the records at startup, truncates a torn tail, and detects corruption.
 //!
-//! A damaged record at the end of the log is torn if it was never synced, else it is a media fault. Each record says
-//! how many records before it were unsynced when it was written. So a later intact record whose unsynced ones do not
-//! reach back to the damaged place proves that the damaged record had been synced.
+//! A damaged record at the end of the log is a harmless torn write if it was never synced, and corruption otherwise. To
+//! tell the two apart, each record stores how many of the preceding records were unsynced when it was written. If a
+//! later intact record shows that the damaged one had already been synced, the log is corrupt.
 use super::gaps::Gaps;
 use super::segment::{self, HEADER, LogEntry, MAGIC, RecordHeader, SEGMENT_HEADER, ShardPlaces};
 use super::usage::SegmentUsage;

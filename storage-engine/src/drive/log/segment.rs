@@ -1,5 +1,4 @@
-//! The bytes of the commit log: segment headers and records. Pure. `storage-engine/README.md` has the tables.
-//!
+//! The on-disk format of the commit log: segment headers and records. `storage-engine/README.md` documents the layout.
 use super::records::Records;
 use crate::drive::Lsn;
 use crate::quorum::participant::{Effect, VersionState};

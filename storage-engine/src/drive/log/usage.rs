@@ -1,4 +1,5 @@
-//! [`SegmentUsage`]: how much of each segment of a log is dead. So the segments that free most are compacted first.
+//! [`SegmentUsage`]: tracks the dead bytes in each log segment, so that compaction starts where it frees the most
+//! space.
 use super::Lsn;
 use super::segment::LogEntry;
 use crate::quorum::participant::Effect;

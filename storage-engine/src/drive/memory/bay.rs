@@ -1,4 +1,4 @@
-//! [`MemoryBay`]: where the disk of one slot is plugged in. It can be pulled, replaced and put back.
+//! [`MemoryBay`]: a simulated drive bay. Tests can pull its disk, replace it, or put an old disk back.
 use super::{MemoryDisk, SimulatedTable};
 use crate::drive::folder::SetLayout;
 use crate::drive::local::{LocalDrive, SharedByDrives};

@@ -1,5 +1,5 @@
-//! [`MemoryDisk`]: the files of one drive in memory. They can lose what was not synced, tear, flip bits, fail and be
-//! slow.
+//! [`MemoryDisk`]: an in-memory file system for one drive. It can lose unsynced data, tear writes, flip bits, return
+//! errors and add latency.
 use crate::drive::disk::Disk;
 use std::collections::BTreeMap;
 use std::io;

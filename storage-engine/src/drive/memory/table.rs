@@ -1,4 +1,4 @@
-//! [`SimulatedTable`]: where a simulated drive keeps its index.
+//! [`SimulatedTable`]: selects the storage that a simulated drive uses for its index.
 use super::MemoryDisk;
 use crate::drive::disk::Disk;
 use crate::drive::index::Error;

@@ -1,6 +1,6 @@
-//! [`ShardWriter`]: a shard on its way into its file.
+//! [`ShardWriter`]: streams a shard to its file.
 //!
-//! While its caller makes the next piece, one write and one sync run on threads that may block.
+//! Writes are pipelined: one write and one sync run on blocking threads while the caller prepares the next data.
 use super::{ShardFiles, shard_name};
 use crate::drive::disk::{DIRECT_BYTES, Disk};
 use crate::drive::{Error, ShardSink};

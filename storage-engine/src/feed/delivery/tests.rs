@@ -1,4 +1,4 @@
-//! Tests of the status decision, on a feed in which a position is one byte.
+//! Tests of the replication status, on a simplified feed whose positions are single bytes.
 use super::ReplicationStatus::{Completed, Failed, Pending};
 use super::*;
 use crate::version::{Birth, Hlc, Order, Origin, Stamp, Tags, VersionKind};

@@ -1,7 +1,7 @@
-//! A cache of buckets, so that a request does not begin with a quorum read.
+//! A cache of bucket metadata, which saves a quorum read at the start of each request.
 //!
-//! It is only correct while every change of a bucket goes through this process, which drops the entry before it acks
-//! the change. It decides nothing: changes are tested against the drives.
+//! It relies on every bucket change going through this process, which invalidates the entry before acknowledging the
+//! change. Updates are always checked against the drives, never against the cache.
 use super::state::StoredBucket;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,7 +1,8 @@
-//! Documents of a bucket, stored as their author wrote them: tags, CORS, lifecycle, policy, notifications.
+//! Stores bucket configurations, such as tags, CORS, lifecycle, policy and notifications, as opaque text. The `s3`
+//! module interprets them.
 //!
-//! Each is one text with the stamp of its writer. The last writer wins, on whatever site, and removing is a write like
-//! any other. A bucket that is made again has none. The S3 front door knows what a text means.
+//! Each configuration is a last-writer-wins register across sites, and deleting it counts as a write. A recreated
+//! bucket starts without configurations.
 use crate::object::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use crate::object::{Bucket, Error, Inner, Objects};
 use crate::record::BucketId;

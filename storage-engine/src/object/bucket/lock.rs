@@ -1,7 +1,8 @@
-//! Object lock of a bucket: the default retention of new versions.
+//! The Object Lock configuration of a bucket, including the default retention for new versions.
 //!
-//! Once object lock is on it stays on, and so does versioning: without it a null version could be overwritten.
-//! `version/guard.rs` decides what is allowed; `object/lock.rs` changes the guards of existing versions.
+//! Once Object Lock is enabled, neither it nor versioning can be turned off, because a locked null version could
+//! otherwise be overwritten. `version/guard.rs` decides what is allowed, and `object/lock.rs` changes the retention and
+//! legal hold of existing versions.
 //!
 //! Source: Amazon S3 User Guide, "Locking objects with Object Lock".
 use crate::object::Error;

@@ -1,4 +1,4 @@
-//! Which names a bucket may have. Pure.
+//! Validates bucket names against the S3 naming rules.
 //!
 //! Source: Amazon S3 User Guide, "General purpose bucket naming rules".
 use crate::object::Error;

@@ -1,4 +1,4 @@
-//! What a bucket is: its id, its versioning, its object lock and its quota.
+//! The metadata of a bucket: its ID, versioning state, Object Lock configuration and quota.
 use super::lock::{DefaultRetention, check_is_future};
 use super::quota::Quota;
 use crate::object::{BucketLock, Error, Protection};

@@ -1,4 +1,4 @@
-//! Buckets are created, changed and deleted, also while others write to them.
+//! Tests of creating, updating and deleting buckets, including with concurrent writes.
 use super::*;
 use crate::object::ballot::NewId;
 use crate::object::fixture::{Set, versions, write};

@@ -1,5 +1,5 @@
-//! Brings drives up to date: follows the logs of the others from where the drives are whole, and gives them what they
-//! lack (rules 25, 26 and 28).
+//! Drive rebuild and catch-up: reads the other drives' logs from the position up to which a drive is in sync, and
+//! copies the records and shards that it lacks (commit protocol rules 25, 26 and 28).
 use super::Healer;
 use crate::drive::planted::{self, Planted};
 use crate::drive::{self, Drive, LogPlaces, Lsn};

@@ -1,7 +1,9 @@
-//! Lets the drives forget deleted versions: rule 29, whose reasons are in `quorum/forget.rs`.
+//! Garbage-collects tombstones from the drives (commit protocol rule 29). `quorum/forget.rs` explains why the steps are
+//! safe.
 //!
-//! What was never at another site is forgotten without a trace: uploads, their parts and pieces that are over, and versions of
-//! buckets that were never replicated. The tombstones of other buckets are packed first (`object/packed.rs`).
+//! Records that never left this site are dropped completely: finished multipart uploads and their parts, transfer
+//! chunks, and versions in buckets that were never replicated. Tombstones of replicated buckets are first archived in
+//! packs (`object/packed.rs`).
 use super::Healer;
 use crate::drive::{self, Drive, DriveSlot, Logged, Lsn};
 use crate::object::document::DocumentContent;

@@ -1,5 +1,7 @@
-//! Which writes are under way, and what they leave behind. Every operation that sends records to the drives is watched
-//! here from its first request on; in the end it says which drives lack something of it, and those are healed.
+//! Tracks in-flight writes, and which drives missed them.
+//!
+//! Every operation that sends records to the drives is registered here before its first request. When it finishes, the
+//! drives that lack any part of it are scheduled for healing.
 use crate::drive::{Drive, HealingStage};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;

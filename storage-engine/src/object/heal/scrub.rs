@@ -1,8 +1,8 @@
-//! Scrubbing: everything on a drive is read again once in so many days, and what was damaged meanwhile is mended.
+//! Scrubbing: periodically reads all data on a drive to detect and repair bit rot.
 //!
-//! A pass follows the log of the drive. It verifies the shards of the records there, and writes damaged pieces again, made
-//! from the other drives. Then it checks the log itself. If that is damaged elsewhere, its index could not be rebuilt any
-//! more, and the drive is filled anew.
+//! A pass follows the drive's log, verifies the shards of each record, and reconstructs damaged blocks from the other
+//! drives. It then verifies the log itself. If the log is damaged elsewhere, the index could no longer be recovered
+//! from it, so the whole drive is rebuilt.
 use super::Healer;
 use crate::drive::slot::Occupant;
 use crate::drive::{self, Drive, DriveSlot, Lsn, Membership, OpenError, ScrubPlace};

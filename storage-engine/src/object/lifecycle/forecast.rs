@@ -1,4 +1,5 @@
-//! What the rules of a bucket would take, and how far they are carried out. A person who has seen that may set them.
+//! A dry run of lifecycle rules, so that an operator can see what they would remove before applying them. It also
+//! reports the progress of the active rules.
 use super::LifecyclePass;
 use super::walk::Place;
 use crate::lifecycle::{Due, Fate, Lifecycle, midnight_after};

@@ -1,4 +1,5 @@
-//! The rules of buckets as they were last read, to tell clients when an object expires. Nothing is removed by them.
+//! A cache of each bucket's lifecycle rules, used to tell clients when an object expires. Deletion never relies on this
+//! cache.
 use super::SetRules;
 use crate::lifecycle::Lifecycle;
 use crate::object::bucket::CACHED_BUCKETS_MAX;

@@ -1,4 +1,4 @@
-//! Carries out the transitions that are due among some keys.
+//! Runs the lifecycle transitions to storage tiers that are due for a batch of keys.
 use super::LifecyclePass;
 use crate::lifecycle::Transition;
 use crate::object::{Bucket, Error, Inner};

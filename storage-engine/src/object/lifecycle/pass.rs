@@ -1,4 +1,4 @@
-//! How far the lifecycle of a bucket is carried out: a document of the store, so that a restart goes on where it was.
+//! The progress of a bucket's lifecycle scan. It is saved as a system object, so that the scan resumes after a restart.
 use super::removal::Removed;
 use super::walk::Place;
 use super::{AGAIN_MILLIS, SETTLE_MILLIS};

@@ -1,9 +1,9 @@
-//! Removes one version that is due, if it still is.
+//! Expires one version, after checking again that it is still due.
 //!
-//! A marker, and the deletion of a null version, are written under the promise of a quorum, which also tells whether the
-//! version is still the latest and still covered by the rule. The purge of another version is a component that joins it and
-//! knows no promise: so the version is read right before it, and again afterwards. If it was changed in between so that no
-//! rule takes it any more, a guard that the purge had not seen makes that void, and the version lives.
+//! Delete markers and deletions of a null version are conditional writes, which verify that the version is still the
+//! latest and still matches the rule. Permanently deleting any other version is a merge, which cannot be conditional.
+//! So the version is read directly before and after the delete. If it changed in between and no longer matches a rule,
+//! the delete is cancelled by writing an Object Lock entry that it had not seen, and the version survives.
 use crate::lifecycle::{Due, Fate, Lifecycle};
 use crate::object::ballot::{NewId, RecordDraft, Test};
 use crate::object::blob::BlobSet;

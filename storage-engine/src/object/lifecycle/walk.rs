@@ -1,4 +1,4 @@
-//! Finds what is due in a bucket, page by page, under the prefixes of its rules.
+//! Scans the prefixes of a bucket's lifecycle rules, page by page, for versions that are due.
 use crate::lifecycle::{Due, History, Lifecycle, Transition};
 use crate::object::scan::Depth;
 use crate::object::{Error, Inner};

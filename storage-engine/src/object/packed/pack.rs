@@ -1,4 +1,4 @@
-//! One pack: tombstones in the order of their keys, and its bytes. Pure.
+//! A single tombstone pack, sorted by key, and its encoding.
 use crate::version::{Version, VersionId, merge};
 use flate2::Compression;
 use flate2::read::DeflateDecoder;

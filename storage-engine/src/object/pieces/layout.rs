@@ -1,4 +1,4 @@
-//! How a large version is cut into pieces for its transfer. Pure.
+//! Computes how a large version is split into chunks for transfer.
 use std::ops::Range;
 
 /// Least size of a piece that is not the last.

@@ -1,4 +1,4 @@
-//! Versions from other sites: in any order, any number of times, with their bytes or without.
+//! Tests of applying replicas from other sites: in any order, repeatedly, and with or without their data.
 use super::*;
 use crate::version::{Hlc, Origin, Stamp, Tags};
 

@@ -1,4 +1,5 @@
-//! Clocks that were wrong for a while: dates follow them back, and the versions of each key keep their order.
+//! Tests with a clock that was wrong for a while: timestamps return to the correct time, and the versions of each key
+//! keep their order.
 use super::*;
 use crate::clock::ManualClock;
 use crate::drive::memory::MemoryDrive;

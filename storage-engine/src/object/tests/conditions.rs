@@ -1,5 +1,5 @@
-//! Conditions of PUT and DELETE: they are tested on decided versions, and of several writers with the same condition
-//! only one succeeds.
+//! Tests of conditional PUT and DELETE: conditions are evaluated on committed versions, and only one of several writers
+//! with the same condition succeeds.
 use super::*;
 use futures::future::join_all;
 

@@ -1,5 +1,5 @@
-//! A drive loses its shard while an object is written: it does not count as a holder of the bytes, and the record
-//! keeps saying that the shard is missing.
+//! Tests of a drive that loses its shard during a write: it does not count towards the write quorum, and the record
+//! marks the shard as missing.
 use super::*;
 use crate::object::fixture::{Event, eventful};
 

@@ -1,4 +1,4 @@
-//! DELETE: delete markers, versions deleted permanently, and the null version.
+//! Tests of DELETE: delete markers, permanent deletes and the null version.
 use super::*;
 use crate::object::fixture::versions;
 use crate::quorum::participant::{DriveOp, DriveRequest};

@@ -1,4 +1,4 @@
-//! Encrypted versions: every way in and out, and what happens when keys are lost, changed or added.
+//! Tests of encrypted versions on every read and write path, and of lost, changed and added master keys.
 use super::*;
 use crate::object::bucket::state::DefaultEncryption;
 use crate::seal::block::{PLAIN_BYTES, plain_bytes};

@@ -1,4 +1,4 @@
-//! A read right after a write, while no drive has the flag yet.
+//! Tests a read directly after a write, before any drive has the `acked` flag.
 use super::*;
 use futures::FutureExt;
 

@@ -1,4 +1,4 @@
-//! Lists of the versions of keys with long histories.
+//! Tests of version listings for keys with many versions.
 use crate::object::ballot::NewId;
 use crate::object::fixture::{Set, write};
 use crate::object::{Bucket, Conditions, ListMarker, ListQuery, Objects, Versioning};

@@ -1,4 +1,4 @@
-//! How long a change has waited for its consumers: a later change of the same version must not make it look younger.
+//! Tests of replication lag: a later change to a version must not reset the time for which it has been pending.
 use super::*;
 use crate::feed::{Cursor, Interest};
 

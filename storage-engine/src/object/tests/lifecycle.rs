@@ -1,4 +1,4 @@
-//! Lifecycles carried out over days that a test lets pass.
+//! Tests of lifecycle processing, with a clock that the tests advance by days.
 use super::*;
 use crate::clock::ManualClock;
 use crate::drive::memory::MemoryDrive;

@@ -1,4 +1,5 @@
-//! Guards against purges, set by S3 clients and other sites, and checked by the drives themselves.
+//! Tests that retention and legal hold, set by S3 clients or other sites, block permanent deletes, and that the drives
+//! enforce them.
 use super::*;
 use crate::object::bucket::lock::{DefaultRetention, Period};
 use crate::quorum::participant::{DriveOp, DriveRequest, DriveVerdict};

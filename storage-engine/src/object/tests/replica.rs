@@ -1,4 +1,5 @@
-//! What a store does to protect replicas: its bucket defaults apply to them, and null versions never destroy each other.
+//! Tests of how a store protects replicas: its bucket defaults apply to them, and one null version never destroys
+//! another.
 use super::encryption::with_keys;
 use super::*;
 use crate::clock::{Clock, SystemClock};

@@ -1,4 +1,4 @@
-//! Tags: the whole set is replaced, on exactly the version that the client named.
+//! Tests of object tagging: the whole tag set is replaced, on exactly the version that the client specified.
 use super::*;
 
 fn tags(text: &str) -> BTreeMap<String, String> {

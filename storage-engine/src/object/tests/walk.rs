@@ -1,6 +1,8 @@
-//! Random walks through small worlds. The real coordinators of this room run over drives that consist of the pure
-//! participant (`quorum/participant.rs`). The network loses, delays, repeats and reorders messages, clients die and
-//! drives restart. Each walk is a function of its seed.
+//! Randomized, deterministic simulation of the commit protocol.
+//!
+//! The real coordinators of the object layer run against drives that consist only of the protocol logic
+//! (`quorum/participant.rs`). The network drops, delays, duplicates and reorders messages, clients crash, and drives
+//! restart. A seed reproduces each run.
 use crate::clock::{Clock, HlcClock};
 use crate::drive::{self, Drive, Logged, Lsn, ShardSink};
 use crate::object::ballot::{NewId, RecordDraft, Test};

@@ -1,7 +1,8 @@
-//! The layout of a version's bytes in a tier. Pure.
+//! The layout of a version's data in a storage tier.
 //!
-//! They are cut into chunks, one object each, so that every request is small and none needs an upload in parts. A chunk
-//! consists of blocks, each followed by a checksum that also covers its place: a reader of any range can verify it.
+//! The data is split into chunks, each stored as one object, so that requests stay small and need no multipart upload.
+//! A chunk consists of blocks. Each block is followed by a checksum that also covers its offset, so any range read can
+//! be verified.
 use super::ColdId;
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};

@@ -1,4 +1,4 @@
-//! [`ColdCopy`]: the document that says in which tier the bytes of a version are.
+//! [`ColdCopy`]: the system object that records which storage tier holds a version's data.
 use super::chunk::{Chunk, chunks};
 use crate::object::blob::BlobSet;
 use crate::object::document::{DocumentContent, SystemDocument};

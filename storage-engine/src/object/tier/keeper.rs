@@ -1,4 +1,5 @@
-//! [`TierKeeper`]: checks that the tiers work, carries out restores, and once a day sweeps all cold copies.
+//! [`TierKeeper`]: the background task that checks the health of the tiers, runs restores, and sweeps all tiered
+//! versions once a day.
 
 use super::{ColdCopy, ColdId, Restore};
 use crate::entropy;

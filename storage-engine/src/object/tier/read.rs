@@ -1,4 +1,4 @@
-//! Reads the bytes of a version wherever they are: on the drives, in a tier, or in a restored copy.
+//! Reads a version's data from wherever it is stored: the drives, a storage tier, or a restored copy.
 use super::ColdCopy;
 use super::chunk::{Chunk, chunks};
 use crate::object::{Body, Error, Objects};

@@ -1,5 +1,6 @@
-//! Restores: a copy of cold bytes on the drives, for some days. The document of the cold copy owns its blob, so it is healed
-//! and freed like any other.
+//! Restores tiered data to the local drives for a number of days.
+//!
+//! The restored blob belongs to the version's `ColdCopy` system object, so it is healed and freed like any other blob.
 use super::{ColdCopy, ColdId, Restore};
 use crate::lifecycle::midnight_after;
 use crate::object::document::{RACES_MAX, is_race};

@@ -1,7 +1,8 @@
-//! Moves the bytes of one version to a tier.
+//! Moves the data of one version to a storage tier.
 //!
-//! A crash may come after any step: the document is written first, so that the keeper finds every chunk; it says "whole" only
-//! after the last chunk was checked; and only then do the drives let their shards go.
+//! The order of the steps makes a crash safe. The `ColdCopy` system object is written first, so that cleanup can find
+//! every chunk. It is marked complete after the last chunk has been verified. Only then do the drives free their
+//! shards.
 use super::{ColdCopy, ColdId};
 use crate::object::{Bucket, Error, Inner};
 use crate::record::Record;

@@ -1,7 +1,8 @@
-//! Every order in which three drives, a PUT, a DELETE, a healer and the forgetting can meet. A message that was sent may
-//! arrive at any time later, many times or never, also after its sender has ended. A drive may be lost and replaced.
+//! An exhaustive model check of tombstone garbage collection, with three drives, a PUT, a DELETE and a healer.
 //!
-//! In every state any two drives are read. A deleted version is never found again, and an acked one always.
+//! A message may arrive late, repeatedly or never, even after its sender has finished. A drive may fail and be
+//! replaced. In every state, each pair of drives is read: a deleted version must never reappear, and an acknowledged
+//! one must always be found.
 use super::*;
 use crate::quorum::Quorum;
 use crate::quorum::participant::{DriveContext, DriveOp, DriveReply, DriveRequest, decide};

@@ -1,6 +1,8 @@
-//! The rows of a list as XML. The codec writes the rest of the document, and the gate puts the rows in.
+//! Writes the entries of a listing directly as XML. The `s3s` crate writes the rest of the response, and `gate.rs`
+//! inserts the entries.
 //!
-//! The codec would allocate a dozen values for each row, and write all delete markers apart from the versions between them.
+//! `s3s` would allocate a dozen values per entry, and would group delete markers separately instead of interleaving
+//! them with the versions.
 use super::{Names, Owners};
 use crate::object::{ListEntry, ListPage, Restore};
 use crate::s3::text::date;

@@ -1,4 +1,4 @@
-//! Digests by which two stores compare bucket settings, accounts and keys. Pure.
+//! Digests that let two stores compare their bucket settings, accounts and keys.
 use super::settings::{Fingerprint, FingerprintKind};
 use crate::access::Ownership;
 use crate::account::{AccountList, Roster};

@@ -1,5 +1,6 @@
-//! The settings of a bucket as plain values, and the requests that read and apply them. Pure. They cross the private API as
-//! JSON, so every field has a default and none is ever renamed.
+//! A bucket's settings as plain values, and the requests that read and apply them.
+//!
+//! They are sent as JSON over the private API, so every field has a default and must never be renamed.
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

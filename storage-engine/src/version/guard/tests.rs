@@ -1,4 +1,5 @@
-//! Laws of guards and purges, and the retention and legal hold that S3 clients see.
+//! Property tests of merging Object Lock state and permanent deletes, and tests of the retention and legal hold that S3
+//! clients see.
 use super::*;
 use proptest::prelude::*;
 

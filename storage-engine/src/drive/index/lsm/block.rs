@@ -1,7 +1,8 @@
-//! A block: some rows in order, read as one piece. Pure.
+//! SSTable data blocks: sorted rows that are read as one unit.
 //!
-//! A row stores only the end of its name in which it differs from the name before it, and the end of its value in which it
-//! differs from the first value of the block. That takes about as little space as compression, and nothing is unpacked.
+//! Blocks use prefix compression. A row omits the key prefix that it shares with the previous row, and the value prefix
+//! that it shares with the block's first value. That saves about as much space as general-purpose compression, and
+//! reads need no decompression.
 use crate::wire::plain::{Plain, put_number, put_sized};
 use std::cmp::Ordering;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! [`Cache`]: pieces of files that were read lately. Each piece has one slot, so nothing has to be sorted by age.
+//! [`Cache`]: a direct-mapped cache of SSTable blocks and index pages. Each entry has one fixed slot, so no LRU list is
+//! needed.
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The number of a file, and of a piece in it.

@@ -1,4 +1,5 @@
-//! [`Contents`]: a list of the pieces of a file, each with the last name in it. Pure.
+//! [`Contents`]: a block index within an SSTable. It lists blocks or index pages, each with its last key and its
+//! location.
 use super::block::common;
 use crate::wire::plain::{Plain, put_number, put_sized};
 use std::cmp::Ordering;

@@ -1,4 +1,5 @@
-//! [`Filter`]: tells quickly that a memtable or a page lacks a stem, which is what most of them do. Pure.
+//! [`Filter`]: a blocked Bloom filter over key prefixes (stems). Lookups use it to skip memtables and SSTable pages
+//! that cannot contain a key.
 
 /// With so many bits for each stem, about one absent stem in a hundred passes.
 const STEM_BITS: usize = 12;

@@ -1,4 +1,5 @@
-//! The manifest: which files make the runs of an index. The intact one with the greatest number counts.
+//! The LSM tree's manifest, which lists the SSTables of each sorted run. The valid manifest with the highest number is
+//! the current one.
 use super::contents::Place;
 use super::run::Run;
 use super::sstable::{FOLDER, SsTable, SsTables, checksum};

@@ -1,4 +1,4 @@
-//! [`Memtable`]: memtable rows in memory, in order. Pure.
+//! [`Memtable`]: the sorted in-memory rows of the LSM tree that have not been flushed to an SSTable yet.
 use super::filter::{Filter, StemHash};
 use crate::drive::index::rows;
 use std::collections::BTreeMap;

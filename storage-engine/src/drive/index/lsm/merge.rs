@@ -1,7 +1,8 @@
-//! [`Merge`]: makes one run of several, so that reads ask few runs and replaced rows go.
+//! [`Merge`]: size-tiered compaction. It combines several sorted runs into one, which speeds up reads and drops
+//! overwritten rows.
 //!
-//! It works in steps of one file. After each the old runs give up the names that the new one has, so a merge needs little
-//! free space however large its runs are, and may stop anywhere.
+//! Compaction proceeds one output file at a time. After each file, the input runs release the key range that the new
+//! run now covers. A merge therefore needs little free space, however large its runs are, and can stop after any step.
 use super::run::{Merged, Run};
 use super::sstable::{SsTableWriter, SsTables};
 use crate::drive::index::Error;

@@ -1,4 +1,4 @@
-//! [`Run`]: files whose names follow each other, and [`Merged`], which reads several runs as one.
+//! [`Run`], a sorted run of SSTables with disjoint key ranges, and [`Merged`], a merging iterator over several runs.
 use super::filter::StemHash;
 use super::sstable::{SsTable, SsTableReader, SsTables};
 use crate::drive::index::Error;

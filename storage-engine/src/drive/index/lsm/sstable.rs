@@ -1,7 +1,8 @@
-//! [`SsTable`]: rows in order, in a file that never changes.
+//! [`SsTable`]: an immutable file of sorted rows, with a two-level index.
 //!
-//! Rows stand in blocks. A page lists some blocks and has a filter of their stems; the top lists the pages. Only the top is
-//! always in memory, so a row costs two reads at most, and some hundred usual rows share one name in memory.
+//! Rows are stored in data blocks. An index page lists several blocks and has a Bloom filter of their key prefixes, and
+//! the top-level index lists the pages. Only the top-level index always stays in memory, at one key for several hundred
+//! typical rows. A lookup takes at most two reads.
 mod write;
 
 pub use write::SsTableWriter;

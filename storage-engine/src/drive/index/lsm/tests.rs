@@ -1,4 +1,5 @@
-//! LsmTree and files are tiny here, so that a few hundred rows make many runs and merges of many steps.
+//! Tests of the LSM tree. Memtables and SSTables are tiny here, so that a few hundred rows produce many runs and
+//! multi-step compactions.
 use super::*;
 use crate::drive::index::table::MemoryTable;
 use crate::drive::memory::{Loss, MemoryDisk};

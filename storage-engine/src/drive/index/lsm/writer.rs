@@ -1,4 +1,5 @@
-//! [`IndexWriter`]: the thread that writes full memtables to files and merges runs. It alone changes the folder of an index.
+//! [`IndexWriter`]: the background thread that flushes full memtables to SSTables and compacts sorted runs. Nothing
+//! else modifies the index directory.
 use super::memtable::Memtable;
 use super::merge::Merge;
 use super::run::Run;

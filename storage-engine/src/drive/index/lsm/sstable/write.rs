@@ -1,4 +1,4 @@
-//! [`SsTableWriter`]: makes a [`SsTable`] of rows that come in order.
+//! [`SsTableWriter`]: builds an [`SsTable`] from rows that arrive in key order.
 use super::{Contents, Place, SsTable, SsTables, checksum, file_name};
 use crate::drive::disk::Disk;
 use crate::drive::index::lsm::block::BlockWriter;
