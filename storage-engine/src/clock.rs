@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Wall-clock time. Passed in wherever time is needed.
+/// A source of wall-clock time. It is injected so that tests and simulations can control time.
 pub trait Clock: Send + Sync + 'static {
     /// Unix time in milliseconds.
     fn now_millis(&self) -> u64;
-    /// Sleeps. Simulations advance their own time instead.
+    /// Sleeps for `millis` milliseconds. A simulated clock advances its own time instead.
     fn sleep(&self, millis: u64) -> BoxFuture<'static, ()> {
         Box::pin(tokio::time::sleep(Duration::from_millis(millis)))
     }
@@ -31,11 +31,11 @@ impl Clock for SystemClock {
 #[derive(Debug, Default)]
 pub struct ManualClock(AtomicU64);
 impl ManualClock {
-    /// A clock that shows `millis`.
+    /// Creates a clock that is set to `millis` (Unix ms).
     pub fn at(millis: u64) -> Self {
         ManualClock(AtomicU64::new(millis))
     }
-    /// Moves the clock.
+    /// Sets the clock to `millis` (Unix ms).
     pub fn set(&self, millis: u64) {
         self.0.store(millis, Ordering::Relaxed);
     }
@@ -48,10 +48,10 @@ impl Clock for ManualClock {
 
 /// A wall clock that shows less was never set: this program is younger than that. 2026-01-01.
 const SET_MILLIS: u64 = 1_767_225_600_000;
-/// Clocks of two machines may differ by this much: up to here a store follows the clock that is ahead.
+/// The maximum tolerated clock skew between two machines. Within it, a store follows the clock that is ahead.
 pub const SKEW_MAX_MILLIS: u64 = 60_000;
-/// A date further ahead of the wall clock than this is no date: 100 years. The latest one that a broken clock is known
-/// to show is the end of 32-bit Unix time, in 2106.
+/// A timestamp further ahead of the wall clock than this (100 years) is invalid. The latest time that a broken clock is
+/// known to report is 2106, the end of 32-bit Unix time.
 pub const DATE_AHEAD_MAX_MILLIS: u64 = 100 * 365 * DAY_MILLIS;
 /// A store that seems to have been off for longer than this has more likely a wrong clock.
 const OFF_MAX_MILLIS: u64 = 365 * DAY_MILLIS;
@@ -59,10 +59,11 @@ const OFF_MAX_MILLIS: u64 = 365 * DAY_MILLIS;
 const SETTING_MILLIS: u64 = 600_000;
 const DAY_MILLIS: u64 = 86_400_000;
 
-/// A hybrid logical clock. Its readings only rise, whatever the wall clock does: they number the writes of a store.
+/// A hybrid logical clock (HLC). Its readings always increase, even if the wall clock goes back, and they order the
+/// writes of a store.
 ///
-/// A reading is also the date of what is written, unless it is ahead of the wall clock; then [`HlcClock::date`] makes a
-/// date of the present time.
+/// A reading normally also serves as the timestamp of a write. If readings have run ahead of the wall clock,
+/// [`HlcClock::date`] derives a timestamp from the current time instead.
 #[derive(Clone)]
 pub struct HlcClock {
     clock: Arc<dyn Clock>,
@@ -73,13 +74,14 @@ pub struct HlcClock {
     started_millis: u64,
 }
 
-/// Why the wall clock is not believed.
+/// A reason to distrust the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClockDoubt {
-    /// Changes are dated from the last one on, and nothing waits.
+    /// The clock was never set. Timestamps continue from the last write, and writes are not paused.
     #[error("the system clock is not set: it shows a date before 2026")]
     Unset,
-    /// Clients may not write until it is set, or this time is over.
+    /// The clock is far past the last write. S3 writes are paused until it is corrected or the remaining time has
+    /// elapsed.
     #[error(
         "the system clock is {days} days past this store's last write and may be wrong: S3 writes are paused for \
          up to {} s so that time synchronization can correct it",
@@ -89,12 +91,12 @@ pub enum ClockDoubt {
 }
 
 impl HlcClock {
-    /// A clock that starts above `ceiling`, the highest reading ever promised durably.
+    /// Creates a clock that starts above `ceiling`, the highest reading that any drive has durably promised.
     pub fn new(clock: Arc<dyn Clock>, ceiling: Hlc) -> Self {
         let started_millis = clock.now_millis();
         HlcClock { clock, last: Arc::new(AtomicU64::new(ceiling.bits())), past: ceiling, started_millis }
     }
-    /// A reading above every earlier one, above `floor`, and not below the wall clock.
+    /// Returns a reading that is higher than all earlier readings and than `floor`, and not behind the wall clock.
     pub fn tick(&self, floor: Hlc) -> Hlc {
         let wall = Hlc::from_millis(self.clock.now_millis()).bits();
         let next = |last: u64| wall.max(last + 1).max(floor.bits() + 1);
@@ -106,25 +108,26 @@ impl HlcClock {
             }
         }
     }
-    /// Takes a reading from another clock into account.
+    /// Advances this clock to account for a reading from another clock.
     pub fn observe(&self, seen: Hlc) {
         self.last.fetch_max(seen.bits(), Ordering::Relaxed);
     }
-    /// Whether readings are ahead of the wall clock, so that they are no dates.
+    /// Whether the readings have run ahead of the wall clock, so that they cannot be used as timestamps.
     pub fn runs_ahead(&self) -> bool {
         self.is_ahead(Hlc::from_bits(self.last.load(Ordering::Relaxed)))
     }
-    /// Whether a reading is ahead of the wall clock. A wall clock that was never set says nothing: then readings are
-    /// dates.
+    /// Whether `reading` is ahead of the wall clock. Always `false` if the wall clock was never set.
     pub fn is_ahead(&self, reading: Hlc) -> bool {
         let wall = self.now_millis();
         // Drives promise readings seconds ahead. A process that was killed leaves some behind that nobody used.
         let skew = if reading.millis() <= self.past.millis() { 0 } else { SKEW_MAX_MILLIS };
         wall >= SET_MILLIS && reading.millis() > wall.saturating_add(skew)
     }
-    /// The date of a change that is written under `reading` and sorts above `above`, for an `above` below `reading`.
+    /// Returns the timestamp for a change that is written under `reading` and must sort after `above`. `above` must be
+    /// lower than `reading`.
     ///
-    /// It keeps the counter of the reading, so that two changes in one millisecond have different dates.
+    /// The timestamp keeps the reading's logical counter, so two changes in the same millisecond get different
+    /// timestamps.
     pub fn date(&self, reading: Hlc, above: Hlc) -> Hlc {
         if !self.is_ahead(reading) {
             return reading;
@@ -133,15 +136,15 @@ impl HlcClock {
         let date = if now > above { now } else { reading.in_millis(above.millis() + 1) };
         date.min(reading)
     }
-    /// The date of a change that sorts above `above`, the newest change of the same thing.
+    /// Returns a timestamp for a change that must sort after `above`, the previous change of the same item.
     pub fn stamp(&self, above: Hlc) -> Hlc {
         self.date(self.tick(above), above)
     }
-    /// The present time, also where the wall clock was never set. Retentions end by it.
+    /// Returns the current time, even if the wall clock was never set. Retention periods are checked against it.
     pub fn present(&self) -> Hlc {
         self.stamp(Hlc::ZERO)
     }
-    /// Why the wall clock is not believed at the moment; `None`: it is.
+    /// Returns why the wall clock is currently distrusted, or `None` if it is trusted.
     pub fn doubt(&self) -> Option<ClockDoubt> {
         let wall = self.now_millis();
         if wall < SET_MILLIS {
@@ -152,7 +155,7 @@ impl HlcClock {
         let jumped = self.past.millis() >= SET_MILLIS && off_millis > OFF_MAX_MILLIS && left_millis > 0;
         jumped.then_some(ClockDoubt::Jumped { days: off_millis / DAY_MILLIS, left_millis })
     }
-    /// Logs what is odd about the wall clock at a start.
+    /// Logs any problem with the wall clock at startup.
     pub fn log_oddities(&self) {
         let ahead_millis = self.past.millis().saturating_sub(self.started_millis);
         match self.doubt() {
@@ -165,7 +168,7 @@ impl HlcClock {
             None => {}
         }
     }
-    /// Sleeps by the wall clock.
+    /// Sleeps for `millis` milliseconds of wall-clock time.
     pub fn sleep(&self, millis: u64) -> BoxFuture<'static, ()> {
         self.clock.sleep(millis)
     }

@@ -64,16 +64,17 @@ use std::ops::Range;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// Position of a record in the commit log of one incarnation of one drive; rises by one per record.
+/// A log sequence number: the position of a record in the commit log of one drive incarnation. It increases by one per
+/// record.
 pub type Lsn = u64;
 
-/// Why a drive gave no answer. The outcome of a write is then unknown.
+/// An error from a drive. For a write, it means that the outcome is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The drive is offline: a write or sync failed, or it is stopping. Reopen it from disk.
+    /// The drive is offline because a write or sync failed, or because it is shutting down. It must be reopened.
     #[error("drive {slot} is offline: {why}")]
     Offline { slot: usize, why: String },
-    /// No room; nothing was written.
+    /// The drive has no free space. Nothing was written.
     #[error("drive {slot} is full")]
     Full { slot: usize },
     /// The shard is not on this drive.
@@ -84,106 +85,113 @@ pub enum Error {
     Corrupt { slot: usize, what: String },
 }
 
-/// A shard on its way to a drive. If it is dropped without [`seal`](ShardSink::seal), nothing remains.
+/// A writer for one shard on a drive. If it is dropped before [`seal`](ShardSink::seal), the shard is discarded.
 #[async_trait]
 pub trait ShardSink: Send {
     /// Appends bytes; the caller frames and checksums them (`erasure/block.rs`).
     async fn write(&mut self, bytes: Bytes) -> Result<(), Error>;
-    /// Nobody is expected to read this shard soon, so it need not pass through the kernel's cache. It will have at least so
-    /// many bytes. To be called before the first write.
+    /// Hints that the shard will not be read soon and may bypass the page cache. The shard will have at least the given
+    /// size. Call this before the first write.
     fn skip_cache(&mut self, _least_bytes: u64) {}
-    /// Ends the shard. It is durable once a record that names its blob is answered `Ok`.
+    /// Finishes the shard. It is durable once the drive has accepted a record that references its blob.
     async fn seal(self: Box<Self>) -> Result<(), Error>;
 }
 
-/// One change of a bucket as one drive logged it.
+/// One change to a bucket, as found in one drive's log.
 #[derive(Clone, Debug)]
 pub struct Logged {
-    /// Its position in this drive's log.
+    /// The change's position in this drive's log.
     pub lsn: Lsn,
-    /// The record as the drive holds it now.
+    /// The current state of the record on this drive.
     pub record: EncodedRecord,
 }
 
-/// The state of a drive for people and metrics; nothing is decided by it.
+/// The status of a drive, for health reports and metrics only.
 #[derive(Clone, Debug, Default)]
 pub struct DriveStatus {
-    /// Why it takes no requests.
+    /// Why the drive is offline, or `None` if it is online.
     pub offline: Option<String>,
-    /// It is offline because its folder no longer holds it.
+    /// Whether the drive is offline because its directory was emptied, replaced or unmounted.
     pub has_lost_folder: bool,
-    /// It lacks something that the others have; `None`: it is whole, or nothing can be said.
+    /// The progress of the drive's rebuild or catch-up, or `None` if it is not being healed.
     pub healing: Option<Healing>,
-    /// Bytes of its log that nothing needs, roughly. They are freed once they are half of a segment.
+    /// The approximate dead bytes in the commit log. A segment is compacted once half of it is dead.
     pub dead_log_bytes: u64,
-    /// Seconds of each sync of the log.
+    /// The histogram of log sync durations, in seconds.
     pub fsync_seconds: Option<Distribution>,
-    /// Records that shared a sync.
+    /// The histogram of the number of records per group commit.
     pub group_commit_records: Option<Distribution>,
 }
 
-/// One drive of a set.
+/// The operations of one drive in a drive set.
 #[async_trait]
 pub trait Drive: Send + Sync + 'static {
     /// Index of the drive in its set, 0-based.
     fn slot(&self) -> usize;
-    /// Random id of the content of the drive; a drive that starts again without content gets a new one. `None`: there is
-    /// no drive whose content counts.
+    /// Returns the drive's incarnation: a random ID that changes whenever the drive is formatted. `None` if the slot
+    /// has no voting drive.
     fn incarnation(&self) -> Option<Uuid>;
-    /// Highest clock reading this drive has promised durably; the clock of a restarted store starts above it. Zero if
-    /// there is no drive. Once it is closed: the highest that it did promise or hold.
+    /// Returns the highest ballot that this drive has durably promised. A restarted store starts its clock above it.
+    ///
+    /// It is zero for an empty slot. After the drive is closed, it is the exact highest ballot promised or stored.
     fn ceiling(&self) -> Hlc;
-    /// The epoch it had adopted when it was opened.
+    /// Returns the epoch that the drive had when it was opened.
     fn epoch(&self) -> u64 {
         1
     }
-    /// How much of the store it holds.
+    /// Returns the drive's membership state: whether it votes, and how far it is in sync.
     fn standing(&self) -> Membership {
         Membership::default()
     }
-    /// Changes that. On return it is durable, except how far a whole drive is whole: that may be written later.
+    /// Saves the drive's membership state in its superblock.
+    ///
+    /// The rebuild state is durable on return. The catch-up position of a voting drive may be written later: losing it
+    /// only makes the next comparison start earlier.
     async fn stand(&self, _standing: Membership) -> Result<(), Error> {
         Ok(())
     }
 
-    /// Judges a request and makes its effect durable before it answers. Requests that wait together share one sync.
+    /// Handles a commit protocol request, and replies once its effect is durable. Concurrent requests share one sync.
     ///
     /// # Errors
-    /// Any [`Error`] means: the outcome is unknown.
+    /// After any [`Error`], the outcome of the request is unknown.
     async fn call(&self, request: DriveRequest) -> Result<DriveReply, Error>;
 
-    /// Begins this drive's shard of a blob that is too large to travel inside a record.
+    /// Starts writing this drive's shard of a blob that is too large to be stored inline with its record.
     async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardSink>, Error>;
     /// Reads bytes of this drive's shard, from the log or from its file.
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error>;
-    /// The length of this drive's shard, if its last byte can be read. Waits for a writer of its file, which may still remove it.
+    /// Returns the length of this drive's shard, after checking that its last byte is readable. It waits for an active
+    /// writer, which may still discard the file.
     async fn shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
         Err(Error::NoShard { slot: self.slot(), blob })
     }
 
-    /// Writes a damaged part of this drive's shard again, from `offset` on. The bytes are the same as at first.
+    /// Repairs this drive's shard in place, by rewriting the original bytes at `offset`.
     async fn mend_shard(&self, blob: Uuid, _offset: u64, _bytes: Bytes) -> Result<(), Error> {
         Err(Error::NoShard { slot: self.slot(), blob })
     }
-    /// Checks the part of the log that comes after record `after`, if it ends at or before record `through`. Returns
-    /// where it ends.
+    /// Verifies the log segment that follows record `after`, if it ends at or before record `through`. Returns the
+    /// segment's last LSN.
     ///
     /// # Errors
-    /// [`Error::Corrupt`]: the drive has to be filled anew.
+    /// [`Error::Corrupt`] if the segment is damaged, in which case the drive must be rebuilt.
     async fn check_log(&self, _after: Lsn, _through: Lsn) -> Result<Option<Lsn>, Error> {
         Ok(None)
     }
 
-    /// Everything held of one key.
+    /// Returns all records and aborted attempts that this drive stores for a key.
     async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, Error>;
-    /// Keys of a bucket in order from `after`, at most `limit`, each as by [`read_newest`](Drive::read_newest).
+    /// Returns up to `limit` keys of a bucket, in order after `after`. Each has the versions that
+    /// [`read_newest`](Drive::read_newest) returns.
     async fn scan(&self, bucket: BucketId, prefix: &str, after: Option<&str>, limit: usize) -> Result<Heads, Error>;
-    /// As [`read_key`](Drive::read_key), but of a key with many versions only the newest one, the null version and these.
+    /// Like [`read_key`](Drive::read_key), but for a key with many versions it returns only the newest version, the
+    /// null version and the requested versions.
     async fn read_newest(&self, bucket: BucketId, key: &str, _also: &[VersionId]) -> Result<KeyView, Error> {
         self.read_key(bucket, key).await
     }
-    /// Versions of a key that were born at this time or before and may be live, the newest first, about `limit` of them. Of a
-    /// key with few versions, everything.
+    /// Returns about `limit` possibly live versions of a key that were created at or before the given time, newest
+    /// first. For a key with few versions it returns all of them.
     async fn read_older(
         &self,
         bucket: BucketId,
@@ -193,73 +201,77 @@ pub trait Drive: Send + Sync + 'static {
     ) -> Result<OlderVersions, Error> {
         Ok(OlderVersions { view: self.read_key(bucket, key).await?, through: None })
     }
-    /// The last change of one version as this drive logged it; `None`: it holds nothing of it.
+    /// Returns the last change of a version in this drive's log, or `None` if the drive does not have the version.
     async fn last_change(&self, _bucket: BucketId, _key: &str, _version: VersionId) -> Result<Option<Logged>, Error> {
         Ok(None)
     }
     /// Changes of a bucket with `lsn > after`, in log order, at most `limit`.
     async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, Error>;
-    /// Blobs that a version stopped to need between these places in the log, the oldest first, at most `limit`.
+    /// Returns up to `limit` blobs that a version stopped referencing between the two LSNs, oldest first.
     async fn dropped_blobs(&self, _from: Lsn, _through: Lsn, _limit: usize) -> Result<Vec<DroppedBlob>, Error> {
         Ok(Vec::new())
     }
-    /// Whether some version needs this blob, by what this drive holds.
+    /// Whether any version on this drive references the blob.
     async fn needs_blob(&self, _blob: Uuid) -> Result<bool, Error> {
         Ok(true)
     }
-    /// The bytes of this drive's shard of a blob; 0 if it has none, or some version needs it.
+    /// Returns the size of this drive's shard of an unreferenced blob. It is 0 if there is no shard or the blob is
+    /// still referenced.
     async fn dead_shard_bytes(&self, _blob: Uuid) -> Result<u64, Error> {
         Ok(0)
     }
-    /// Blobs with a shard file in this folder that no record names.
+    /// Returns the blobs whose shard files in the given subdirectory are not referenced by any record.
     async fn unnamed_blobs(&self, _folder: u8) -> Result<Vec<Uuid>, Error> {
         Ok(Vec::new())
     }
-    /// Frees the shards of such blobs, where no other version needs them.
+    /// Frees the shards of the given blobs, except those that another version still references.
     async fn free_blobs(&self, _blobs: Vec<DroppedBlob>) -> Result<(), Error> {
         Ok(())
     }
-    /// Treats the blobs of this record as dropped, because a tier has their bytes. The drive may forget that at a restart.
+    /// Marks the blobs of a record as unreferenced because a storage tier now has their data. The mark may be lost on
+    /// restart.
     async fn release_blobs(&self, _record: &Record) -> Result<(), Error> {
         Ok(())
     }
-    /// What a bucket has on this drive.
+    /// Returns the number and size of a bucket's versions on this drive.
     fn count(&self, _bucket: BucketId) -> Count {
         Count::default()
     }
-    /// Frees the segment of the log with the most dead bytes, if they are at least this part of it. `false`: there is
-    /// none.
+    /// Compacts the log segment with the most dead bytes, if at least the given fraction of it is dead. Returns `false`
+    /// if no segment qualifies.
     async fn compact(&self, _least_dead: f64) -> Result<bool, Error> {
         Ok(false)
     }
 
-    /// Takes no attempt at or below this ballot any more, but for decided ones (rule 29).
+    /// Promises to refuse undecided write attempts at or below the ballot (commit protocol rule 29).
     async fn refuse_through(&self, _ballot: Ballot) -> Result<(), Error> {
         Ok(())
     }
-    /// Takes none at all from now on, for ever. Deleted versions at or below this floor may then be forgotten.
+    /// Durably raises the GC floor. The drive then refuses all attempts at or below it, and may drop tombstones up to
+    /// it.
     async fn raise_floor(&self, _floor: Ballot) -> Result<(), Error> {
         Ok(())
     }
-    /// Forgets these versions, where nothing but their deletion is held, and all of it at or below the floor. Returns of how
-    /// many it held something.
+    /// Drops the given versions if they are deleted and all their attempts are at or below the GC floor. Returns how
+    /// many of them the drive had.
     async fn forget(&self, _floor: Ballot, _versions: Vec<DeletedVersion>) -> Result<usize, Error> {
         Ok(0)
     }
 
-    /// The lsn of the last record that is durable and in the index.
+    /// Watches the LSN of the last record that is durable and indexed.
     fn head(&self) -> watch::Receiver<Lsn>;
-    /// The same, notified only when the head moves past a change of this bucket. Drives may notify more often.
+    /// Like [`head`](Drive::head), but only changes to the given bucket need to trigger a notification. Spurious
+    /// notifications are allowed.
     fn head_of(&self, _bucket: BucketId) -> watch::Receiver<Lsn> {
         self.head()
     }
-    /// It missed a write, or may have; `stage`: what is to be done about it.
+    /// Records that the drive missed a write, or may have, and which stage of healing it needs.
     fn note_miss(&self, _stage: HealingStage) {}
-    /// The state of the drive, as far as it knows.
+    /// Returns the drive's status.
     fn health(&self) -> DriveStatus {
         DriveStatus::default()
     }
-    /// Bytes free and bytes in all.
+    /// Returns the free and total bytes of the drive's file system.
     fn space(&self) -> (u64, u64);
     /// Stops taking requests, finishes those that wait, and syncs. The drive is offline afterwards.
     async fn close(&self);

@@ -22,29 +22,29 @@ fn pooled<const N: usize>() -> [u8; N] {
     })
 }
 
-/// A UUID of version 7 at `millis`, random below that.
+/// Generates a version 7 UUID with the timestamp `millis`.
 pub fn id_at(millis: u64) -> Uuid {
     uuid::Builder::from_unix_timestamp_millis(millis, &pooled()).into_uuid()
 }
 
-/// The public part of a key: `prefix` and 16 random characters of base 32.
+/// Generates an access key ID: `prefix` followed by 16 random base32 characters.
 pub fn access_key(prefix: &str) -> String {
     const LETTERS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     let random: [u8; 16] = secret();
     prefix.chars().chain(random.iter().map(|byte| char::from(LETTERS[usize::from(byte % 32)]))).collect()
 }
 
-/// A secret that nobody can guess: 256 random bits in hexadecimal.
+/// Generates a secret access key: 256 random bits in hexadecimal.
 pub fn secret_key() -> String {
     secret::<32>().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A random UUID that may be a secret, such as that of a drive or a new key.
+/// Generates a random UUID that is unpredictable enough to serve as a secret.
 pub fn id() -> Uuid {
     uuid::Builder::from_random_bytes(secret()).into_uuid()
 }
 
-/// A random UUID that names a request.
+/// Generates a random request ID.
 pub fn request_id() -> Uuid {
     uuid::Builder::from_random_bytes(pooled()).into_uuid()
 }

@@ -14,19 +14,20 @@ use code::{Code, Error};
 use std::ops::Range;
 use uuid::Uuid;
 
-/// Data bytes per stripe of new blobs; each blob records its own value.
+/// The data bytes per stripe for new blobs. Each blob records its own value.
 ///
-/// 1 MiB: with 4+4 a shard's piece is four blocks, and two stripes of buffer per stream stay small.
+/// With 1 MiB and 4+4, each shard gets four blocks per stripe, and buffering two stripes per stream takes little
+/// memory.
 pub const STRIPE_BYTES: u32 = 1 << 20;
 
-/// Bytes of one shard's piece of a stripe of `data_bytes`.
+/// Returns how many bytes each shard gets from a stripe of `data_bytes`.
 pub fn piece_bytes(data_bytes: usize, k: usize) -> usize {
     data_bytes.div_ceil(k)
 }
 
-/// Encodes one stripe of a blob: its k + m pieces, data first, in the layout of the drives (`block`).
+/// Encodes one stripe of a blob into k data pieces and m parity pieces, in the on-disk layout (`block`).
 ///
-/// Each byte of data is copied once; parity is computed in place.
+/// Each data byte is copied once, and parity is computed in place.
 ///
 /// # Errors
 /// [`Error::Shape`] for an empty stripe: empty blobs have no stripe.
@@ -53,7 +54,7 @@ pub fn encode(code: &Code, blob: Uuid, stripe: u64, data: &[u8]) -> Result<Vec<B
     Ok(pieces.into_iter().map(LaidOut::freeze).collect())
 }
 
-/// The `data_bytes` of a stripe from any k of its pieces.
+/// Reconstructs the `data_bytes` of a stripe from any k of its pieces.
 ///
 /// # Errors
 /// [`Error::TooFew`] below k pieces, [`Error::Shape`] when they are not pieces of this stripe.
@@ -75,14 +76,14 @@ pub fn decode(code: &Code, pieces: &[Option<&[u8]>], data_bytes: usize) -> Resul
     Ok(data)
 }
 
-/// One stripe of a blob, and what of it a reader wants.
+/// One stripe of a blob, and the byte range to read from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Slice {
     /// Number of the stripe in its blob.
     pub stripe: u64,
-    /// Data bytes of the stripe.
+    /// The number of data bytes in the stripe.
     pub data_bytes: usize,
-    /// Wanted bytes, within the stripe.
+    /// The requested byte range, relative to the stripe.
     pub wanted: Range<usize>,
 }
 
@@ -99,7 +100,7 @@ pub fn slices(blob: &Blob, range: Range<u64>) -> impl Iterator<Item = Slice> + S
     })
 }
 
-/// Bytes on the drive of one shard of a blob.
+/// Returns the on-disk size of one shard of a blob.
 pub fn shard_bytes(size_bytes: u64, stripe_bytes: u32, k: usize) -> u64 {
     let stripe = u64::from(stripe_bytes.max(1));
     let full = framed_bytes(piece_bytes(stripe as usize, k)) as u64;
@@ -107,7 +108,8 @@ pub fn shard_bytes(size_bytes: u64, stripe_bytes: u32, k: usize) -> u64 {
     size_bytes / stripe * full + framed_bytes(piece_bytes(rest, k)) as u64
 }
 
-/// Finds the blocks that hold `wanted` of the piece of stripe `stripe`, whose stripe has `data_bytes`.
+/// Finds the blocks of a shard that hold the range `wanted` of its piece of `stripe`. `data_bytes` is the size of that
+/// stripe.
 pub fn place(blob: &Blob, stripe: u64, data_bytes: usize, wanted: Range<usize>) -> BlockRange {
     let k = usize::from(blob.k.max(1));
     let full = piece_bytes(blob.stripe_bytes as usize, k);

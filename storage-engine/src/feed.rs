@@ -14,12 +14,12 @@ pub use backlog::{Backlog, Interest};
 use crate::version::Version;
 use bytes::Bytes;
 
-/// One change: the whole current state of a version, without its bytes.
+/// A change feed event: the complete current metadata of a version, without its data.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FeedEvent {
-    /// The current state.
+    /// The current state of the version.
     pub version: Version,
-    /// Unix milliseconds when its oldest unreplicated change was committed in this store.
+    /// When the version's oldest unreplicated change was committed in this store, in Unix milliseconds.
     pub pending_since: u64,
     /// W3C traceparent of the request that made the change.
     pub traceparent: Option<String>,
@@ -32,11 +32,10 @@ pub struct Cursor(pub Bytes);
 /// A page of the feed: the events up to a position.
 #[derive(Clone, Debug)]
 pub struct FeedBatch {
-    /// Sorted by clock reading. Empty only if the feed moved past changes that need not be shown.
+    /// The events, sorted by HLC timestamp. Empty only if the cursor advanced past changes that need not be delivered.
     pub events: Vec<FeedEvent>,
-    /// To be committed once every event of this batch is dealt with.
+    /// The cursor to commit once every event of this batch has been processed.
     pub cursor: Cursor,
-    /// Id of the bucket: one that is deleted and made again under its name gets another one. Empty: the store does not
-    /// say.
+    /// The bucket's ID, which changes if the bucket is recreated. Empty if the store did not report it.
     pub bucket: String,
 }

@@ -23,7 +23,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-/// Why an identity cannot be used.
+/// An error from loading or verifying TLS certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file cannot be read.
@@ -46,10 +46,10 @@ pub enum Error {
 /// Trusted CAs, and the certificates they have revoked.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CaBundle {
-    /// PEM: the CAs.
+    /// The PEM file with the CA certificates.
     pub authorities: PathBuf,
-    /// PEM: a revocation list of each CA; `None`: revocation is not checked. If a list is configured but unreadable or
-    /// out of date, every connection is refused.
+    /// The PEM file with a revocation list for each CA, or `None` to skip revocation checks. If a configured list is
+    /// unreadable or out of date, every connection is refused.
     pub revocations: Option<PathBuf>,
 }
 
@@ -60,19 +60,19 @@ impl From<PathBuf> for CaBundle {
     }
 }
 
-/// The files of an identity.
+/// The paths of a process's certificate, private key and trusted CAs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IdentityFiles {
-    /// PEM: its certificate, then intermediates.
+    /// The PEM file with the certificate, followed by any intermediates.
     pub certificate: PathBuf,
-    /// PEM: its private key.
+    /// The PEM file with the private key.
     pub key: PathBuf,
     /// The trusted CAs.
     pub authorities: Vec<CaBundle>,
 }
 
 impl IdentityFiles {
-    /// `tls.crt`, `tls.key` and `ca.crt` in one folder, as in a mounted secret.
+    /// Uses `tls.crt`, `tls.key` and `ca.crt` in one directory, as in a mounted Kubernetes Secret.
     pub fn in_folder(folder: &Path) -> Self {
         IdentityFiles {
             certificate: folder.join("tls.crt"),
@@ -82,7 +82,7 @@ impl IdentityFiles {
     }
 }
 
-/// The TLS settings of both sides, made from one reading of the files.
+/// The client and server TLS configurations, built from one read of the files.
 #[derive(Clone, Debug)]
 pub struct Configs {
     pub server: Arc<ServerConfig>,
@@ -92,8 +92,8 @@ pub struct Configs {
 }
 
 impl Configs {
-    /// Checks the chain of a caller against this one bundle: the handshake only proves that it is valid under some
-    /// bundle.
+    /// Verifies a caller's certificate chain against one specific CA bundle. The handshake only proves that some
+    /// trusted bundle accepts it.
     ///
     /// # Errors
     /// [`Error::WrongAuthority`]: a CA of another bundle signed it, it is revoked, or the bundle could never be read.
@@ -106,7 +106,7 @@ impl Configs {
     }
 }
 
-/// An identity; always the newest one that could be read.
+/// The TLS identity of this process, as of the last successful load of its files.
 #[derive(Debug)]
 pub struct Identity {
     files: IdentityFiles,
@@ -137,7 +137,7 @@ impl LoadedIdentity {
 }
 
 impl Identity {
-    /// Reads the files.
+    /// Loads the certificate, key and CA files.
     ///
     /// # Errors
     /// Any [`Error`], naming the file. Nothing may start without an identity.
@@ -157,29 +157,30 @@ impl Identity {
         self.reload().await
     }
 
-    /// The settings for new handshakes.
+    /// Returns the current TLS configurations, for new connections.
     pub fn configs(&self) -> Configs {
         self.current.read().unwrap_or_else(PoisonError::into_inner).configs.clone()
     }
 
-    /// Unix milliseconds of start and end of the own certificate's validity; `None`: it names nobody.
+    /// Returns the start and end of this process's certificate's validity, in Unix milliseconds. `None` if the
+    /// certificate has no usable URI.
     pub fn valid_millis(&self) -> Option<(u64, u64)> {
         let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
         current.subject.as_ref().map(|subject| (subject.not_before_millis, subject.not_after_millis))
     }
 
-    /// The same for the trusted CAs. In a bundle the CA that is valid longest counts, because the others are being
-    /// replaced; of several bundles the one that expires first.
+    /// Returns the start and end of the trusted CAs' validity, in Unix milliseconds. Within a bundle, the CA that
+    /// expires last counts, because the others are being rotated out. Across bundles, the earliest expiry counts.
     pub fn authorities_valid_millis(&self) -> Option<(u64, u64)> {
         self.current.read().unwrap_or_else(PoisonError::into_inner).authorities
     }
 
-    /// The one URI of the own certificate; `None`: it names nobody.
+    /// Returns the URI in this process's certificate, or `None` if it has no usable URI.
     pub fn uri(&self) -> Option<String> {
         self.current.read().unwrap_or_else(PoisonError::into_inner).subject.as_ref().map(|subject| subject.uri.clone())
     }
 
-    /// Reads the files again; `true`: they have changed. Open connections are not affected.
+    /// Reloads the files and returns whether they changed. Open connections are not affected.
     ///
     /// # Errors
     /// Any [`Error`]; the current identity stays in use.
@@ -369,11 +370,11 @@ fn unusable(path: &Path, source: impl std::error::Error + Send + Sync + 'static)
 /// The subject of a verified certificate, and its validity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateSubject {
-    /// Its only URI.
+    /// The certificate's only URI subject alternative name.
     pub uri: String,
-    /// Unix milliseconds from which it is valid.
+    /// The start of the certificate's validity, in Unix milliseconds.
     pub not_before_millis: u64,
-    /// Unix milliseconds until which it is valid.
+    /// The end of the certificate's validity, in Unix milliseconds.
     pub not_after_millis: u64,
 }
 

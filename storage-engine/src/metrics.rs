@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-/// Upper bounds for a sync of a log in seconds.
+/// The histogram bucket bounds for log sync durations, in seconds.
 pub const FSYNC_BOUNDS: [f64; 10] = [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.05, 0.25, 1.0];
-/// Upper bounds for the records that share a sync.
+/// The histogram bucket bounds for the number of records per group commit.
 pub const GROUP_BOUNDS: [f64; 9] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0];
 
 /// A histogram that many threads can add to without waiting.
@@ -24,15 +24,15 @@ pub struct Histogram {
 /// The state of a histogram at one moment.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Distribution {
-    /// Upper bounds; a last bucket has none.
+    /// The upper bounds of the buckets. A final bucket without a bound follows them.
     pub bounds: &'static [f64],
-    /// Per bucket, not cumulative.
+    /// The number of observations in each bucket, not cumulative.
     pub counts: Vec<u64>,
     pub sum: f64,
 }
 
 impl Histogram {
-    /// An empty one with these upper bounds.
+    /// Creates an empty histogram with these upper bounds.
     pub fn new(bounds: &'static [f64]) -> Self {
         Histogram { bounds, counts: (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect(), sum: AtomicU64::new(0) }
     }
@@ -42,23 +42,23 @@ impl Histogram {
         self.counts[bucket].fetch_add(1, Ordering::Relaxed);
         self.sum.fetch_add((value * 1e6) as u64, Ordering::Relaxed);
     }
-    /// What was added until now.
+    /// Returns a snapshot of the histogram.
     pub fn read(&self) -> Distribution {
         let counts = self.counts.iter().map(|c| c.load(Ordering::Relaxed)).collect();
         Distribution { bounds: self.bounds, counts, sum: self.sum.load(Ordering::Relaxed) as f64 / 1e6 }
     }
 }
 
-/// Receives the duration of each request, with its trace. The process decides how to show them.
+/// Receives the duration and trace ID of each request. The embedding process exports them.
 pub trait Times: Send + Sync + std::fmt::Debug {
-    /// A request took this long until the head of its answer; `trace_id`: if it is sampled.
+    /// Records a request's time until its response headers. `trace_id` is set if the request was sampled.
     fn took(&self, operation: &str, seconds: f64, trace_id: Option<&str>);
 }
 
 /// Counters of one store.
 #[derive(Debug)]
 pub struct Metrics {
-    /// Dead shards that have to stay.
+    /// The unreferenced shards that cannot be freed yet.
     pub kept: kept::KeptShards,
     /// By operation and status. Bounded: the operations of S3 and of the private API, each with a few dozen statuses.
     requests: Mutex<BTreeMap<String, BTreeMap<u16, u64>>>,
@@ -82,13 +82,13 @@ pub struct Metrics {
     pub filters: filters::FilterCounts,
 }
 
-/// What a receiver of events made of them.
+/// The delivery counters of one notification target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EventCounts {
     pub taken: u64,
-    /// Attempts that failed. Each event comes again until it is taken.
+    /// The number of failed delivery attempts. Each event is retried until it is accepted.
     pub refused: u64,
-    /// Events wait for it at the moment because it refuses them.
+    /// Whether the target is currently rejecting events, so that they are queued.
     pub refuses: bool,
 }
 
@@ -111,12 +111,12 @@ impl Reasons {
 /// Why the private API refuses a caller.
 pub const CALLER_REFUSALS: [&str; 4] = ["handshake", "certificate", "name", "unknown_client"];
 
-/// Why an S3 request fails to authenticate: a wrong secret or an unknown user, which are not distinguished; a client
-/// clock that is off; no signature or an expired one; too many failures before.
+/// The reasons why an S3 request fails authentication: a wrong secret or unknown user (not distinguished), client clock
+/// skew, a missing or expired signature, and too many earlier failures.
 pub const LOGIN_FAILURES: [&str; 4] = ["signature", "clock", "denied", "too_often"];
 
-/// What a lifecycle removes: objects that expire, versions below the latest one, delete markers with nothing below them,
-/// uploads; and versions whose bytes it moves to a tier.
+/// The kinds of lifecycle action that are counted: transitions to a tier, expired objects, deleted noncurrent versions,
+/// expired delete markers and aborted uploads.
 pub const LIFECYCLE_REMOVALS: [&str; 5] = ["moved", "expired", "purged", "marker", "upload"];
 
 /// The counters at one moment.
@@ -128,17 +128,17 @@ pub struct MetricsSnapshot {
     pub reads_without_quorum: u64,
     /// Requests that found too few drives to write to; the write may still take effect.
     pub writes_without_quorum: u64,
-    /// Attempts to write that a later reader or writer found undecided and could not decide, because too few drives
+    /// Interrupted writes that a later reader or writer could neither commit nor abort, because too few drives
     /// answered.
     pub attempts_unresolved: u64,
-    /// Records that were acked although some drive lacked them or their shard once all had answered. A lower bound of
-    /// the debt since the process started: drives that hang are not counted, and healing does not reduce it.
+    /// Writes that were acknowledged although some drive lacked the record or its shard after all had answered. It is a
+    /// lower bound since startup: drives that hang are not counted, and healing does not reduce it.
     pub commits_below_target: u64,
-    /// Permanent deletes that became void because a guard was set on another site at the same time.
+    /// Permanent deletes that were cancelled by a retention or legal hold set concurrently at another site.
     pub purges_voided: u64,
-    /// Damaged pieces of shards that the scrubber wrote again.
+    /// Damaged pieces of shards that scrubbing has repaired.
     pub pieces_mended: u64,
-    /// Shards that the scrubber found damaged and could not mend, because too few others are whole.
+    /// Damaged shards that scrubbing could not repair, because too few other shards are intact.
     pub shards_lost: u64,
     /// S3 clients whose TLS handshake failed: they did not speak TLS, took too long, or did not trust the certificate.
     pub handshakes_failed: u64,
@@ -146,9 +146,9 @@ pub struct MetricsSnapshot {
     pub callers_refused: BTreeMap<&'static str, u64>,
     /// S3 requests that failed to authenticate, by reason; every [`LOGIN_FAILURES`] is present from the start.
     pub logins_failed: BTreeMap<&'static str, u64>,
-    /// What lifecycles removed; every one of [`LIFECYCLE_REMOVALS`] is present from the start.
+    /// Lifecycle actions by kind. Every one of [`LIFECYCLE_REMOVALS`] is present from the start.
     pub removed_by_lifecycle: BTreeMap<&'static str, u64>,
-    /// Events by receiver.
+    /// Event delivery counters by notification target.
     pub events: BTreeMap<String, EventCounts>,
 }
 
@@ -181,7 +181,8 @@ impl Metrics {
         // The process sets it once; a second value can be dropped.
         let _ = self.times.set(times);
     }
-    /// Counts an answered request. `took`: its duration, `None` if it says nothing about the store.
+    /// Counts a completed request. `took` is its duration, or `None` if the duration does not reflect the store's
+    /// performance.
     pub fn request(&self, operation: &str, status: u16, took: Option<Duration>, trace_id: Option<&str>) {
         let mut requests = self.requests.lock().expect("no thread panics while it holds this lock");
         if !requests.contains_key(operation) {
@@ -202,15 +203,15 @@ impl Metrics {
     pub fn write_without_quorum(&self) {
         self.writes_without_quorum.fetch_add(1, Ordering::Relaxed);
     }
-    /// Counts an attempt that could not be decided.
+    /// Counts an interrupted write that could neither be committed nor aborted.
     pub fn attempt_unresolved(&self) {
         self.attempts_unresolved.fetch_add(1, Ordering::Relaxed);
     }
-    /// Counts damaged pieces of shards that were written again.
+    /// Counts damaged pieces of shards that were repaired.
     pub fn mended(&self, pieces: u64) {
         self.pieces_mended.fetch_add(pieces, Ordering::Relaxed);
     }
-    /// Counts a damaged shard that could not be mended.
+    /// Counts a damaged shard that could not be repaired.
     pub fn shard_lost(&self) {
         self.shards_lost.fetch_add(1, Ordering::Relaxed);
     }
@@ -226,15 +227,15 @@ impl Metrics {
     pub fn login_failed(&self, reason: &'static str) {
         self.logins_failed.count(reason);
     }
-    /// Counts what a lifecycle removed, as one of [`LIFECYCLE_REMOVALS`].
+    /// Counts a lifecycle action. `what` is one of [`LIFECYCLE_REMOVALS`].
     pub fn removed_by_lifecycle(&self, what: &'static str) {
         self.removed_by_lifecycle.count(what);
     }
-    /// Counts an event that a receiver took or refused.
+    /// Counts an event that a notification target accepted or rejected.
     pub fn event(&self, receiver: &str, is_taken: bool) {
         self.count_event(receiver, |counts| if is_taken { counts.taken += 1 } else { counts.refused += 1 });
     }
-    /// Notes whether a receiver refuses events at the moment.
+    /// Records whether a notification target is currently rejecting events.
     pub fn receiver_refuses(&self, receiver: &str, refuses: bool) {
         self.count_event(receiver, |counts| counts.refuses = refuses);
     }
@@ -242,15 +243,15 @@ impl Metrics {
         let mut events = self.events.lock().expect("no thread panics while it holds this lock");
         count(events.entry(receiver.to_owned()).or_default());
     }
-    /// Counts a record that was acked but is incomplete on some drive.
+    /// Counts a write that was acknowledged but is incomplete on some drive.
     pub fn committed_below_target(&self) {
         self.commits_below_target.fetch_add(1, Ordering::Relaxed);
     }
-    /// Counts a purge that a guard made void.
+    /// Counts a permanent delete that was cancelled by a retention or legal hold.
     pub fn purge_voided(&self) {
         self.purges_voided.fetch_add(1, Ordering::Relaxed);
     }
-    /// The counters now.
+    /// Returns the current values of all counters.
     pub fn snapshot(&self) -> MetricsSnapshot {
         let requests = self.requests.lock().expect("no thread panics while it holds this lock");
         MetricsSnapshot {

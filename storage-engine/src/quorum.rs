@@ -9,23 +9,25 @@ pub mod participant;
 pub mod reader;
 pub mod writer;
 
-/// Sizes of a set's quorums.
+/// The quorum sizes of a drive set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quorum {
-    /// Drives in the set.
+    /// The number of drives in the set.
     pub n: usize,
-    /// Data shards.
+    /// The number of data shards.
     pub k: usize,
 }
 
 impl Quorum {
-    /// Drives that must hold a record before it is acked: min(N, max(k+1, N/2+1)).
+    /// The write quorum W: how many drives must store a record before it is acknowledged. It is min(N, max(k+1,
+    /// N/2+1)).
     pub const fn write(self) -> usize {
         let majority = self.n / 2 + 1;
         let wanted = if self.k + 1 > majority { self.k + 1 } else { majority };
         if wanted < self.n { wanted } else { self.n }
     }
-    /// Replies that are sure to include every acked record: N-W+1. As many denials end an attempt.
+    /// The read quorum, N-W+1: any this many drives include every acknowledged record. The same number of denials
+    /// aborts a write attempt.
     pub const fn read(self) -> usize {
         self.n - self.write() + 1
     }

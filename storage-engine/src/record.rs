@@ -15,38 +15,39 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 use uuid::Uuid;
 
-/// A bucket by its UUID; a bucket that is deleted and made again gets another one.
+/// The UUID of a bucket. A recreated bucket gets a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketId(pub Uuid);
 
 impl BucketId {
-    /// The bucket with the store's own documents (buckets, uploads, parts, consumers), as null versions.
+    /// The internal bucket that stores system objects (buckets, uploads, parts, consumers) as null versions.
     pub const SYSTEM: BucketId = BucketId(Uuid::nil());
 }
 
-/// The keys of the documents that say where in a tier bytes are begin with this.
+/// The key prefix of the system objects that locate a version's data in a storage tier.
 pub const COLD_COPIES: &str = "cold/";
-/// The same for packs of tombstones.
+/// The key prefix of the system objects that hold tombstone packs.
 pub const PACKS: &str = "packed/";
 
 /// A group of shards, one per drive, that encode the bytes of one part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blob {
-    /// Names the shards; every drive holds at most one shard of a blob.
+    /// The blob's ID. Each drive stores at most one shard of a blob.
     pub id: Uuid,
-    /// Bytes of data before coding.
+    /// The size of the data before erasure coding.
     pub size_bytes: u64,
-    /// Data shards.
+    /// The number of data shards.
     pub k: u8,
-    /// Parity shards.
+    /// The number of parity shards.
     pub m: u8,
     /// Drive that holds shard 0; shard i is on drive (first + i) mod n.
     pub first: u8,
     /// Data bytes per stripe.
     pub stripe_bytes: u32,
-    /// How its bytes are sealed; `None`: they are plain. The other sizes are those of the sealed bytes.
+    /// The blob's wrapped data key, or `None` if it is unencrypted. If it is encrypted, the other sizes refer to the
+    /// ciphertext.
     pub seal: Option<Seal>,
-    /// Fields of a later format.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
@@ -56,28 +57,28 @@ impl Blob {
         (usize::from(self.first) + index) % drives
     }
 
-    /// Whether the shard of this drive is parity.
+    /// Whether the drive in `slot` stores a parity shard of this blob.
     pub fn has_parity_on(&self, slot: usize) -> bool {
         let (k, n) = (usize::from(self.k), usize::from(self.k) + usize::from(self.m));
         (k..n).any(|index| self.slot(index, n) == slot)
     }
 }
 
-/// The data key of a blob, sealed under a master key of this store.
+/// The data key of an encrypted blob, wrapped with one of this store's master keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seal {
     /// Name of the master key.
     pub master_key: String,
-    /// The data key, sealed.
+    /// The wrapped data key.
     pub data_key: Vec<u8>,
-    /// It is sealed for a version, whatever its key; otherwise for the key of the object.
+    /// Whether the wrapping is bound to the version ID. Otherwise it is bound to the object key.
     pub is_of_version: bool,
-    /// Fields of a later format.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
 impl Seal {
-    /// A data key that is sealed for the key of an object.
+    /// Creates a wrapped data key that is bound to an object key.
     pub fn new(master_key: &str, data_key: Vec<u8>) -> Self {
         Seal { master_key: master_key.into(), data_key, is_of_version: false, unknown: Fields::default() }
     }
@@ -98,45 +99,47 @@ impl Seal {
     }
 }
 
-/// A version as one drive holds it.
+/// A version as a drive stores it: the replicated state plus this store's local details.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// Bucket of the key.
     pub bucket: BucketId,
     /// The state that all sites share.
     pub version: Version,
-    /// The attempt that wrote it here; zero while no birth has been accepted.
+    /// The ballot of the attempt that wrote the record here. Zero if only later changes of the version have arrived.
     pub ballot: Ballot,
-    /// Ballot of the version that a conditional write tested. Zero: there was none; absent: the write was
-    /// unconditional.
+    /// For a conditional write, the ballot of the version that its condition was checked against, or zero if the key
+    /// had none. `None` for an unconditional write.
     pub tested: Option<Ballot>,
-    /// The bytes, one blob per part in order.
+    /// The object's data, as one blob per part in order.
     pub blobs: Vec<Blob>,
-    /// A write quorum is known to hold the record.
+    /// Whether a write quorum is known to have stored the record.
     pub acked: bool,
-    /// Drives known to lack their shard, one bit per drive.
+    /// A bitmask of the drives that are known to lack their shard.
     pub missing: u32,
     /// Unix milliseconds when the oldest change not yet replicated was committed here.
     pub pending_since: u64,
-    /// A write quorum is known to hold exactly the components that joined this version after its birth.
+    /// Whether a write quorum is known to have exactly this record's later changes (tags, locks, deletes).
     pub settled: bool,
     /// W3C traceparent of the request that wrote it.
     pub traceparent: Option<String>,
-    /// A drive that votes got it late, from the others. There it has no place in the feed, or readers would see it twice.
+    /// Whether this voting drive received the record late, through healing. It is then left out of this drive's change
+    /// feed, to avoid duplicates.
     pub is_late: bool,
     /// How this store has encrypted a replica that arrived unencrypted, following the default of the bucket.
     pub default_encryption: Option<Box<Encryption>>,
-    /// Fields of a later format.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
 impl Record {
-    /// A version that is made here is dated by its ballot, unless the clock was ahead. One from another site has its date already.
+    /// Whether the record is probably a replica. A local version's timestamp equals its ballot unless the clock was
+    /// ahead, whereas a replica keeps its original timestamp.
     pub fn is_likely_a_replica(&self) -> bool {
         self.version.birth.as_ref().is_some_and(|birth| birth.order.hlc != self.ballot)
     }
 
-    /// A record of a version without bytes, not yet flagged acked.
+    /// Creates a record that has no data and is not yet flagged as committed.
     pub fn new(bucket: BucketId, version: Version, ballot: Ballot) -> Self {
         Record {
             bucket,
@@ -162,21 +165,21 @@ impl Record {
     pub fn id(&self) -> VersionId {
         self.version.id
     }
-    /// How the version is encrypted in this store: as its writer asked, or else by the default of the bucket.
+    /// Returns how this store encrypts the version: as its writer requested, or else by the bucket's default.
     pub fn encryption(&self) -> Option<&Encryption> {
         self.version.birth.as_ref()?.encryption.as_ref().or(self.default_encryption.as_deref())
     }
-    /// Whether earlier programs would take it for what it is not: they know no encryption.
+    /// Whether the record is encrypted. Releases without encryption support would misread it as plaintext.
     pub fn is_encrypted(&self) -> bool {
         self.encryption().is_some() || self.blobs.iter().any(|blob| blob.seal.is_some())
     }
-    /// Whether it is a document that stands in for shards or tombstones which the drives no longer have. Earlier programs would
-    /// overlook it.
+    /// Whether the record is a cold copy or a tombstone pack, which replace data that the drives no longer store. Older
+    /// releases would overlook it.
     pub fn is_stand_in(&self) -> bool {
         self.bucket == BucketId::SYSTEM && [COLD_COPIES, PACKS].iter().any(|kind| self.key().starts_with(kind))
     }
 
-    /// The record as fields, which can say everything.
+    /// Encodes the record as tagged fields, which can represent any record.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut f = self.unknown.clone();
         f.put_bytes(1, self.bucket.0.as_bytes());
@@ -198,10 +201,10 @@ impl Record {
         }
         f.to_bytes()
     }
-    /// A record from its fields or from its short form.
+    /// Decodes a record from tagged fields or from its short form.
     ///
     /// # Errors
-    /// [`wire::Error`] when the bytes are no record.
+    /// [`wire::Error`] if the bytes are malformed.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
         if bytes.first() == Some(&short::TAG) {
             return short::read(bytes).ok_or_else(|| wire::Error::Malformed("invalid short-form record".into()));
@@ -225,7 +228,7 @@ impl Record {
     }
 }
 
-/// A shared record that is encoded at most once, for all drives that write or return it.
+/// A reference-counted [`Record`] that caches its encoding, so that it is encoded at most once for all drives.
 #[derive(Clone)]
 pub struct EncodedRecord(Arc<SharedRecord>);
 
@@ -242,24 +245,24 @@ struct SharedRecord {
 }
 
 impl EncodedRecord {
-    /// A record from its bytes, which are kept unchanged.
+    /// Decodes a record and keeps the bytes as its cached encoding.
     ///
     /// # Errors
-    /// [`wire::Error`] when the bytes are no record.
+    /// [`wire::Error`] if the bytes are malformed.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
         let record = Record::from_bytes(bytes)?;
         let bytes = OnceLock::from(Bytes::copy_from_slice(bytes));
         Ok(EncodedRecord(Arc::new(SharedRecord { record, bytes, flagged: OnceLock::new() })))
     }
-    /// The record as drives keep it: in its short form, if it has one.
+    /// Returns the encoding that drives store, which is the short form where possible.
     pub fn bytes(&self) -> &Bytes {
         self.0.bytes.get_or_init(|| short::write(self).unwrap_or_else(|| self.to_bytes()).into())
     }
-    /// Whether its bytes are the short form, which earlier programs cannot read.
+    /// Whether the record is encoded in the short form, which older releases cannot read.
     pub fn has_short_form(&self) -> bool {
         self.bytes().first() == Some(&short::TAG)
     }
-    /// The record flagged acked. It is made once and shared, since every drive that holds the record flags it.
+    /// Returns the record with its `acked` flag set. The copy is created once and shared, because every drive needs it.
     pub fn flagged(&self) -> EncodedRecord {
         if self.acked {
             return self.clone();
@@ -267,17 +270,17 @@ impl EncodedRecord {
         let flag = || Record { acked: true, ..self.0.record.clone() }.into();
         self.0.flagged.get_or_init(flag).clone()
     }
-    /// The record itself; a copy if others hold it too.
+    /// Unwraps the record, cloning it if it is shared.
     pub fn into_record(self) -> Record {
         Arc::try_unwrap(self.0).map_or_else(|shared| shared.record.clone(), |own| own.record)
     }
-    /// The record for changing it; other holders keep the old one.
+    /// Returns the record for modification, cloning it first if it is shared (copy-on-write).
     pub fn to_mut(&mut self) -> &mut Record {
         let shared = Arc::make_mut(&mut self.0);
         (shared.bytes, shared.flagged) = (OnceLock::new(), OnceLock::new());
         &mut shared.record
     }
-    /// Whether both share one record in memory, which makes them equal without a comparison.
+    /// Whether both handles point to the same record in memory, which implies that they are equal.
     pub fn is_shared_with(&self, other: &EncodedRecord) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }

@@ -11,9 +11,9 @@ use tracing::Instrument;
 /// One per process, like its logs; set once, before the first request.
 static TRACER: OnceLock<Box<dyn Tracer>> = OnceLock::new();
 
-/// Decides what is traced.
+/// The tracing backend, which decides what is sampled and creates the spans.
 pub trait Tracer: Send + Sync {
-    /// Begins the request of a client, which sent the traceparent `parent`. `None`: it is not sampled.
+    /// Starts the span of a client request, whose traceparent is `parent`. Returns `None` if it is not sampled.
     fn request(
         &self,
         operation: &'static str,
@@ -22,25 +22,26 @@ pub trait Tracer: Send + Sync {
         parent: Option<&str>,
     ) -> Option<Box<dyn TracedWork>>;
 
-    /// Begins the commit of a version to the drives, caused by `parent`. `None`: it is not sampled.
+    /// Starts the span for committing a version to the drives, as a child of `parent`. Returns `None` if it is not
+    /// sampled.
     fn commit(&self, version: VersionId, parent: &str) -> Option<Box<dyn TracedWork>>;
 }
 
-/// A traced piece of work; it ends when it is dropped.
+/// A trace span, which ends when it is dropped.
 pub trait TracedWork: Send + Sync {
-    /// W3C traceparent for the work it causes.
+    /// Returns the W3C traceparent for child spans.
     fn traceparent(&self) -> String;
-    /// The trace it belongs to, in hexadecimal.
+    /// Returns the span's trace ID in hexadecimal.
     fn trace_id(&self) -> String;
-    /// Records that it made this version.
+    /// Records the ID of the version that the operation created.
     fn made(&self, version: VersionId);
     /// Records how many drives had synced when the write was acked.
     fn acked(&self, acks: usize, drives: usize);
-    /// Records that it failed.
+    /// Marks the span as failed, with the given reason.
     fn failed(&self, why: &str);
 }
 
-/// Installs the tracer of the process. `false`: there is one already, which stays.
+/// Installs the process's tracer. Returns `false`, and keeps the existing one, if a tracer is already installed.
 pub fn install(tracer: Box<dyn Tracer>) -> bool {
     TRACER.set(tracer).is_ok()
 }

@@ -21,12 +21,12 @@ pub use order::{Ballot, Hlc, Order, Origin, Stamp, VersionId};
 use crate::wire::{self, Borrowed, Fields};
 use std::collections::BTreeMap;
 
-/// What kind of version was born.
+/// Whether a version is an object or a delete marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum VersionKind {
-    /// Bytes under a key.
+    /// A regular object with data.
     Object,
-    /// From this version on the key reads as absent.
+    /// A delete marker, which makes the key appear absent while it is the latest version.
     DeleteMarker,
 }
 
@@ -41,31 +41,33 @@ pub struct Part {
     pub etag: String,
     /// Additional checksums of the part: lower-case algorithm (`crc32`, `sha256` …) to base64.
     pub checksums: BTreeMap<String, String>,
-    /// How its bytes were sealed under the key of a client; `None`: they were not.
+    /// How the part is encrypted with a customer-provided key (SSE-C), or `None` if it is not.
     pub seal: Option<PartSeal>,
-    /// Fields of a later format.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
-/// The bytes of a part as a client's key sealed them. So they are stored and sent everywhere.
+/// Describes a part that is encrypted with a customer-provided key (SSE-C). All sites store and send the same
+/// ciphertext.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartSeal {
-    /// How many they are, sealed.
+    /// The size of the ciphertext.
     pub size_bytes: u64,
-    /// CRC-64/NVME of the sealed bytes.
+    /// The CRC-64/NVME of the ciphertext.
     pub crc64nvme: u64,
-    /// The data key, sealed under the client's.
+    /// The data key, wrapped with the customer-provided key.
     pub data_key: Vec<u8>,
-    /// Fields of a later format.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
-/// What never changes after a version was made.
+/// The immutable part of a version, which is written when the version is created.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Birth {
     /// Position among the versions of the key.
     pub order: Order,
-    /// Order of the newest version of the key at the origin when this one was born.
+    /// The order of the key's newest version at the origin when this one was created. It is used to detect concurrent
+    /// writes.
     pub base: Option<Order>,
     /// Object or delete marker.
     pub kind: VersionKind,
@@ -83,28 +85,28 @@ pub struct Birth {
     pub headers: BTreeMap<String, String>,
     /// User metadata, names in lower case without the `x-amz-meta-` prefix.
     pub metadata: BTreeMap<String, String>,
-    /// Retention and legal hold given at the birth.
+    /// The retention and legal hold that were set when the version was created.
     pub guards: Guards,
-    /// How every store that holds the bytes must encrypt them; `None`: it need not.
+    /// How every store must encrypt the version's data, or `None` if encryption is not required.
     pub encryption: Option<Encryption>,
-    /// Which request made it, as far as its ETag does not tell.
+    /// The kind of request that created the version, where the ETag does not reveal it.
     pub made_by: MadeBy,
-    /// Fields of a later format.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
-/// Which request made an object: events name it.
+/// The kind of request that created an object, as reported in event notifications.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MadeBy(u32);
 
 impl MadeBy {
-    /// A PUT, an upload in parts, or a request of before this was noted.
+    /// A PUT or multipart upload, or any request from before this field existed.
     pub const UPLOAD: MadeBy = MadeBy(0);
     /// A copy of another object.
     pub const COPY: MadeBy = MadeBy(1);
-    /// An HTML form.
+    /// An HTML form upload (PostObject).
     pub const FORM: MadeBy = MadeBy(2);
-    /// No request: a lifecycle deleted the null version by this record.
+    /// Not a request: a lifecycle rule wrote this record to delete the null version.
     pub const LIFECYCLE: MadeBy = MadeBy(3);
 }
 
@@ -129,18 +131,18 @@ impl Birth {
         }
     }
 
-    /// Whether each store seals it under keys of its own.
+    /// Whether each store encrypts the version with its own master keys (SSE-S3 or SSE-KMS).
     pub fn is_sealed_by_store(&self) -> bool {
         self.encryption.as_ref().is_some_and(|e| !matches!(e.method, EncryptionMethod::Customer(_)))
     }
 
-    /// How many bytes are stored and sent for it: sealed ones if only a client has the key.
+    /// Returns the number of bytes that are replicated for the version. For SSE-C, this is the size of the ciphertext.
     pub fn sent_bytes(&self) -> u64 {
         let sealed: Option<u64> = self.parts.iter().map(|part| Some(part.seal.as_ref()?.size_bytes)).sum();
         sealed.filter(|_| !self.parts.is_empty()).unwrap_or(self.size_bytes)
     }
 
-    /// The CRC-64/NVME of those bytes.
+    /// Returns the CRC-64/NVME of the replicated bytes, which for SSE-C are the ciphertext.
     pub fn sent_crc64nvme(&self) -> u64 {
         let mut seals = self.parts.iter().filter_map(|part| part.seal.as_ref());
         let Some(first) = seals.next() else { return self.crc64nvme };
@@ -153,49 +155,50 @@ impl Birth {
 /// The tag set of a version. It is replaced as a whole; the last writer wins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tags {
-    /// Who set it last.
+    /// When and where the tags were last set.
     pub stamp: Stamp,
     /// The tags.
     pub set: BTreeMap<String, String>,
-    /// Fields of a later format.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
-/// The access control list of a version: one text, which is replaced as a whole; the last writer wins. The front door
-/// knows what it means.
+/// The ACL of a version, as opaque text that the `s3` module interprets. It is replaced as a whole, and the last writer
+/// wins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AccessList {
-    /// Who set it last.
+    /// When and where the ACL was last set.
     pub stamp: Stamp,
-    /// The list.
+    /// The encoded ACL.
     pub text: String,
-    /// Fields of a later format.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
-/// A version of a key, as far as it is known.
+/// The replicated state of one object version, as far as this site knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Version {
     /// The object key, at most 1,024 bytes of UTF-8.
     pub key: String,
     /// Id of the version, the same on every site.
     pub id: VersionId,
-    /// What was written at its birth; absent while only later components have arrived.
+    /// The immutable part of the version. It is absent if only later changes have arrived so far.
     pub birth: Option<Birth>,
     /// Tags, if any were set.
     pub tags: Option<Tags>,
-    /// Its access control list; absent: it belongs to the owner of the bucket and is private.
+    /// The version's ACL. If absent, the version is private and belongs to the bucket owner.
     pub access: Option<AccessList>,
-    /// Retention and legal hold set or lifted after the birth; [`Version::guards`] has all.
+    /// Changes to retention and legal hold after the version was created. [`Version::guards`] returns the combined
+    /// state.
     pub later_guards: Guards,
-    /// Permanent deletes of this version, including void ones; see [`Version::purged`].
+    /// The permanent deletes of this version, including those that a lock cancelled. See [`Version::purged`].
     pub purges: Purges,
-    /// Fields of a later format.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
 impl Version {
-    /// A version without any component.
+    /// Creates a version that has only a key and an ID.
     pub fn blank(key: &str, id: VersionId) -> Self {
         Version {
             key: key.into(),
@@ -208,31 +211,31 @@ impl Version {
             unknown: Fields::default(),
         }
     }
-    /// All guards: those of the birth and those set or lifted later.
+    /// Returns the combined Object Lock state: that set at creation, merged with all later changes.
     pub fn guards(&self) -> Guards {
         let mut all = self.birth.as_ref().map(|b| b.guards.clone()).unwrap_or_default();
         all.join(&self.later_guards);
         all
     }
-    /// The purge that is in effect. `None`: nobody purged the version, or every purge is void because of a guard known
-    /// here. A guard that was set on another site at the same time can still void a purge when it arrives.
+    /// Returns the permanent delete that is in effect. It is `None` if there was none, or if a known lock cancels all
+    /// of them. A lock that was set concurrently at another site can still cancel a delete when it arrives.
     pub fn purged(&self) -> Option<&Stamp> {
         if self.purges.is_empty() { None } else { self.purges.effective(&self.guards()) }
     }
-    /// Whether it was purged, but a guard voids every purge.
+    /// Whether the version has permanent deletes, but a retention or legal hold cancels all of them.
     pub fn has_void_purge(&self) -> bool {
         !self.purges.is_empty() && self.purged().is_none()
     }
-    /// Whether S3 may show it: born and not purged.
+    /// Whether the version is visible in S3: its birth has arrived, and it is not permanently deleted.
     pub fn is_live(&self) -> bool {
         self.birth.is_some() && self.purged().is_none()
     }
-    /// Whether it is a live delete marker.
+    /// Whether the version is a delete marker that has not been removed.
     pub fn is_delete_marker(&self) -> bool {
         self.is_live() && self.birth.as_ref().is_some_and(|b| b.kind == VersionKind::DeleteMarker)
     }
-    /// Whether `origin` must send some of it to others: it set a component, or there are later guards. Lifting a guard
-    /// is recorded under the site that set the guard, so every site that knows guards passes them on.
+    /// Whether `origin` must replicate this version: it created or modified it, or the version's Object Lock state has
+    /// changed. Removing a lock is recorded under the site that set it, so every site forwards lock changes.
     pub fn has_origin(&self, origin: &Origin) -> bool {
         self.birth.as_ref().is_some_and(|b| &b.order.origin == origin)
             || self.tags.as_ref().is_some_and(|t| &t.stamp.origin == origin)
@@ -240,7 +243,7 @@ impl Version {
             || self.purges.iter().any(|(_, p)| &p.origin == origin)
             || !self.later_guards.is_empty()
     }
-    /// Whether every component was set at `origin`. Later guards belong to no single site.
+    /// Whether only `origin` has created or modified this version. Later Object Lock changes belong to no single site.
     pub fn is_wholly_of(&self, origin: &Origin) -> bool {
         self.birth.as_ref().is_none_or(|b| &b.order.origin == origin)
             && self.tags.as_ref().is_none_or(|t| &t.stamp.origin == origin)
@@ -248,7 +251,7 @@ impl Version {
             && self.purges.iter().all(|(_, p)| &p.origin == origin)
             && self.later_guards.is_empty()
     }
-    /// Greatest clock reading in any component.
+    /// Returns the newest HLC timestamp in any part of the version.
     pub fn max_hlc(&self) -> Hlc {
         let birth = self.birth.as_ref().map_or(Hlc::ZERO, |b| b.order.hlc);
         let tags = self.tags.as_ref().map_or(Hlc::ZERO, |t| t.stamp.hlc);
@@ -261,7 +264,7 @@ impl Version {
         crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &self.to_bytes())
     }
 
-    /// The version as bytes; equal versions give equal bytes.
+    /// Encodes the version deterministically, so equal versions give equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut f = self.unknown.clone();
         f.put(1, &self.key);
@@ -289,10 +292,10 @@ impl Version {
         f.to_bytes()
     }
 
-    /// A version from its bytes.
+    /// Decodes a version.
     ///
     /// # Errors
-    /// [`wire::Error`] when the bytes are not a version; nothing of them is used.
+    /// [`wire::Error`] if the bytes are malformed.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
         let mut f = Borrowed::parse(bytes)?;
         Ok(Version {
@@ -362,7 +365,7 @@ impl Birth {
 }
 
 impl Tags {
-    /// A tag set of this format.
+    /// Creates a tag set that was written at `stamp`.
     pub fn new(stamp: Stamp, set: BTreeMap<String, String>) -> Self {
         Tags { stamp, set, unknown: Fields::default() }
     }
@@ -379,7 +382,7 @@ impl Tags {
 }
 
 impl AccessList {
-    /// A list of this format.
+    /// Creates an ACL that was written at `stamp`.
     pub fn new(stamp: Stamp, text: String) -> Self {
         AccessList { stamp, text, unknown: Fields::default() }
     }

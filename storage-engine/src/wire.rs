@@ -26,7 +26,7 @@ const FIELDS_MAX: usize = 4096;
 const USUAL_FIELDS: usize = 12;
 const USUAL_BYTES: usize = 384;
 
-/// Why bytes are not the expected fields.
+/// An error from decoding tagged fields.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The bytes are not a map of fields, or end too early.
@@ -43,10 +43,10 @@ impl From<minicbor::decode::Error> for Error {
     }
 }
 
-/// A map from field number to its encoded value; known fields are taken out, the rest stays.
+/// A map from field numbers to encoded values. A decoder removes the fields that it knows, and the rest are preserved.
 ///
-/// All values are in one buffer: a record has some thirty fields in nested maps and is encoded for every drive that
-/// holds it. The buffer is boxed because every part of a record has a map for unknown fields, which is almost always empty.
+/// All values share one buffer, because a record has about thirty fields in nested maps and is encoded for every drive.
+/// The buffer is boxed because every part of a record has a map for unknown fields, which is almost always empty.
 #[derive(Clone, Default)]
 pub struct Fields(Option<Box<Values>>);
 
@@ -60,10 +60,10 @@ struct Values {
 }
 
 impl Fields {
-    /// Reads one map that fills `bytes` exactly.
+    /// Parses a map that takes up all of `bytes`.
     ///
     /// # Errors
-    /// [`Error::Malformed`] when the bytes are no map with integer keys or have a tail.
+    /// [`Error::Malformed`] if the bytes are not a map with integer keys, or have trailing data.
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
         let mut places: Vec<(u32, Range<usize>)> = Vec::with_capacity(USUAL_FIELDS);
         visit(bytes, |key, place| places.push((key, place)))?;
@@ -74,7 +74,7 @@ impl Fields {
         Ok(Fields((!places.is_empty()).then(|| Box::new(Values { bytes: bytes.to_vec(), places: places.into() }))))
     }
 
-    /// The map as bytes, keys ascending: equal fields give equal bytes.
+    /// Encodes the map with ascending keys, so equal maps give equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut e = Encoder::new(Vec::with_capacity(8 + self.iter().map(|(_, value)| value.len() + 5).sum::<usize>()));
         e.map(self.0.as_ref().map_or(0, |values| values.places.len() as u64)).expect("a Vec takes every byte");
@@ -90,24 +90,24 @@ impl Fields {
         self.0.iter().flat_map(|values| values.places.iter().map(|(key, place)| (*key, &values.bytes[place.clone()])))
     }
 
-    /// Puts a field in; an existing one is replaced.
+    /// Sets a field, replacing any existing value.
     pub fn put<T: Encode<()>>(&mut self, key: u32, value: &T) {
         self.append(key, |bytes| minicbor::encode(value, bytes).expect("a Vec takes every byte"));
     }
 
-    /// Puts a field in only where there is a value.
+    /// Sets a field if `value` is `Some`.
     pub fn put_some<T: Encode<()>>(&mut self, key: u32, value: &Option<T>) {
         if let Some(value) = value {
             self.put(key, value);
         }
     }
 
-    /// Puts raw bytes in as a CBOR byte string.
+    /// Sets a field to a CBOR byte string.
     pub fn put_bytes(&mut self, key: u32, value: &[u8]) {
         self.append(key, |bytes| _ = Encoder::new(bytes).bytes(value).expect("a Vec takes every byte"));
     }
 
-    /// Puts nested fields in, as a byte string.
+    /// Sets a field to a nested map, encoded as a byte string.
     pub fn put_fields(&mut self, key: u32, value: &Fields) {
         self.put_bytes(key, &value.to_bytes());
     }
@@ -146,7 +146,7 @@ impl Fields {
         found.map(Some)
     }
 
-    /// Takes a field out; `None` where it is absent.
+    /// Removes and decodes a field. Returns `None` if it is absent.
     ///
     /// # Errors
     /// [`Error::Malformed`] when the field is there with another type.
@@ -154,7 +154,7 @@ impl Fields {
         self.remove(key, |raw| decode(key, raw))
     }
 
-    /// Takes a field out that must be there.
+    /// Removes and decodes a required field.
     ///
     /// # Errors
     /// [`Error::Missing`] when it is absent, [`Error::Malformed`] when it has another type.
@@ -162,23 +162,23 @@ impl Fields {
         self.take(key)?.ok_or(Error::Missing(key))
     }
 
-    /// Takes a byte string out.
+    /// Removes and returns a byte string field.
     ///
     /// # Errors
-    /// [`Error::Malformed`] when the field is no byte string.
+    /// [`Error::Malformed`] if the field is not a byte string.
     pub fn take_bytes(&mut self, key: u32) -> Result<Option<Vec<u8>>, Error> {
         self.remove(key, |raw| Ok(byte_string(key, raw)?.to_vec()))
     }
 
-    /// Takes nested fields out.
+    /// Removes and parses a nested map.
     ///
     /// # Errors
-    /// [`Error::Malformed`] when the field does not hold fields.
+    /// [`Error::Malformed`] if the field is not a nested map.
     pub fn take_fields(&mut self, key: u32) -> Result<Option<Fields>, Error> {
         self.remove(key, |raw| Fields::parse(byte_string(key, raw)?))
     }
 
-    /// Puts nested fields in, beside those that [`Borrowed::take_within`] left there.
+    /// Adds fields to the nested map at `key`, keeping the unknown fields that [`Borrowed::take_within`] left there.
     pub fn put_within(&mut self, key: u32, put: impl FnOnce(&mut Fields)) {
         let left = self.take_fields(key).expect("only nested fields are left under the number of nested fields");
         let mut inner = left.unwrap_or_default();
@@ -186,7 +186,7 @@ impl Fields {
         self.put_fields(key, &inner);
     }
 
-    /// Joins the fields of `other` in: for a field on both sides the greater bytes win.
+    /// Merges the fields of `other` into this map. If both have a field, the bytewise greater value wins.
     pub fn join(&mut self, other: &Fields) {
         for (key, theirs) in other.iter() {
             let ours =
@@ -197,7 +197,7 @@ impl Fields {
         }
     }
 
-    /// Whether nothing is left.
+    /// Whether the map has no fields.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }

@@ -1,22 +1,22 @@
 //! [`BucketInfo`]: the bucket settings that a replicator needs, such as versioning and Object Lock.
 use crate::object::{BucketDocument, Error, Objects, Versioning};
 
-/// A bucket, as far as its replication depends on it.
+/// The bucket settings that matter for replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BucketInfo {
-    /// UUID in 32 hexadecimal digits. A bucket that is deleted and made again gets another one.
+    /// The bucket's UUID as 32 hexadecimal digits. A recreated bucket gets a new one.
     pub id: String,
     pub name: String,
-    /// Versioning is enabled; a bucket without it is not replicated.
+    /// Whether versioning is enabled, which replication requires.
     pub versioned: bool,
-    /// Object lock is on.
+    /// Whether Object Lock is enabled.
     pub object_lock: bool,
-    /// Every document of the bucket that was ever written, removed ones too.
+    /// All bucket configurations that were ever set, including deleted ones.
     pub documents: Vec<BucketDocument>,
 }
 
 impl Objects {
-    /// The bucket as a replicator sees it.
+    /// Returns the bucket settings that matter for replication.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].

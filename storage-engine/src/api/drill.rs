@@ -10,23 +10,23 @@ use futures::{StreamExt, TryStreamExt};
 use std::io;
 use std::time::Duration;
 
-/// The names of drill buckets begin with this.
+/// The name prefix of the temporary buckets that drills create.
 pub const PREFIX: &str = "isthmus-drill-";
 /// In a user's bucket the keys of a drill contain this and its id.
 const PLACE: &str = "isthmus-drill/";
-/// Largest object; drills count objects, not bytes.
+/// The maximum size of an object that a drill writes or reads.
 pub const OBJECT_BYTES_MAX: usize = 1 << 20;
 /// Versions listed at once for removal.
 const PAGE: usize = 500;
 /// Versions removed at the same time; they share the syncs of the drives.
 const AT_ONCE: usize = 32;
 
-/// The key prefix of a drill in a user's bucket; it begins with `prefix`.
+/// Returns the key prefix under which drill `id` may write in a user's bucket. It begins with `prefix`.
 pub fn place(prefix: &str, id: &str) -> String {
     format!("{prefix}{PLACE}{id}/")
 }
 
-/// Whether this can be the id of a drill, which becomes a part of the names of buckets, keys and files.
+/// Whether `id` is a valid drill ID. The ID becomes part of bucket names, keys and file names.
 pub fn is_id(id: &str) -> bool {
     (8..=32).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
 }
@@ -39,11 +39,11 @@ fn is_in_place(key: &str) -> bool {
 }
 
 impl Objects {
-    /// Carries out one step of a drill, as the corresponding S3 operation would.
+    /// Executes one step of a failover drill, with the semantics of the corresponding S3 operation.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: the bucket or key does not belong to a drill, or the object is too large. Otherwise as the
-    /// S3 operation.
+    /// [`Error::Invalid`] if the bucket or key does not belong to a drill, or the object is too large. Otherwise the
+    /// errors of the S3 operation.
     pub async fn drill(&self, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
         let is_its_place = match &request {
             DrillRequest::Make | DrillRequest::Remove => false,

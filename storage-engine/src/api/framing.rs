@@ -12,21 +12,21 @@ use http_body_util::BodyExt;
 use hyper::HeaderMap;
 use hyper::body::Body as HttpBody;
 
-/// Largest message; a version of 10,000 parts with all its checksums is below 4 MiB.
+/// The maximum size of a message. A version with 10,000 parts and all their checksums takes less than 4 MiB.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
 const LENGTH_BYTES: usize = 4;
 
 /// Errors of the bodies that a [`MessageReader`] reads.
 type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A message with its length in front.
+/// Returns `message` with its length prefix.
 pub fn framed(message: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(LENGTH_BYTES + message.len());
     append(&mut out, message);
     out.freeze()
 }
 
-/// Appends a message with its length in front.
+/// Appends `message` with its length prefix to `out`.
 pub fn append(out: &mut BytesMut, message: &[u8]) {
     debug_assert!(message.len() <= MESSAGE_BYTES_MAX, "the message exceeds the size limit of its readers");
     out.put_u32(u32::try_from(message.len()).expect("messages are below 8 MiB"));
@@ -45,15 +45,15 @@ where
     B: HttpBody<Data = Bytes> + Unpin + Send + 'static,
     B::Error: Into<BodyError>,
 {
-    /// A reader at the beginning of `body`.
+    /// Creates a reader at the start of `body`.
     pub fn new(body: B) -> Self {
         MessageReader { body, buffer: BytesMut::new() }
     }
 
-    /// The next message; `None`: the body has ended cleanly.
+    /// Reads the next message, or returns `None` at the end of the body.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a message above the limit, [`Error::Body`] when the body broke off or ended within a
+    /// [`Error::Invalid`] if the message exceeds the size limit. [`Error::Body`] if the body fails or ends within a
     /// message.
     pub async fn message(&mut self) -> Result<Option<Bytes>, Error> {
         loop {
@@ -78,8 +78,8 @@ where
         }
     }
 
-    /// The raw bytes after the messages. If the other end could name its error, that is the source of the stream's
-    /// error.
+    /// Returns the raw bytes that follow the messages. An error that the sender reported becomes the source of the
+    /// stream's error.
     pub fn rest(mut self) -> Body {
         let first = self.buffer.split().freeze();
         Box::pin(stream::unfold((Some(self), first), |(reader, first)| async move {

@@ -3,74 +3,76 @@ use crate::drive::{DriveStatus, Healing};
 use crate::metrics::kept::KeptBytes;
 use crate::object::{BucketUsage, Objects};
 
-/// A store at this moment.
+/// A snapshot of a store's health.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreHealth {
     pub drives: Vec<DriveHealth>,
-    /// How many drives must take a write before it is answered; 0: an earlier release does not say.
+    /// The write quorum: how many drives must store a write before it is acknowledged. 0 if an older release did not
+    /// report it.
     pub write_quorum: u32,
-    /// Records acked since the process began although some drive lacked them or their shard.
+    /// The number of writes since startup that were acknowledged while some drive lacked the record or its shard.
     pub below_target: u64,
-    /// The certificates its listeners show.
+    /// The TLS certificates of the store's listeners.
     pub certificates: Vec<ShownCertificate>,
-    /// Why it does not believe the clock of its machine; `None`: it does.
+    /// Why the store distrusts the system clock, or `None` if it trusts it.
     pub clock_doubt: Option<String>,
-    /// What is wrong with its master keys, a sentence each.
+    /// Problems with the master keys, one message each.
     pub key_troubles: Vec<String>,
-    /// What a person must mend in its users, groups and policies; `None`: nothing.
+    /// A problem with the users, groups or policies that an operator must fix, if there is one.
     pub accounts_trouble: Option<String>,
-    /// Which receivers refuse events, and why, a sentence each.
+    /// One error message for each notification target that is not accepting events.
     pub event_troubles: Vec<String>,
-    /// The same for tiers that fail.
+    /// One error message for each storage tier that is failing.
     pub tier_troubles: Vec<String>,
-    /// The same for inventories that cannot be written.
+    /// One error message for each inventory report that cannot be written.
     pub inventory_troubles: Vec<String>,
-    /// What each bucket has; empty: there is none, or it is not known.
+    /// The usage of each bucket. Empty if there are no buckets or the usage is unknown.
     pub buckets: Vec<BucketUsage>,
-    /// `None`: an earlier release does not say.
+    /// The space that deleted data still occupies. `None` if an older release did not report it.
     pub dead: Option<DeadBytes>,
 }
 
-/// Bytes on all drives together that no version needs, roughly. What was deleted within the last minute is not among them yet.
+/// The approximate space, summed over all drives, that no version references any more. Data deleted within the last
+/// minute is not included yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeadBytes {
-    /// They wait for the compaction of their segments.
+    /// Dead bytes in log segments that have not been compacted yet.
     pub in_logs: u64,
     pub kept: KeptBytes,
 }
 
-/// A certificate that a store's process shows.
+/// A TLS certificate that one of the store's listeners presents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShownCertificate {
-    /// Which listener shows it, in words: `the S3 listener's`.
+    /// The listener that presents the certificate, as text for messages, such as `the S3 listener's`.
     pub whose: String,
-    /// Unix milliseconds from which it is valid.
+    /// The start of the certificate's validity, in Unix milliseconds.
     pub from_millis: u64,
-    /// Unix milliseconds until which it is valid.
+    /// The end of the certificate's validity, in Unix milliseconds.
     pub until_millis: u64,
 }
 
-/// One drive of a store.
+/// The health of one drive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DriveHealth {
-    /// Index in its set, 0-based.
+    /// The drive's zero-based index in the drive set.
     pub slot: u32,
-    /// Why it takes no requests; `None`: it is online.
+    /// Why the drive is offline, or `None` if it is online.
     pub offline: Option<String>,
-    /// What is being done for it; `None`: it is whole, or offline for another reason.
+    /// The progress of the drive's rebuild or catch-up, or `None` if it is not being healed.
     pub healing: Option<Healing>,
     pub free_bytes: u64,
     pub total_bytes: u64,
 }
 
 impl Objects {
-    /// The state of this store, without certificates: only its listeners know those.
+    /// Returns the store's health. The certificates are left empty, because only the listeners know them.
     pub async fn health(&self) -> StoreHealth {
         let buckets = self.usage().await.unwrap_or_default();
         StoreHealth { buckets, ..self.store_health() }
     }
 
-    /// What is known of it without a question to its drives.
+    /// Returns the part of the store's health that is known without querying the drives.
     pub fn store_health(&self) -> StoreHealth {
         let (mut drives, mut in_logs) = (Vec::with_capacity(self.drives().len()), 0);
         for drive in self.drives() {

@@ -23,14 +23,14 @@ pub use error::{error_from_bytes, error_to_bytes, status_of};
 pub use reply::{event_from_bytes, event_to_bytes};
 use std::ops::Range;
 
-/// The protocol version this build speaks, as client and as server.
+/// The private API version that this build uses, as both client and server.
 pub const PROTOCOL_VERSION: u32 = 1;
-/// The path of an operation is this and its name.
+/// The URL path prefix of all operations. The operation's name follows it.
 pub const PATH_PREFIX: &str = "/v1/";
-/// Trailer of a body that broke off: the fields of the error, in base64.
+/// The HTTP trailer that reports an error in the middle of a body. Its value is the encoded error in base64.
 pub const ERROR_TRAILER: &str = "isthmus-error";
 
-/// What a caller asks for. Each variant has the name of its operation on the wire.
+/// A private API operation and its arguments. Each variant is named after its operation on the wire.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ApiCall {
     /// Asks for the store's name and protocol version.
@@ -39,7 +39,7 @@ pub enum ApiCall {
     Bucket {
         bucket: String,
     },
-    /// Waits until there is a change; at most `limit`.
+    /// Long-polls the change feed and returns at most `limit` changes.
     Changes {
         bucket: String,
         cursor: Option<Cursor>,
@@ -57,19 +57,19 @@ pub enum ApiCall {
         bucket: String,
         key: String,
         id: VersionId,
-        /// The caller knows that some versions must be encrypted wherever they go.
+        /// Whether the caller supports versions that must be encrypted at every site.
         knows_encryption: bool,
     },
-    /// Some of the bytes of a version.
+    /// Reads a byte range of a version.
     ReadRange {
         bucket: String,
         key: String,
         id: VersionId,
         range: Range<u64>,
-        /// As for ReadVersion.
+        /// Whether the caller supports versions that must be encrypted at every site.
         knows_encryption: bool,
     },
-    /// If `has_body`, the bytes follow the request.
+    /// Stores a replica from another site. If `has_body` is set, the object data follows the request.
     Apply {
         bucket: String,
         version: Box<Version>,
@@ -79,7 +79,7 @@ pub enum ApiCall {
     VersionsOf {
         bucket: String,
         key: String,
-        /// Those born before may be left out; an older store sends them.
+        /// Versions created before this time may be omitted. Older stores return them anyway.
         since: Option<Hlc>,
     },
     VersionsAfter {
@@ -87,7 +87,7 @@ pub enum ApiCall {
         after: Option<(String, VersionId)>,
         limit: u32,
     },
-    /// All that is held of about `limit` keys with `prefix` after `after`.
+    /// Returns the full state of about `limit` keys that begin with `prefix` and sort after `after`.
     Stretch {
         bucket: String,
         prefix: String,
@@ -105,14 +105,15 @@ pub enum ApiCall {
         cursor: Cursor,
         floor: Cursor,
     },
-    /// Reports which versions are at the consumer's destination, and commits `place` (cursor and floor) if it is given.
+    /// Reports which versions have reached the consumer's destination, and commits `place` (cursor and floor) if it is
+    /// set.
     CommitProgress {
         bucket: String,
         consumer: String,
         place: Option<(Cursor, Cursor)>,
         progress: Box<Progress>,
     },
-    /// Replaces the destinations of all buckets.
+    /// Replaces the replication destinations of all buckets.
     SetDestinations {
         destinations: Destinations,
     },
@@ -120,19 +121,19 @@ pub enum ApiCall {
         bucket: String,
         consumer: String,
     },
-    /// Asks for the consumers of all buckets.
+    /// Lists the change feed consumers of all buckets.
     Consumers,
     Backlog {
         bucket: String,
         cursor: Option<Cursor>,
         interest: Interest,
     },
-    /// Joins a bucket document that was written at another site.
+    /// Merges a bucket configuration that was written at another site.
     JoinDocument {
         bucket: String,
         document: BucketDocument,
     },
-    /// A step of a failover drill.
+    /// Executes a step of a failover drill.
     Scratch {
         bucket: String,
         request: DrillRequest,
@@ -141,10 +142,10 @@ pub enum ApiCall {
         bucket: String,
         request: PieceRequest,
     },
-    /// Waits at most this long for a read of one of these buckets that another site may answer.
+    /// Long-polls for a read of one of these buckets that the replicator should proxy to another site.
     Wanted {
         buckets: Vec<String>,
-        /// The store has lost data and does not have all of it back.
+        /// Whether the store has lost data and has not finished resyncing it.
         is_incomplete: bool,
         wait_millis: u64,
     },
@@ -152,26 +153,26 @@ pub enum ApiCall {
     Provision {
         request: ProvisionRequest,
     },
-    /// Shows or changes who may sign S3 requests.
+    /// Lists or changes the store's users, groups, policies and access keys.
     Accounts {
         request: AccountRequest,
     },
-    /// Asks what the lifecycle of a bucket takes.
+    /// Reports what a bucket's lifecycle rules would remove.
     Lifecycle {
         question: LifecycleQuestion,
     },
-    /// Answers such a read. The bytes follow the request if some were asked for and found.
+    /// Answers a proxied read. If data was requested and found, it follows the request.
     Lend {
         number: u64,
         found: RemoteAnswer,
     },
 }
 
-/// A request with all of its fields.
+/// A private API request, including the fields that this release does not know.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ApiRequest {
     pub call: ApiCall,
-    /// Fields of a later version.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
@@ -181,7 +182,7 @@ impl From<ApiCall> for ApiRequest {
     }
 }
 
-/// What a call returns.
+/// The result of a private API operation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ApiAnswer {
     Hello {
@@ -189,13 +190,13 @@ pub enum ApiAnswer {
         origin: Origin,
     },
     Bucket(BucketInfo),
-    /// Events follow, one message each, to the end of the body.
+    /// Change feed events follow, one message each, until the end of the body.
     Changes {
         cursor: Cursor,
         bucket: String,
     },
     Version(Option<Box<Version>>),
-    /// This number of bytes follows.
+    /// This many bytes of object data follow.
     Bytes {
         size_bytes: u64,
     },
@@ -205,18 +206,18 @@ pub enum ApiAnswer {
     Cursor(Option<Cursor>),
     Done,
     Backlog(Backlog),
-    /// The version that was made.
+    /// The ID of the version that was created.
     Made(VersionId),
-    /// Versions follow, one message each, to the end of the body. They are complete up to this key; `None`: to the
-    /// last key of the bucket.
+    /// Versions follow, one message each, until the end of the body. The result is complete up to the given key, or to
+    /// the end of the bucket if that is `None`.
     Stretch {
         through: Option<String>,
     },
-    /// The pieces that are durable here, by number.
+    /// The numbers of the transfer chunks that are stored durably.
     Held(Vec<u32>),
-    /// How many were forgotten.
+    /// The number of items that were deleted.
     Forgotten(u64),
-    /// A read for the replicator to answer; `None`: none came in time.
+    /// A read for the replicator to proxy, or `None` if the poll timed out.
     Wanted(Option<RemoteRead>),
     Health(StoreHealth),
     Provision(Box<ProvisionAnswer>),
@@ -225,11 +226,11 @@ pub enum ApiAnswer {
     Lifecycle(Box<LifecycleAnswer>),
 }
 
-/// A reply with all of its fields.
+/// A private API reply, including the fields that this release does not know.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ApiReply {
     pub answer: ApiAnswer,
-    /// Fields of a later version.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 

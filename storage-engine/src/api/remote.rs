@@ -29,7 +29,7 @@ const READS_MAX: usize = 1_024;
 /// Chunks of one body that wait for their reader.
 const CHUNKS: usize = 4;
 
-/// The reads that wait for a replicator or for its answer; cheap to clone.
+/// The queue of proxied reads that are waiting for a replicator to take or answer them. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct RemoteReads(Arc<ReadQueue>);
 
@@ -64,7 +64,7 @@ enum WaitingReader {
 }
 
 impl RemoteReads {
-    /// Takes the next read of one of `buckets`; `None`: none came within `wait`. Cancel-safe.
+    /// Takes the next read for one of `buckets`, or returns `None` if none arrives within `wait`. Cancel-safe.
     pub async fn next(&self, buckets: &[String], wait: Duration) -> Option<RemoteRead> {
         let _presence = Presence::new(&self.0, buckets);
         let taken = async {
@@ -81,12 +81,13 @@ impl RemoteReads {
         timeout(wait, taken).await.ok()
     }
 
-    /// A replicator says whether the store has lost data and does not have all of it back.
+    /// Records whether the store has lost data and is still resyncing, as reported by a replicator.
     pub fn set_incomplete(&self, is_incomplete: bool) {
         self.0.state().is_incomplete = is_incomplete;
     }
 
-    /// Brings the answer to a read, with the bytes it asked for as `body`. An answer whose reader is gone is dropped.
+    /// Delivers the answer to read `number`, with any requested data in `body`. The answer is dropped if the reader has
+    /// gone.
     pub async fn answer(&self, number: u64, found: RemoteAnswer, mut body: Body) {
         let Some(reader) = self.0.state().readers.remove(&number) else { return };
         match (reader, found) {

@@ -53,35 +53,35 @@ const CACHED_VERSIONS: usize = 16;
 /// Promises remembered per key. Beyond this number all keys promise the highest ballot, which is always safe.
 const PROMISES_MAX: usize = 16_384;
 
-/// A request on its way.
+/// A request that is queued for the committer.
 pub struct CommitJob {
-    /// What is asked.
+    /// The request to evaluate.
     pub request: DriveRequest,
-    /// Where the answer goes; its receiver may be gone.
+    /// The channel for the reply. The caller may have dropped its end.
     pub answer: oneshot::Sender<Result<DriveReply, Error>>,
-    /// Its room in the queue, freed with the answer.
+    /// The request's share of the queue's capacity, released with the reply.
     pub room: OwnedSemaphorePermit,
 }
 
 /// A message to the committer.
 pub enum CommitMessage {
-    /// Judge a request.
+    /// Evaluate and commit a request.
     Call(CommitJob),
-    /// Give space back.
+    /// Run a step of space reclamation.
     Reclaim(ReclaimMessage),
-    /// Keep this standing in the superblock. The answer waits until it is durable.
+    /// Save this membership state in the superblock, and reply once it is durable.
     Stand(Box<Membership>, oneshot::Sender<Result<(), Error>>),
     /// Finish waiting requests, sync, persist the exact ceiling, and end.
     Close(oneshot::Sender<()>),
 }
 
-/// The committer and everything it owns.
+/// The state of a drive's committer thread.
 pub struct Committer {
-    /// The folder of the drive, to name it.
+    /// The drive's directory, for error messages.
     pub dir: PathBuf,
     /// The drive's files.
     pub disk: Arc<dyn Disk>,
-    /// The end of the log.
+    /// The commit log, open for appending.
     pub log: CommitLog,
     /// The index derived from the log.
     pub index: Index,
@@ -89,19 +89,19 @@ pub struct Committer {
     pub superblock: Superblock,
     /// Shared with the users of the drive.
     pub state: Arc<DriveState>,
-    /// The drives of the set.
+    /// The known incarnations and log positions of all drives in the set.
     pub members: Members,
-    /// Promises since the start.
+    /// The ballots promised since startup.
     pub promises: Promises,
-    /// How much each bucket has.
+    /// The number and size of each bucket's versions.
     pub buckets: BucketCounts,
-    /// Hot keys.
+    /// A cache of recently used keys.
     pub cache: KeyCache,
-    /// Buckets with changes that are not durable yet; their readers are notified later.
+    /// Buckets with changes that are not synced yet. Their change feed readers are notified after the sync.
     pub unannounced: BTreeSet<BucketId>,
-    /// When the folder was last found to hold the drive.
+    /// When the directory was last verified to still contain this drive.
     pub checked_at: Instant,
-    /// The superblock on the disk lacks something that may be written later.
+    /// Whether the superblock has changes that are not urgent and have not been written yet.
     pub has_news: bool,
     /// Bytes that were logged since the last checkpoint.
     pub unsaved_bytes: usize,
@@ -146,7 +146,7 @@ impl CommitBatch {
 }
 
 impl Committer {
-    /// Works until the drive is closed or no longer used.
+    /// Processes requests until the drive is closed or dropped.
     pub fn run(mut self, queue: &Inbox) {
         let mut patience = ACK_FLUSH;
         loop {
@@ -503,17 +503,18 @@ fn answer(job: CommitJob, reply: Result<DriveReply, Error>) {
 
 type KeyName = (BucketId, String);
 
-/// Promises by key since the start. They only rise; a forgotten one is covered by a higher promise to all keys.
+/// The ballots promised per key since startup. Promises only increase; an evicted one is covered by raising the promise
+/// for all keys.
 pub struct Promises {
     by_key: BTreeMap<KeyName, Ballot>,
-    /// Promised for every key.
+    /// The ballot that is promised for all keys.
     pub floor: Ballot,
-    /// The highest ballot promised or held since the start.
+    /// The highest ballot promised or stored since startup.
     pub highest: Ballot,
 }
 
 impl Promises {
-    /// After a start the promise of every key is the ceiling (rule 9).
+    /// Creates the promises at startup, when the ceiling is promised for every key (commit protocol rule 9).
     pub fn new(ceiling: Ballot) -> Self {
         Promises { by_key: BTreeMap::new(), floor: ceiling, highest: ceiling }
     }
@@ -530,8 +531,8 @@ impl Promises {
     }
 }
 
-/// Hot keys, decoded: the state of the index plus the changes of the current batch. There are two generations; when
-/// the young one is full, the old one is dropped.
+/// A cache of decoded keys, which includes the changes of the current batch. It has two generations: when the newer one
+/// is full, the older one is evicted.
 #[derive(Default)]
 pub struct KeyCache {
     young: HashMap<KeyName, IndexedKey>,
@@ -542,7 +543,7 @@ pub struct KeyCache {
 }
 
 impl KeyCache {
-    /// The state of a key, to be changed together with the index; of one with many versions at least this version.
+    /// Loads the state of a key for modification. For a key with many versions, it includes at least the given version.
     pub fn load(
         &mut self,
         index: &Index,
@@ -566,7 +567,8 @@ impl KeyCache {
         }
         Ok(held)
     }
-    /// Drops cold keys after `changes` were written. Never called within a batch: its changes exist nowhere else yet.
+    /// Evicts cold keys after `changes` were written. It must not be called within a batch, whose changes exist only in
+    /// the cache.
     pub fn trim(&mut self, changes: usize) {
         // Of a hot key more and more versions would be kept.
         for key in std::mem::take(&mut self.spread) {

@@ -54,7 +54,8 @@ impl Entries {
     }
 }
 
-/// The freeing of one segment. Anything may happen between two steps, and it may be dropped there.
+/// The compaction of one log segment, run in steps. Other operations may run between steps, and it can be abandoned
+/// after any step.
 pub struct Compaction {
     drive: LocalDrive,
     segment: u64,
@@ -78,10 +79,10 @@ impl Compaction {
         Some(Compaction { drive: drive.clone(), segment, last, next })
     }
 
-    /// Takes the next step. `None`: the segment is free.
+    /// Runs the next step. Returns `None` once the segment has been freed.
     ///
     /// # Errors
-    /// The drive is offline or full, or the segment is damaged; then it stays.
+    /// Fails if the drive is offline or full, or the segment is corrupt. The segment is then kept.
     pub async fn step(self) -> Result<Option<Compaction>, Error> {
         let Compaction { drive, segment, last, next } = self;
         let next = match next {

@@ -3,14 +3,14 @@ use crate::record::BucketId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Versions and their bytes. Delete markers and what is deleted for good do not count.
+/// A number of versions and their total size. Delete markers and permanently deleted versions are not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Count {
     pub versions: i64,
     pub bytes: i64,
 }
 
-/// The counts of one drive; cheap to clone.
+/// The usage of each bucket on one drive. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct BucketCounts(Arc<Mutex<Counts>>);
 
@@ -22,7 +22,7 @@ struct Counts {
 }
 
 impl BucketCounts {
-    /// With the counts that the index has.
+    /// Creates the counts from the values stored in the index.
     pub fn new(buckets: BTreeMap<BucketId, Count>) -> Self {
         BucketCounts(Arc::new(Mutex::new(Counts { buckets, news: BTreeSet::new() })))
     }
@@ -31,7 +31,7 @@ impl BucketCounts {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A bucket has so much more.
+    /// Adds `more` to a bucket's count.
     pub fn add(&self, bucket: BucketId, more: Count) {
         if more != Count::default() {
             let mut counts = self.lock();
@@ -41,12 +41,12 @@ impl BucketCounts {
         }
     }
 
-    /// What a bucket has.
+    /// Returns the count of a bucket.
     pub fn of(&self, bucket: BucketId) -> Count {
         self.lock().buckets.get(&bucket).copied().unwrap_or_default()
     }
 
-    /// The counts that changed since the last call; `None`: the bucket is empty.
+    /// Returns the counts that changed since the last call. `None` means that the bucket is now empty.
     pub fn news(&self) -> Vec<(BucketId, Option<Count>)> {
         let mut counts = self.lock();
         let news: Vec<_> =

@@ -1,8 +1,8 @@
 //! File descriptor limits: how many files the process, and each of its drives, may keep open.
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the limit of the process as far as the system allows. Shells and systemd start with 1,024, which a store's
-/// connections alone can use up.
+/// Raises the process's open file limit as far as the system allows. Shells and systemd default to 1,024, which client
+/// connections alone can exhaust.
 pub fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     // If this is refused, the drives fit their share to the old limit.

@@ -17,29 +17,32 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
-/// What direct writes are aligned to, in the file and in memory: the largest sector of usual disks.
+/// The alignment of direct I/O, in the file and in memory. It is the largest sector size of common disks.
 pub const DIRECT_BYTES: usize = 4 << 10;
-/// The longest read for which the kernel is asked whether it has every byte in memory.
+/// The longest read for which the kernel is asked whether all of it is in the page cache.
 pub const SHORT_READ_BYTES: usize = 64 << 10;
 
-/// The files of one drive. Names are relative, with `/`; a missing folder is made on the first write.
+/// The file system of one drive. Paths are relative and use `/`. A missing directory is created on the first write.
 pub trait Disk: Send + Sync + 'static {
-    /// Names in a folder, sorted, without the folder; a missing folder is empty.
+    /// Returns the sorted file names in a directory. A missing directory counts as empty.
     fn list(&self, folder: &str) -> io::Result<Vec<String>>;
-    /// Length in bytes; `None`: there is no such file.
+    /// Returns the length of a file in bytes, or `None` if it does not exist.
     fn len(&self, name: &str) -> io::Result<Option<u64>>;
-    /// At most `len` bytes from `offset`, fewer only at the end of the file.
+    /// Reads `len` bytes at `offset`, or fewer at the end of the file.
     fn read_at(&self, name: &str, offset: u64, len: usize) -> io::Result<Vec<u8>>;
-    /// Exactly `len` bytes from `offset`, if that probably needs no waiting for the disk. After `None` [`read_at`](Disk::read_at) knows more.
-    /// Only a [short](SHORT_READ_BYTES) read may be tried again: of a long one the first try fetches just the byte that stands for all.
+    /// Reads exactly `len` bytes at `offset` if they are probably in the page cache. After `None`, fall back to
+    /// [`read_at`](Disk::read_at).
+    ///
+    /// Only a [short](SHORT_READ_BYTES) read may be retried here. For a long one, the first call only loads the single
+    /// byte that it probes, so a retry would wrongly assume that the rest is cached.
     fn read_cached(&self, name: &str, offset: u64, len: usize) -> Option<Vec<u8>> {
         self.read_at(name, offset, len).ok().filter(|bytes| bytes.len() == len)
     }
-    /// These bytes are synced, and need not stay in memory.
+    /// Hints that a synced byte range can be evicted from the page cache.
     fn uncache(&self, _name: &str, _range: Range<u64>) {}
-    /// Writes all bytes at `offset`, making the file.
+    /// Writes all bytes at `offset`, creating the file if necessary.
     fn write_at(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// The same for bytes in several parts.
+    /// Writes several buffers consecutively at `offset`, like [`write_at`](Disk::write_at).
     fn write_parts(&self, name: &str, mut offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         for part in parts {
             self.write_at(name, offset, part)?;
@@ -47,37 +50,38 @@ pub trait Disk: Send + Sync + 'static {
         }
         Ok(())
     }
-    /// The same past the kernel's cache where the file system allows that. They extend the file, begin and end at a
-    /// multiple of [`DIRECT_BYTES`], and still need a sync.
+    /// Appends buffers with direct I/O, if the file system supports it. The range must begin and end at a multiple of
+    /// [`DIRECT_BYTES`], and still needs a sync.
     fn write_direct(&self, name: &str, offset: u64, parts: &[Bytes]) -> io::Result<()> {
         self.write_at(name, offset, &parts.concat())
     }
-    /// These bytes will be written, so the file system may find one place for all of them. The length of the file stays.
+    /// Hints that a range will be written, so that the file system can allocate it contiguously. The file's length does
+    /// not change.
     fn expect(&self, _name: &str, _range: Range<u64>) {}
-    /// Makes the file reach at least to the end of `spare` and allocates its space; what is added reads as zeros. The
-    /// caller writes up to `spare` at once, and into it later, in small steps.
+    /// Preallocates the file with zeros up to the end of `spare`. The caller is about to write up to the start of
+    /// `spare`, and will fill `spare` later in small writes.
     ///
     /// # Errors
-    /// [`io::ErrorKind::StorageFull`] when there is no room; nothing was written.
+    /// [`io::ErrorKind::StorageFull`] if there is not enough free space. Nothing was written.
     fn reserve(&self, name: &str, spare: Range<u64>) -> io::Result<()>;
-    /// Cuts the file to `len`.
+    /// Truncates the file to `len` bytes.
     fn truncate(&self, name: &str, len: u64) -> io::Result<()>;
-    /// On return the written bytes survive a power cut, provided that the name of the file does.
+    /// Makes the file's contents durable. A new file also needs a sync of its directory.
     ///
     /// # Errors
-    /// Also if the file has lost its name meanwhile: what is written to a deleted file is gone with the process.
+    /// Also fails if the file has been deleted, because its contents would be lost when the process exits.
     fn sync(&self, name: &str) -> io::Result<()>;
-    /// On return the names in the folder, and the name of the folder, survive a power cut. `""` is the drive itself.
+    /// Makes a directory's entries, and its own entry in its parent, durable. `""` is the drive's root directory.
     fn sync_folder(&self, folder: &str) -> io::Result<()>;
     /// Removes a file; a missing one is fine.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes the next access open the file again, so that it finds what the folder holds by then.
+    /// Drops any cached handle of the file, so that the next access opens whatever is at that path then.
     fn forget(&self, _name: &str) {}
-    /// Bytes free for us, and bytes in all.
+    /// Returns the bytes available to this process and the total bytes of the file system.
     fn space(&self) -> io::Result<(u64, u64)>;
 }
 
-/// Bytes free for us, and bytes in all, of the file system that holds `path`.
+/// Returns the bytes available to this process and the total bytes of the file system that contains `path`.
 ///
 /// # Errors
 /// `path` does not exist or cannot be examined.
@@ -85,7 +89,7 @@ pub fn space(path: &Path) -> io::Result<(u64, u64)> {
     Ok(free_and_total(&rustix::fs::statvfs(path)?))
 }
 
-/// Whether a write failed for lack of space, which harms nothing.
+/// Whether a write failed for lack of space, which leaves the drive usable.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
@@ -122,7 +126,7 @@ fn links(file: &File) -> io::Result<u64> {
     Ok(file.metadata()?.nlink())
 }
 
-/// A real directory.
+/// A [`Disk`] that is backed by a real directory.
 pub struct Directory {
     root: PathBuf,
     open: Mutex<HashMap<String, Arc<File>>>,
@@ -131,7 +135,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// The files under `root`.
+    /// Creates a disk for the files under `root`.
     pub fn new(root: &Path) -> Self {
         Directory {
             root: root.to_path_buf(),
@@ -141,8 +145,8 @@ impl Directory {
         }
     }
 
-    /// The files under `root` while the open file `held` is still there under the name `anchor`. After that no file is
-    /// created or removed: the folder was emptied, replaced or unmounted, and what is there now is not ours.
+    /// Creates a disk that only creates or removes files while the path `anchor` still refers to the open file `held`.
+    /// This protects whatever is in `root` after the directory has been emptied, replaced or unmounted.
     pub fn anchored(root: &Path, anchor: &str, held: Arc<File>) -> Self {
         Directory { anchor: Some((root.join(anchor), held)), ..Directory::new(root) }
     }

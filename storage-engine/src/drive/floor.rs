@@ -11,13 +11,13 @@ use crate::quorum::participant::{Effect, VersionState};
 use crate::version::Ballot;
 use tokio::sync::oneshot;
 
-/// What the committer does for this file.
+/// A step of tombstone garbage collection, sent to the committer.
 pub enum FloorMessage {
-    /// Promise for all keys to take no attempt up to this ballot.
+    /// Promise, for all keys, to refuse write attempts up to this ballot.
     Refuse(Ballot, oneshot::Sender<Result<(), Error>>),
-    /// Keep this floor durably.
+    /// Durably raise the GC floor to this ballot.
     Raise(Ballot, oneshot::Sender<Result<(), Error>>),
-    /// Forget these versions, as far as nothing else is held of them. Answers of how many something was held.
+    /// Drop these versions if only their tombstones are stored. The reply is the number of versions that the drive had.
     Forget(Ballot, Vec<DeletedVersion>, oneshot::Sender<Result<usize, Error>>),
 }
 

@@ -25,7 +25,7 @@ const FILES: [&str; 5] = ["index", "data", "log", "superblock.a", "superblock.b"
 /// What a directory may hold and still be empty.
 const NOTHING: [&str; 3] = [LOCK, SET_ASIDE, "lost+found"];
 
-/// Store and layout that all drives of a set have in common.
+/// The store ID and erasure code layout that all drives of a set share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SetLayout {
     pub store: Uuid,
@@ -33,7 +33,7 @@ pub struct SetLayout {
     pub parity: u8,
 }
 
-/// A whole superblock in a directory that is locked for this process.
+/// A drive with an intact superblock, in a directory that this process has locked.
 pub struct FoundDrive {
     pub block: Superblock,
     pub lock: Arc<File>,
@@ -49,7 +49,7 @@ pub struct DriveFolder {
 }
 
 impl DriveFolder {
-    /// The directory of `slot` among `dirs`.
+    /// Creates the handle for the directory of `slot` in `dirs`.
     pub fn new(dirs: Arc<[PathBuf]>, slot: usize, layout: SetLayout, shared: SharedByDrives) -> Self {
         DriveFolder { dirs, slot, layout, shared }
     }
@@ -58,14 +58,14 @@ impl DriveFolder {
         &self.dirs[self.slot]
     }
 
-    /// Starts a drive that was found here, unless the other drives know that it lost something.
+    /// Starts a drive that was found in this directory, unless the other drives know that it has lost data.
     pub fn start(&self, found: FoundDrive) -> Result<LocalDrive, OpenError> {
         let FoundDrive { mut block, lock } = found;
         self.layout.admit(&mut block, self.slot, &self.shared.members, self.dir())?;
         self.run(block, lock)
     }
 
-    /// Whether a drive was made for this place.
+    /// Checks that a drive was formatted for this store and slot.
     pub fn check(&self, block: &Superblock) -> Result<(), OpenError> {
         self.layout.check(block, self.slot, self.dir())
     }
@@ -149,12 +149,12 @@ impl DriveSource for DriveFolder {
 }
 
 impl SetLayout {
-    /// The layout that a drive was made for.
+    /// Returns the layout that a drive was formatted for.
     pub fn of(block: &Superblock) -> SetLayout {
         SetLayout { store: block.store, drives: block.drives, parity: block.parity }
     }
 
-    /// Whether a drive was made for this slot of the set. `dir` names it in errors.
+    /// Checks that a drive was formatted for this layout and slot. `dir` is used in error messages.
     pub fn check(&self, block: &Superblock, slot: usize, dir: &Path) -> Result<(), OpenError> {
         let (dir, found) = (dir.to_path_buf(), SetLayout::of(block));
         if found.store != self.store {
@@ -171,7 +171,7 @@ impl SetLayout {
         Ok(())
     }
 
-    /// Checks a drive that is to start, and completes its superblock by what the other drives know of its log.
+    /// Validates a drive before it starts, and updates its superblock with what the other drives know about its log.
     pub fn admit(&self, block: &mut Superblock, slot: usize, members: &Members, dir: &Path) -> Result<(), OpenError> {
         self.check(block, slot, dir)?;
         if planted::has(Planted::StaleVotes) {
@@ -210,7 +210,7 @@ fn holds_drive(dir: &Path) -> bool {
     FILES[3..].iter().any(|name| dir.join(name).exists())
 }
 
-/// Finds the drive in a directory and locks it. A directory without one is only read.
+/// Finds the drive in a directory and locks it. A directory without a drive is not modified.
 pub fn find(dir: &Path) -> Result<FoundDrive, OpenError> {
     inspect(dir)?;
     let lock = lock(dir)?;
@@ -218,7 +218,7 @@ pub fn find(dir: &Path) -> Result<FoundDrive, OpenError> {
     Ok(FoundDrive { block: inspect(dir)?, lock })
 }
 
-/// The superblock of a directory.
+/// Reads the superblock in a directory.
 pub fn inspect(dir: &Path) -> Result<Superblock, OpenError> {
     let disk = Directory::new(dir);
     let io = |source| OpenError::Io { dir: dir.to_path_buf(), source };
@@ -235,7 +235,7 @@ pub fn inspect(dir: &Path) -> Result<Superblock, OpenError> {
     }
 }
 
-/// Takes the directory for this process; the operating system gives it back when the process ends.
+/// Locks the directory for this process. The operating system releases the lock when the process exits.
 pub fn lock(dir: &Path) -> Result<Arc<File>, OpenError> {
     let io = |source| OpenError::Io { dir: dir.to_path_buf(), source };
     let file = File::options().create(true).truncate(false).write(true).open(dir.join(LOCK)).map_err(io)?;

@@ -38,7 +38,7 @@ use uuid::Uuid;
 /// Rows read at a time to find the newest version of a key: usually the first two are enough.
 const BIRTHS_AT_ONCE: usize = 8;
 
-/// The index over one table.
+/// A drive's index, stored in a [`RowTable`].
 #[derive(Clone)]
 pub struct Index {
     table: Arc<dyn RowTable>,
@@ -52,42 +52,44 @@ impl Index {
         Index { table, recent }
     }
 
-    /// The same index for async threads: its reads fail with [`Error::Uncached`] rather than wait for the disk.
+    /// Returns a view of the index for async threads. Its reads fail with [`Error::Uncached`] instead of blocking on
+    /// the disk.
     pub fn cached(&self) -> Index {
         Index { table: self.table.cached().unwrap_or_else(|| self.table.clone()), recent: self.recent.clone() }
     }
 
-    /// The last lsn that is applied to the rows; 0 for an empty index.
+    /// Returns the last LSN that was applied to the index, or 0 if it is empty.
     pub fn applied(&self) -> Result<Lsn, Error> {
         read_applied(self.table.get(rows::APPLIED)?)
     }
 
-    /// The same of the last checkpoint.
+    /// Returns the last LSN that the latest checkpoint includes.
     pub fn saved(&self) -> Result<Lsn, Error> {
         read_applied(self.table.get_saved(rows::APPLIED)?)
     }
 
-    /// Makes sure that no start has to replay a record up to this one, which is applied. May block.
+    /// Ensures that a checkpoint includes `lsn`, which must already be applied, so that no restart replays it. May
+    /// block.
     pub fn save_through(&self, lsn: Lsn) -> Result<(), Error> {
         if self.saved()? < lsn { self.save() } else { Ok(()) }
     }
 
-    /// Makes a checkpoint. May block.
+    /// Writes a checkpoint. May block.
     pub fn save(&self) -> Result<(), Error> {
         self.table.save()
     }
 
-    /// Begins a checkpoint. `false`: the one before is still being written.
+    /// Starts a checkpoint in the background. Returns `false` if the previous one is still being written.
     pub fn save_soon(&self) -> bool {
         self.table.save_soon()
     }
 
-    /// On return its files stay as they are.
+    /// Closes the index. Its files are not modified after this returns.
     pub fn close(&self) {
         self.table.close();
     }
 
-    /// Everything held of a key.
+    /// Loads the full state of a key.
     pub fn load(&self, bucket: BucketId, key: &str) -> Result<IndexedKey, Error> {
         let prefix = rows::key_prefix(bucket, key);
         match self.table.get(&prefix)? {
@@ -96,7 +98,7 @@ impl Index {
         }
     }
 
-    /// What is held of a key, of a spread one only its newest version, the null version and this one.
+    /// Loads a key. For a key with many versions, it loads only the newest version, the null version and version `id`.
     pub fn load_version(&self, bucket: BucketId, key: &str, id: VersionId) -> Result<IndexedKey, Error> {
         let prefix = rows::key_prefix(bucket, key);
         let Some(head) = self.table.get(&prefix)? else { return Ok(IndexedKey::default()) };
@@ -105,7 +107,7 @@ impl Index {
         Ok(held)
     }
 
-    /// Adds a version to what was read of a spread key.
+    /// Loads version `id` of a partly loaded key into `held`.
     pub fn add_version(&self, bucket: BucketId, key: &str, id: VersionId, held: &mut IndexedKey) -> Result<(), Error> {
         if held.is_spread && !held.read.contains(&id) {
             held.add(self.spread_version(&rows::key_prefix(bucket, key), id)?);
@@ -113,7 +115,7 @@ impl Index {
         Ok(())
     }
 
-    /// Before a change that may end the newest version of a spread key, adds the next one, which is the newest then.
+    /// Loads the second-newest version of a partly loaded key, before a change that may delete the newest.
     pub fn add_next(&self, entry: &LogEntry, held: &mut IndexedKey) -> Result<(), Error> {
         let id = entry.effect.version();
         let keeps_it = matches!(entry.effect, Effect::Put { .. } | Effect::Ack { .. }) && !id.is_null();
@@ -147,7 +149,8 @@ impl Index {
         }
     }
 
-    /// What is held of a key, of a spread one only its newest version, the null version and these.
+    /// Loads a key. For a key with many versions, it loads only the newest version, the null version and those in
+    /// `also`.
     pub fn load_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, Error> {
         let mut held = self.load_version(bucket, key, VersionId::NULL)?;
         for id in also {
@@ -166,7 +169,7 @@ impl Index {
         }
     }
 
-    /// The heads of the keys with `prefix` after `after`, in order, at most `limit`.
+    /// Returns the head entries of up to `limit` keys that begin with `prefix` and sort after `after`.
     pub fn scan(&self, bucket: BucketId, prefix: &str, after: Option<&str>, limit: usize) -> Result<Heads, Error> {
         let start = rows::prefix_of_keys(bucket, prefix);
         let end = rows::after_prefix(&start);
@@ -197,7 +200,7 @@ impl Index {
         }
     }
 
-    /// The last change of one version; `None`: nothing is held of it, or it is changing right now.
+    /// Returns the last change of a version, or `None` if the drive does not have it or it is being modified right now.
     pub fn last_change(&self, bucket: BucketId, key: &str, version: VersionId) -> Result<Option<Logged>, Error> {
         let held = self.load_version(bucket, key, version)?;
         let Some(lsn) = held.feed.get(&version).copied() else { return Ok(None) };
@@ -234,7 +237,7 @@ impl Index {
         Ok(stands.then(|| if acked { record.flagged() } else { record }))
     }
 
-    /// Where the drive's shard of a blob is.
+    /// Returns the location of this drive's shard of a blob.
     pub fn locate(&self, blob: Uuid) -> Result<Option<Locator>, Error> {
         let row = match self.table.get(&rows::shard(blob))? {
             None => self.table.get(&rows::shard_file(blob))?,
@@ -243,9 +246,11 @@ impl Index {
         row.map(|v| rows::read_locator(&v).ok_or_else(|| Error::Damaged(format!("shard {blob}")))).transpose()
     }
 
-    /// Applies a change to `held` and adds the row changes that follow from it, except the locations of its shards.
-    /// Only a change of the state shared by all sites moves the version in the feed; an ack, an abort or a copy of
-    /// known state does not. A version that came late leaves the feed of this drive: others have it there.
+    /// Applies a log entry to `held` and adds the resulting row changes to `out`, except for shard locations.
+    ///
+    /// Only a change of replicated state moves the version to the end of the change feed; an ack, an abort or a copy of
+    /// known state does not. A version that is marked as late is removed from this drive's feed, because other drives
+    /// list it.
     pub fn stage(held: &mut IndexedKey, lsn: Lsn, entry: &LogEntry, out: &mut RowChanges) -> Staged {
         let id = entry.effect.version();
         let was = held.feed.get(&id).copied();
@@ -285,7 +290,7 @@ impl Index {
         Staged { replaced: was.filter(|_| place != was), grown }
     }
 
-    /// Adds the rows with the locations of an entry's shards. `at`: segment and offset of the buffer that `placed`
+    /// Adds the rows that locate an entry's inline shards. `at` is the segment and offset of the buffer that `placed`
     /// refers to.
     pub fn stage_shards(entry: &LogEntry, placed: &ShardPlaces, at: (u64, u64), out: &mut RowChanges) {
         for (blob, offset, len) in &placed.shards {
@@ -300,32 +305,33 @@ impl Index {
         }
     }
 
-    /// Adds the rows with the dead bytes of segments and the counts of buckets, where they changed.
+    /// Adds rows for the segment usage and bucket usage values that have changed.
     pub fn stage_counts(usage: &SegmentUsage, buckets: &BucketCounts, out: &mut RowChanges) {
         let row = |(segment, bytes): (u64, u64)| (rows::dead_bytes(segment), Some(bytes.to_be_bytes().to_vec()));
         out.extend(usage.news().into_iter().map(row));
         out.extend(buckets.news().into_iter().map(|(id, count)| (rows::count(id), count.map(rows::write_count))));
     }
 
-    /// The count of each bucket.
+    /// Returns the number and size of each bucket's versions.
     pub fn counts(&self) -> Result<BTreeMap<BucketId, Count>, Error> {
         let found = self.table.range(b"u", &rows::after_prefix(b"u"), usize::MAX)?;
         let row = |(name, value): &RowValue| rows::count_entry(name, value);
         found.iter().map(|found| row(found).ok_or_else(|| Error::Damaged("a bucket usage entry".into()))).collect()
     }
 
-    /// Whether a record names the blob as a file of its own.
+    /// Whether a record references the blob as a shard file.
     pub fn names_file(&self, blob: Uuid) -> Result<bool, Error> {
         Ok(self.table.get(&rows::shard_file(blob))?.is_some())
     }
 
-    /// Whether some version needs the blob.
+    /// Whether any version references the blob.
     pub fn is_needed(&self, blob: Uuid) -> Result<bool, Error> {
         let owners = rows::owners(blob);
         Ok(!self.table.range(&owners, &rows::after_prefix(&owners), 1)?.is_empty())
     }
 
-    /// The first rows of a blob: where its shard is and, if it is needed, at least one that says so.
+    /// Returns the first index rows of a blob: the location of its shard and, if it is referenced, at least one
+    /// reference.
     pub fn blob_rows(&self, blob: Uuid) -> Result<Vec<BlobRow>, Error> {
         let (first, mut found) = (rows::shard(blob), Vec::new());
         let mut see = |name: &[u8], value: &[u8]| found.push(BlobRow::read(name, value));
@@ -333,7 +339,7 @@ impl Index {
         found.into_iter().collect::<Option<_>>().ok_or_else(|| Error::Damaged(format!("shard {blob}")))
     }
 
-    /// Blobs that a version stopped to need up to `through`, the oldest first, at most `limit`, from `from` on.
+    /// Returns up to `limit` blobs that a version stopped referencing from LSN `from` through `through`, oldest first.
     pub fn dropped(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {
         let found = self.table.range(&rows::dropped_from(from), &rows::dropped_from(through + 1), limit)?;
         let entry = |(name, value): &RowValue| rows::dropped_entry(name, value);
@@ -347,7 +353,7 @@ impl Index {
         found.iter().map(|found| row(found).ok_or_else(|| Error::Damaged("a segment usage entry".into()))).collect()
     }
 
-    /// Everything held of one version. Of a spread key only the rows of that version are read.
+    /// Loads the full state of one version. For a key with many versions, only that version's rows are read.
     pub fn version(&self, bucket: BucketId, key: &str, id: VersionId) -> Result<VersionState, Error> {
         let prefix = rows::key_prefix(bucket, key);
         match self.table.get(&prefix)? {
@@ -370,7 +376,7 @@ impl Index {
         key::read_versions(rest, &self.recent).ok_or_else(|| Error::Damaged("a version entry of a key".into()))
     }
 
-    /// Writes rows and the lsn up to which they are complete, all or nothing.
+    /// Atomically writes a batch of rows together with the last applied LSN.
     pub fn commit(&self, mut rows: RowChanges, applied: Lsn) -> Result<(), Error> {
         rows.push((rows::APPLIED.to_vec(), Some(rows::write_applied(applied))));
         self.table.commit(rows)
@@ -386,12 +392,12 @@ fn read_applied(row: Option<Vec<u8>>) -> Result<Lsn, Error> {
     row.map_or(Ok(0), |v| rows::read_applied(&v).ok_or_else(|| Error::Damaged("the applied LSN entry".into())))
 }
 
-/// What follows from an entry besides rows.
+/// The effects of a log entry other than its index rows.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Staged {
-    /// The entry that it replaces.
+    /// The LSN of the entry that this one supersedes.
     pub replaced: Option<Lsn>,
-    /// What its bucket has more than before.
+    /// The change in the bucket's usage.
     pub grown: Count,
 }
 

@@ -8,18 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::watch;
 
-/// By bucket, the readers that wait.
+/// The change feed readers that are waiting on a drive, by bucket.
 #[derive(Default)]
 pub struct Listeners(Mutex<BTreeMap<BucketId, watch::Sender<Lsn>>>);
 
 impl Listeners {
-    /// Notified from now on whenever the head of the log has moved past a change of this bucket.
+    /// Returns a receiver that is notified whenever a change to the bucket becomes visible in the log.
     pub fn listen(&self, bucket: BucketId) -> watch::Receiver<Lsn> {
         let mut listened = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         listened.entry(bucket).or_insert_with(|| watch::Sender::new(0)).subscribe()
     }
 
-    /// Notifies the readers of these buckets that the head has moved past changes of them.
+    /// Notifies the readers of `buckets` that the log has new changes up to `head`.
     pub fn notify(&self, buckets: &BTreeSet<BucketId>, head: Lsn) {
         let mut listened = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for bucket in buckets {

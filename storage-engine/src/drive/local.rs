@@ -50,7 +50,7 @@ const TAIL_INLINE: Lsn = 32;
 /// Index rows gathered during replay before they are written.
 const REPLAY_ROWS: usize = 4_096;
 
-/// One drive of this process; cheap to clone.
+/// A handle to a drive that this process runs. Cheap to clone.
 #[derive(Clone)]
 pub struct LocalDrive(Arc<OpenDrive>);
 
@@ -73,15 +73,15 @@ struct OpenDrive {
     lock: Option<Arc<File>>,
 }
 
-/// What the drives of one process have in common.
+/// The caches and settings that all drives of a process share.
 #[derive(Clone)]
 pub struct SharedByDrives {
     pub members: Members,
-    /// Records decoded lately: all drives hold the same ones.
+    /// The cache of decoded records. It is shared because all drives store the same records.
     pub recent: Recent,
-    /// Most bytes of a segment of a log.
+    /// The maximum size of a log segment.
     pub segment_bytes: u64,
-    /// Held by a drive that compacts with its last free space.
+    /// A lock that a drive holds while it compacts with its last free space, so that only one does so at a time.
     pub last_space: Arc<tokio::sync::Mutex<()>>,
 }
 impl Default for SharedByDrives {

@@ -19,13 +19,14 @@ use std::sync::Arc;
 use usage::SegmentUsage;
 use uuid::Uuid;
 
-/// Most bytes of a segment: few files on a large drive, and small enough to be copied by a compaction.
+/// The maximum size of a log segment. It keeps the file count low on a large drive, while compaction can still copy a
+/// segment quickly.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
-/// What a log needs to know of its drive.
+/// The drive's settings that the commit log needs.
 #[derive(Clone, Copy, Debug)]
 pub struct LogLayout {
     pub incarnation: Uuid,
-    /// Bytes of a segment.
+    /// The maximum size of a segment.
     pub segment_bytes: u64,
 }
 /// Space is allocated in steps of this size, so that a full disk shows before a batch is written, and a small store
@@ -38,10 +39,10 @@ const PAGE_BYTES: u64 = 4 << 10;
 /// The first step after a large batch. The next large one may come soon, and all its bytes would be written twice.
 const FIRST_STEP: u64 = RESERVE_STEP / 16;
 
-/// Why an append did nothing, or the log ended.
+/// An error from writing to the commit log.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// No space: nothing was written, and the log can still be used.
+    /// There is not enough free space. Nothing was written, and the log remains usable.
     #[error("not enough free space to write the commit log")]
     Full,
     /// A write or sync failed. What is on the disk is unknown until the drive is opened again.
@@ -49,7 +50,7 @@ pub enum Error {
     Io(#[from] io::Error),
 }
 
-/// The end of the log, where batches are added.
+/// The commit log of a drive, open for appending.
 pub struct CommitLog {
     disk: Arc<dyn Disk>,
     layout: LogLayout,
@@ -74,25 +75,25 @@ impl CommitLog {
     pub fn incarnation(&self) -> Uuid {
         self.layout.incarnation
     }
-    /// How much of each segment is dead.
+    /// Returns the tracker of dead bytes per segment.
     pub fn usage(&self) -> &SegmentUsage {
         &self.usage
     }
-    /// The last record that was freed; 0: none was.
+    /// Returns the highest LSN in a segment that compaction has freed, or 0 if there is none.
     pub fn last_freed(&self) -> Lsn {
         self.gaps.last_record()
     }
-    /// The lsn the next record gets.
+    /// Returns the LSN that the next record will get.
     pub fn next(&self) -> Lsn {
         self.next
     }
-    /// The last lsn that survives a power cut.
+    /// Returns the last LSN that has been synced.
     pub fn synced(&self) -> Lsn {
         self.synced
     }
 
-    /// Appends `count` records, encoded from [`next`](Self::next) on, without a sync. Returns the
-    /// segment and the offset of `batch`.
+    /// Appends a batch of `count` records without syncing. Their LSNs must start at [`next`](Self::next). Returns the
+    /// segment and offset of the batch.
     pub fn append(&mut self, batch: &Records, count: u64) -> Result<(u64, u64), Error> {
         let len = batch.size() as u64;
         if self.offset + len > self.layout.segment_bytes && self.offset > SEGMENT_HEADER {
@@ -139,7 +140,7 @@ impl CommitLog {
         Ok(())
     }
 
-    /// Takes out a segment that nothing needs any more. Afterwards its file may be removed.
+    /// Durably marks a fully compacted segment as freed. Its file may then be deleted.
     pub fn free(&mut self, segment: u64) -> Result<(), Error> {
         let Some(records) = self.usage.records(segment).filter(|_| segment != self.segment) else { return Ok(()) };
         self.gaps.free(&*self.disk, self.layout.incarnation, segment, records)?;

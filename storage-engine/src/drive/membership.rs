@@ -6,20 +6,20 @@ use crate::version::Ballot;
 use std::sync::{Arc, Mutex, PoisonError};
 use uuid::Uuid;
 
-/// By slot, the incarnation of a drive and a place in its log.
+/// The incarnation and a log position of each drive, indexed by slot.
 pub type LogPlaces = Vec<(Uuid, Lsn)>;
 
-/// How much of the store a drive holds.
+/// The membership state of a drive: whether it votes, and how far it is in sync with the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// The drive is being filled. It takes writes, but nothing follows from what it lacks, except of attempts above this
-    /// ballot: they began after the drive before it was gone.
+    /// Set while the drive is being rebuilt. It accepts writes, but only votes on attempts above this ballot, which
+    /// began after its predecessor was gone.
     pub joins_above: Option<Ballot>,
-    /// It holds everything that the logs contain up to these places; `None`: nobody has checked.
+    /// The drive has everything in the set's logs up to these positions. `None` if that has not been checked.
     pub whole_through: Option<LogPlaces>,
-    /// It was filled from the other drives.
+    /// Set if the drive was rebuilt from the other drives.
     pub filled: Option<FilledLog>,
-    /// How far it was read again.
+    /// The progress of scrubbing.
     pub scrub: ScrubPlace,
 }
 
@@ -27,37 +27,39 @@ pub struct Membership {
 #[deprecated(note = "renamed to `Membership`")]
 pub type Standing = Membership;
 
-/// How far a drive was read again to find damage.
+/// The progress of a drive's scrub.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrubPlace {
-    /// When the present pass began, in Unix milliseconds; 0: none did.
+    /// The start of the current pass in Unix milliseconds, or 0 if none has started.
     pub begun_millis: u64,
-    /// What its log has up to here was read in this pass.
+    /// The LSN up to which the current pass has verified the log.
     pub reached: Lsn,
-    /// When the last whole pass began; 0: there was none.
+    /// The start of the last complete pass in Unix milliseconds, or 0 if there was none.
     pub whole_millis: u64,
 }
 
-/// The beginning of a log that was copied from other drives.
+/// Describes the initial part of a rebuilt drive's log, which was copied from the other drives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FilledLog {
-    /// Up to here the log repeats what the others have up to `others`.
+    /// Up to this LSN, the log repeats what the other logs contain up to `others`.
     pub head: Lsn,
     pub others: LogPlaces,
 }
 
-/// Which drive is in each slot, and how far its log is synced. All drives of a process share it and write it into their
-/// superblocks. So the next start notices a drive that lost the end of its log, or that was replaced and came back.
+/// The incarnation of the drive in each slot, and how far its log is synced.
+///
+/// All drives of a process share this and save it in their superblocks. The next startup can then detect a drive that
+/// has lost the end of its log, or an old drive that was put back after being replaced.
 #[derive(Clone, Debug, Default)]
 pub struct Members(Arc<Mutex<LogPlaces>>);
 
 impl Members {
-    /// What earlier superblocks say.
+    /// Creates the list from the positions saved in the superblocks.
     pub fn new(known: LogPlaces) -> Self {
         Members(Arc::new(Mutex::new(known)))
     }
 
-    /// The drive in this slot has synced its log up to `head`.
+    /// Records that the drive in `slot` has synced its log up to `head`.
     pub fn set(&self, slot: usize, incarnation: Uuid, head: Lsn) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if known.len() <= slot {
@@ -66,12 +68,12 @@ impl Members {
         known[slot] = (incarnation, head);
     }
 
-    /// What is known now.
+    /// Returns the current incarnation and synced position of each slot.
     pub fn read(&self) -> LogPlaces {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// How far the log of this drive was synced; `None`: another drive is known in its slot.
+    /// Returns how far this drive's log was synced, or `None` if a different incarnation is known in its slot.
     pub fn synced(&self, slot: usize, incarnation: Uuid) -> Option<Lsn> {
         match self.read().get(slot) {
             Some((known, lsn)) if *known == incarnation => Some(*lsn),

@@ -35,7 +35,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// A drive without files.
+/// A drive on an in-memory disk, with fault injection for tests.
 pub struct MemoryDrive {
     drive: LocalDrive,
     disk: Arc<MemoryDisk>,
@@ -46,7 +46,7 @@ pub struct MemoryDrive {
 }
 
 impl MemoryDrive {
-    /// A new drive at this slot.
+    /// Creates a new, empty drive for `slot`.
     pub fn new(slot: usize) -> Self {
         let disk = MemoryDisk::default();
         MemoryDrive::format(&disk, slot);
@@ -58,24 +58,24 @@ impl MemoryDrive {
         let mut block = Superblock::new(Uuid::nil(), entropy::id(), entropy::id(), slot, 8, 4);
         block.store(disk).expect("a new disk takes writes");
     }
-    /// Opens a formatted disk; the index is rebuilt from the log.
+    /// Opens a formatted disk and rebuilds its index from the log.
     ///
     /// # Errors
-    /// As for a real drive.
+    /// The same errors as opening a real drive.
     pub fn open(disk: MemoryDisk) -> Result<Self, OpenError> {
         MemoryDrive::open_with(disk, SharedByDrives::default())
     }
-    /// The same with other settings.
+    /// Like [`open`](Self::open), but with the given shared settings.
     ///
     /// # Errors
-    /// As for a real drive.
+    /// The same errors as opening a real drive.
     pub fn open_with(disk: MemoryDisk, shared: SharedByDrives) -> Result<Self, OpenError> {
         MemoryDrive::open_on(disk, shared, SimulatedTable::InMemory)
     }
-    /// The same with its index in this place.
+    /// Like [`open_with`](Self::open_with), but with the index stored as `table` selects.
     ///
     /// # Errors
-    /// As for a real drive.
+    /// The same errors as opening a real drive.
     pub fn open_on(disk: MemoryDisk, shared: SharedByDrives, table: SimulatedTable) -> Result<Self, OpenError> {
         let dir = Path::new("memory");
         let damaged = |why: String| OpenError::Damaged { dir: dir.into(), why };
@@ -93,7 +93,7 @@ impl MemoryDrive {
             held_head: Mutex::default(),
         })
     }
-    /// Cuts the power: this drive stays offline, and the returned one has what was synced.
+    /// Simulates a power loss. This drive goes offline, and the returned drive has only the synced data.
     pub fn crash(&self) -> MemoryDrive {
         self.drive.fail("power cut");
         MemoryDrive::open(self.disk.power_cut(Loss::All)).expect("a drive recovers from a power cut")
@@ -102,16 +102,16 @@ impl MemoryDrive {
     pub fn set_offline(&self, offline: bool) {
         self.offline.store(offline, Ordering::Release);
     }
-    /// While `true` no request reaches the committer; shards can still be written and read.
+    /// While `true`, no request reaches the committer, but shards can still be written and read.
     pub fn set_mute(&self, mute: bool) {
         self.mute.store(mute, Ordering::Release);
     }
-    /// While `true` the head stays where it is, although new records can be read already.
+    /// While `true`, the published head of the log does not advance, although new records are already readable.
     pub fn hold_head(&self, held: bool) {
         let now = || watch::Sender::new(*self.drive.head().borrow());
         *self.held_head.lock().unwrap_or_else(PoisonError::into_inner) = held.then(now);
     }
-    /// Flips a bit in the middle of the drive's shard of a blob. `false`: it holds none.
+    /// Flips a bit in the middle of this drive's shard of a blob. Returns `false` if there is no such shard.
     pub fn corrupt_shard(&self, blob: Uuid) -> bool {
         match self.drive.index().locate(blob).expect("an in-memory index is readable") {
             None => false,
@@ -127,19 +127,20 @@ impl MemoryDrive {
             }
         }
     }
-    /// The files of the drive, to cause faults.
+    /// Returns the drive's disk, for injecting faults.
     pub fn disk(&self) -> &MemoryDisk {
         &self.disk
     }
-    /// The compaction of this segment, to be taken step by step; `None`: there is no such segment, or it is the newest.
+    /// Starts a compaction of `segment` that the test runs step by step. Returns `None` if the segment does not exist
+    /// or is the active one.
     pub fn compaction(&self, segment: u64) -> Option<Compaction> {
         Compaction::of(&self.drive, segment)
     }
-    /// Saves the index as it is.
+    /// Writes a checkpoint of the index.
     pub fn checkpoint(&self) {
         self.drive.index().save().expect("an in-memory index is writable");
     }
-    /// The last record that its checkpoint has.
+    /// Returns the last LSN that the index checkpoint includes.
     pub fn saved(&self) -> Lsn {
         self.drive.index().saved().expect("an in-memory index is readable")
     }

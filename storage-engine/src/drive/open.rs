@@ -18,62 +18,63 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Most drives in a set.
+/// The maximum number of drives in a store.
 pub const DRIVES_MAX: usize = 16;
 
-/// Why a drive was not opened. Each text says what to do. If the whole store is refused for it, nothing was changed.
+/// Why a drive could not be opened. Each message says what to do. If the error prevents the store from starting, no
+/// drive has been modified.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The number of drives or parity shards makes no store.
+    /// The number of drives or parity shards is invalid.
     #[error("invalid drive layout: {0}")]
     Layout(String),
-    /// The directory is empty, but other drives of the store are there.
+    /// The directory is empty, but other drives of the store exist.
     #[error("{} is empty; a new drive will be created there and rebuilt from the other drives", .dir.display())]
     Empty { dir: PathBuf },
-    /// All directories are empty, and there was a store.
+    /// All directories are empty, although this site had a store before.
     #[error(
         "all drives are empty (the first is {}), but this site had a store before; mount its disks. To start \
          with an empty store instead, run once with --new-store; the peers then resync the data that they hold", .dir.display()
     )]
     Vanished { dir: PathBuf },
-    /// There is no such directory, but other drives of the store are there.
+    /// The directory does not exist, but other drives of the store do.
     #[error("{} does not exist; mount its disk there, or create an empty directory to have the drive rebuilt", .dir.display())]
     Missing { dir: PathBuf },
-    /// A disk belongs there, but none is mounted.
+    /// A disk is expected at this directory, but none is mounted.
     #[error("no disk is mounted for {}, but {why}; mount the old disk or a new one", .dir.display())]
     Unmounted { dir: PathBuf, why: String },
-    /// Another drive was put in its place and has taken writes since.
+    /// The drive is outdated: another drive has replaced it and accepted writes since.
     #[error("the drive in {} is outdated because another drive has replaced it; it will be rebuilt", .dir.display())]
     Replaced { dir: PathBuf },
-    /// A directory holds files that are not those of a drive.
+    /// The directory contains files that do not belong to a drive.
     #[error("{} is not empty and is not an isthmus drive; specify the drive's directory or an empty directory", .dir.display())]
     NotEmpty { dir: PathBuf },
     /// A drive belongs to another store.
     #[error("{} belongs to store {found}, but the other drives belong to store {expected}; configure drives of one \
          store only", .dir.display())]
     OtherStore { dir: PathBuf, found: Uuid, expected: Uuid },
-    /// The directories are in another order than the drives.
+    /// The directories are configured in a different order than when the drives were formatted.
     #[error("{} is drive {found} of its store but is configured as drive {given}; list the directories in their \
          original order", .dir.display())]
     WrongSlot { dir: PathBuf, found: usize, given: usize },
-    /// The store was made with another layout.
+    /// The store was formatted with a different number of drives or parity shards.
     #[error("{} was formatted for {drives} drives with parity {parity}, not {wanted}; the layout cannot be changed, \
          so restore the original settings", .dir.display())]
     OtherLayout { dir: PathBuf, drives: usize, parity: usize, wanted: String },
-    /// A drive was formatted by a later version.
+    /// The drive was formatted by a newer release.
     #[error("{} has format version {found}, but this release supports only versions up to {NEWEST_VERSION}; use a \
          newer release", .dir.display())]
     UnknownFormat { dir: PathBuf, found: u32 },
     /// Another process uses the drive.
     #[error("{} is in use by another process; stop that process first", .dir.display())]
     Busy { dir: PathBuf },
-    /// The drive was given up while the store ran.
+    /// The drive was found to be damaged while the store was running.
     #[error("the drive is damaged: {0}")]
     Lost(String),
     /// Neither copy of the superblock can be read.
     #[error("both superblocks of {} are damaged: {why}; the drive will be rebuilt from the other drives", .dir.display())]
     Damaged { dir: PathBuf, why: String },
-    /// The log cannot be replayed, or lacks something that had been synced.
+    /// The commit log cannot be replayed, or has lost synced records.
     #[error("the commit log of {} is damaged; the drive will be rebuilt from the other drives", .dir.display())]
     Log { dir: PathBuf, source: recover::Error },
     /// The index cannot be built.
@@ -90,7 +91,7 @@ impl OpenError {
         matches!(self, OpenError::OtherStore { .. } | OpenError::WrongSlot { .. } | OpenError::OtherLayout { .. })
     }
 
-    /// Whether a new drive may be made there: nothing is lost by it that the store still needs.
+    /// Whether a new drive may be formatted in this directory without losing anything that the store needs.
     pub fn can_be_filled(&self) -> bool {
         use OpenError::{Damaged, Empty, Log, Replaced};
         match self {
@@ -100,7 +101,7 @@ impl OpenError {
         }
     }
 
-    /// The whole reason in one line, for people who look at the drive.
+    /// Returns the error and all its causes on one line, for status reports.
     pub fn reason(&self) -> String {
         let (mut text, mut cause) = (self.to_string(), self.source());
         while let Some(error) = cause {
@@ -123,12 +124,12 @@ impl OpenError {
 
 /// The drives of a store.
 pub struct OpenedStore {
-    /// By slot. Where no drive is whole, the slot is empty.
+    /// The drive slots in order. A slot without an intact drive is empty.
     pub slots: Vec<Arc<DriveSlot>>,
     pub parity: usize,
 }
 
-/// Opens the drives of a store as [`open_slots`] does, for users who do not replace them.
+/// Opens the drives of a store like [`open_slots`], for callers that never replace drives at run time.
 ///
 /// # Errors
 /// As [`open_slots`].
@@ -137,12 +138,12 @@ pub fn open_store(dirs: &[PathBuf], asked: Option<u8>) -> Result<(Vec<Arc<dyn Dr
     Ok((slots.into_iter().map(|slot| slot as Arc<dyn Drive>).collect(), parity))
 }
 
-/// Opens the drives of a store, or makes a new store of empty directories. `asked`: the parity that is configured.
-/// `had_store`: a new store is not meant.
+/// Opens the drives of a store, or formats a new store if all directories are empty. `asked` is the configured parity.
+/// If `had_store` is set, empty directories are an error.
 ///
 /// # Errors
-/// [`OpenError`]: no drive is whole, another process uses one, or the configuration fits at most half of those that are
-/// whole. What to do is in its text.
+/// [`OpenError`] if no drive is intact, another process uses a drive, or the configuration matches at most half of the
+/// intact drives.
 pub fn open_slots(dirs: &[PathBuf], asked: Option<u8>, had_store: bool) -> Result<OpenedStore, OpenError> {
     let wanted = parity(dirs.len(), asked)?;
     let mut found: Vec<_> = dirs.iter().map(|dir| find(dir)).collect();
@@ -282,7 +283,7 @@ fn make_store(dirs: &[PathBuf], parity: u8) -> Result<OpenedStore, OpenError> {
     Ok(OpenedStore { slots, parity: parity.into() })
 }
 
-/// The parity of a set of `drives`: what was asked for, or the default by their number.
+/// Returns the parity for a store with `drives` drives: the configured value, or the default for that number.
 ///
 /// # Errors
 /// [`OpenError::Layout`] when no such store can exist.

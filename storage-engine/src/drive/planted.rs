@@ -1,28 +1,28 @@
 //! Deliberately injected bugs, which prove that the drive simulation (`tests/simulator.rs`) can detect such bugs. They
 //! are only compiled with debug assertions, and stay disabled until a test enables one for its own thread.
 
-/// One planted bug, named after what goes wrong.
+/// A bug that tests can inject, named after its effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// A new drive votes before it is filled.
+    /// A new drive votes before it has been rebuilt.
     BlankVotes,
     /// A drive that lost the end of its log, or was replaced meanwhile, votes as if nothing had happened.
     StaleVotes,
-    /// Records are copied to a new drive, their shards are not, and nobody notes that.
+    /// A rebuild copies records without their shards, and does not mark the shards as missing.
     ShardsForgotten,
-    /// What is deleted for good is not copied to a new drive.
+    /// A rebuild does not copy tombstones.
     PurgesForgotten,
-    /// A drive that votes never gets what it missed.
+    /// A voting drive never receives the writes that it missed.
     MissedForGood,
-    /// A drive that lacks a version, or a flag, is not noted when something joins the version.
+    /// A drive that lacks a version or a flag is not scheduled for healing when a change is merged into that version.
     HalfJoined,
-    /// A segment of the log is freed, and what it still held is not logged again.
+    /// Compaction frees a log segment without rewriting its live records.
     NothingRestated,
-    /// The same, but only small shards are forgotten.
+    /// Compaction rewrites a segment's live records, but not their inline shards.
     ShardsNotMoved,
-    /// A segment of the log is freed that says that a version was forgotten, while earlier ones still have the version.
+    /// Compaction drops the entry that garbage-collected a version, while older segments still contain the version.
     ForgottenReturns,
-    /// A segment of the log is freed that is newer than the last checkpoint of the index, and a start does not notice.
+    /// Compaction frees a segment that is newer than the last index checkpoint, and recovery does not notice.
     NoCheckpoint,
 }
 
@@ -33,7 +33,7 @@ mod switch {
 
     thread_local! { static PLANTED: Cell<Option<Planted>> = const { Cell::new(None) }; }
 
-    /// Switches a planted bug on for this thread, or all off with `None`.
+    /// Enables an injected bug for the current thread. `None` disables it.
     pub fn plant(bug: Option<Planted>) {
         PLANTED.set(bug);
     }

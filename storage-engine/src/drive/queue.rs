@@ -8,17 +8,17 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel}
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The committer has ended.
+/// The error for sending to a committer that has stopped.
 pub struct Ended;
 
-/// Where messages are put in.
+/// The sending side of a committer's message queue.
 pub struct Queue {
     /// `None` while it is dropped.
     messages: Option<Sender<CommitMessage>>,
     bell: Arc<Bell>,
 }
 
-/// Where the committer takes them out.
+/// The receiving side of a committer's message queue.
 pub struct Inbox {
     messages: Receiver<CommitMessage>,
     bell: Arc<Bell>,
@@ -40,7 +40,7 @@ pub fn queue() -> (Queue, Inbox) {
 }
 
 impl Queue {
-    /// Adds a message. To be called within the async runtime.
+    /// Queues a message. Must be called within the async runtime.
     pub fn send(&self, message: CommitMessage) -> Result<(), Ended> {
         self.messages.as_ref().ok_or(Ended)?.send(message).map_err(|_| Ended)?;
         if std::mem::take(&mut *self.bell.lock()) {
@@ -65,12 +65,12 @@ impl Drop for Queue {
 }
 
 impl Inbox {
-    /// The next message, if one waits.
+    /// Returns the next message without blocking, if there is one.
     pub fn next(&self) -> Option<CommitMessage> {
         self.messages.try_recv().ok()
     }
 
-    /// The next message; waits for one at most so long.
+    /// Waits for the next message, up to the given timeout.
     pub fn wait(&self, patience: Duration) -> Result<CommitMessage, RecvTimeoutError> {
         let mut message = Err(TryRecvError::Empty);
         let is_empty = |needs_ringing: &mut bool| {

@@ -12,17 +12,17 @@ use crate::record::{BucketId, Record};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-/// What the committer is asked to do.
+/// A step of space reclamation, sent to the committer.
 pub enum ReclaimMessage {
-    /// Forget the shards of these blobs, unless a version needs them. Answers with the files that can be removed.
+    /// Drop the shards of these blobs unless a version references them. The reply lists the files to delete.
     Forget(Vec<DroppedBlob>, oneshot::Sender<Result<Vec<String>, Error>>),
-    /// The version of this record no longer needs its blobs.
+    /// Drop this record's references to its blobs.
     Release(Box<Record>, oneshot::Sender<Result<(), Error>>),
-    /// Log these versions again, which have entries in this segment.
+    /// Rewrite these versions, which have entries in this segment, at the end of the log.
     Restate(u64, Vec<RestatedVersion>, oneshot::Sender<Result<(), Error>>),
-    /// Take this segment out of the log; then its file can be removed.
+    /// Mark this segment as freed, so that its file can be deleted.
     Free(u64, oneshot::Sender<Result<(), Error>>),
-    /// A step of rule 29.
+    /// Run a step of tombstone garbage collection (commit protocol rule 29).
     Floor(FloorMessage),
 }
 

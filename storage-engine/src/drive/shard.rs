@@ -13,12 +13,12 @@ use std::sync::Arc;
 use uuid::Uuid;
 use write::ShardWriter;
 
-/// File name of a shard: 256 folders keep each of them small.
+/// Returns the path of a shard file. Shards are spread over 256 directories to keep each small.
 pub fn shard_name(blob: Uuid) -> String {
     format!("data/{:02x}/{blob}.shard", blob.as_bytes()[15])
 }
 
-/// The files of one drive, for shards; cheap to clone.
+/// Access to the shard files of one drive. Cheap to clone.
 #[derive(Clone)]
 pub struct ShardFiles {
     pub disk: Arc<dyn Disk>,
@@ -26,12 +26,12 @@ pub struct ShardFiles {
 }
 
 impl ShardFiles {
-    /// Begins a shard file, once an earlier writer of it has ended.
+    /// Creates a shard file, after waiting for any earlier writer of the same file to finish.
     pub async fn create(&self, blob: Uuid) -> Box<dyn ShardSink> {
         Box::new(ShardWriter::new(self.clone(), blob).await)
     }
 
-    /// Waits until nobody writes the file of this shard.
+    /// Waits until the shard's file has no active writer.
     pub async fn until_unwritten(&self, blob: Uuid) {
         drop(self.state.new_shards.subscribe().wait_for(|blobs| !blobs.contains(&blob)).await);
     }
@@ -57,7 +57,7 @@ impl ShardFiles {
         }
     }
 
-    /// Writes damaged bytes of a file again.
+    /// Overwrites damaged bytes in a file with the correct ones.
     pub fn mend(&self, name: &str, at: u64, bytes: &[u8]) -> Result<(), Error> {
         let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
         let written = self.disk.write_at(name, at, bytes).and_then(|()| self.disk.sync(name));

@@ -17,57 +17,57 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// How a new drive joins a store that exists.
+/// The parameters with which a new drive joins an existing store.
 #[derive(Clone, Copy, Debug)]
 pub struct JoinPlan {
     pub incarnation: Uuid,
-    /// The epoch in which it is there; drives refuse operations that began earlier.
+    /// The epoch in which the drive joins. Drives refuse operations that began in earlier epochs.
     pub epoch: u64,
-    /// Above every ballot of an earlier epoch.
+    /// The join floor, which is higher than every ballot of an earlier epoch.
     pub floor: Ballot,
-    /// No drive in this slot can have taken an attempt above this ballot.
+    /// No earlier drive in this slot can have accepted an attempt above this ballot.
     pub vacant_above: Ballot,
 }
 
-/// Where the drive of a slot comes from: a folder or, in tests, memory. Its functions may block.
+/// The storage behind a drive slot: a directory or, in tests, memory. Its methods may block.
 pub trait DriveSource: Send + Sync + 'static {
-    /// Opens the drive that is there.
+    /// Opens the existing drive.
     ///
     /// # Errors
-    /// [`OpenError::can_be_filled`] says whether a new drive may take its place.
+    /// [`OpenError::can_be_filled`] tells whether a new drive may replace it.
     fn open(&self) -> Result<Arc<dyn Drive>, OpenError>;
     /// Whether the drive with this incarnation is still there.
     fn holds(&self, incarnation: Option<Uuid>) -> bool;
-    /// Whether a new drive could be made.
+    /// Checks that a new drive could be formatted here.
     ///
     /// # Errors
-    /// There is something that must not be touched.
+    /// Fails if the location contains data that must not be modified.
     fn check_vacancy(&self) -> Result<(), OpenError>;
-    /// Makes a new drive that is to be filled. What is left of an earlier one is set aside.
+    /// Formats a new drive, which must then be rebuilt. The files of an earlier drive are moved aside.
     ///
     /// # Errors
     /// As [`check_vacancy`](DriveSource::check_vacancy), or the disk fails.
     fn make(&self, plan: JoinPlan) -> Result<Arc<dyn Drive>, OpenError>;
-    /// The new drive is whole: deletes what was set aside.
+    /// Deletes the files that were moved aside. Called once the new drive has been rebuilt.
     fn clean(&self) {}
-    /// From now on the other drives expect this incarnation here.
+    /// Records that the other drives should now expect this incarnation in the slot.
     fn announce(&self, incarnation: Uuid);
 }
 
-/// What is being done for a drive that is not known to be whole.
+/// The stage of healing for a drive that is not known to be in sync.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HealingStage {
-    /// It is compared with the others, because it may lack something.
+    /// The drive is being compared with the others, because it may have missed writes.
     #[default]
     Compared,
-    /// It gets what it missed. Its answers count.
+    /// The drive is receiving the writes that it missed. It still votes.
     CatchingUp,
-    /// It is new and gets everything. Its answers do not count yet.
+    /// The drive is new and is being rebuilt. It does not vote yet.
     Filled,
 }
 
 impl HealingStage {
-    /// As people read it, and as it is sent.
+    /// Returns the stage's name, as used in reports and in the private API.
     pub fn name(self) -> &'static str {
         match self {
             HealingStage::Compared => "compared",
@@ -81,7 +81,7 @@ impl HealingStage {
     }
 }
 
-/// How far a drive is with getting what it lacks.
+/// The progress of a drive's rebuild or catch-up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Healing {
     pub stage: HealingStage,
@@ -90,7 +90,7 @@ pub struct Healing {
 }
 
 impl Healing {
-    /// The beginning of a stage.
+    /// Returns the progress at the start of `stage`.
     pub fn begun(stage: HealingStage) -> Self {
         Healing { stage, ..Healing::default() }
     }
@@ -103,18 +103,18 @@ impl std::fmt::Display for Healing {
     }
 }
 
-/// What is in a slot.
+/// The current content of a drive slot.
 #[derive(Clone)]
 pub enum Occupant {
-    /// No drive that can be used, and why.
+    /// The slot has no usable drive, for the given reason.
     Nobody { why: String },
-    /// A drive that is being filled: it takes writes, but nothing follows from what it lacks.
+    /// A drive that is being rebuilt. It accepts writes, but does not vote.
     Joining { drive: Arc<dyn Drive>, healing: Healing },
-    /// A drive whose answers count. `healing`: it may lack something.
+    /// A drive that counts towards quorum. `healing` is set if it may have missed writes.
     Voting { drive: Arc<dyn Drive>, healing: Option<Healing> },
 }
 
-/// One place in the set.
+/// A fixed position in the drive set, whose drive can be replaced at run time.
 pub struct DriveSlot {
     slot: usize,
     source: Arc<dyn DriveSource>,
@@ -126,13 +126,13 @@ pub struct DriveSlot {
 }
 
 impl DriveSlot {
-    /// The slot with what `source` gave at first.
+    /// Creates a slot from the result of opening `source`.
     pub fn new(slot: usize, source: Arc<dyn DriveSource>, opened: Result<Arc<dyn Drive>, OpenError>) -> DriveSlot {
         let (occupant, missed) = (RwLock::new(Occupant::of(opened)), AtomicU64::new(0));
         DriveSlot { slot, source, occupant, missed, idle: watch::Sender::new(0) }
     }
 
-    /// Where its drives come from.
+    /// Returns the storage behind this slot.
     pub fn source(&self) -> &Arc<dyn DriveSource> {
         &self.source
     }
@@ -141,17 +141,17 @@ impl DriveSlot {
         self.occupant.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is in it now.
+    /// Returns the slot's current content.
     pub fn occupant(&self) -> Occupant {
         self.read().clone()
     }
 
-    /// Replaces what is in it. Requests that are under way end with the former drive.
+    /// Replaces the slot's content. In-flight requests finish on the previous drive.
     pub fn occupy(&self, occupant: Occupant) {
         *self.occupant.write().unwrap_or_else(PoisonError::into_inner) = occupant;
     }
 
-    /// Its drive, if that votes and may lack something.
+    /// Returns the slot's drive if it votes but may have missed writes.
     pub fn lagging(&self) -> Option<Arc<dyn Drive>> {
         match &*self.read() {
             Occupant::Voting { drive, healing: Some(_) } => Some(drive.clone()),
@@ -159,12 +159,12 @@ impl DriveSlot {
         }
     }
 
-    /// How many writes its drives have missed, or may have.
+    /// Returns the number of writes that drives in this slot have missed, or may have missed.
     pub fn missed(&self) -> u64 {
         self.missed.load(Ordering::Acquire)
     }
 
-    /// Shows how far its drive is, unless there is another one by now.
+    /// Updates the healing progress of drive `of`, unless it has been replaced since.
     pub fn show(&self, of: &Arc<dyn Drive>, permille: u32, seconds_left: Option<u64>) {
         match &mut *self.occupant.write().unwrap_or_else(PoisonError::into_inner) {
             Occupant::Voting { drive, healing: Some(healing) } | Occupant::Joining { drive, healing }
@@ -176,7 +176,8 @@ impl DriveSlot {
         }
     }
 
-    /// Its drive has everything, if it is still this one and has missed no more writes than these.
+    /// Marks drive `of` as in sync, unless it has been replaced or the slot's count of missed writes has grown beyond
+    /// `missed`.
     pub fn set_whole(&self, of: &Arc<dyn Drive>, missed: u64) {
         if let Occupant::Voting { drive, healing } = &mut *self.occupant.write().unwrap_or_else(PoisonError::into_inner)
             && Arc::ptr_eq(drive, of)
@@ -209,7 +210,7 @@ impl DriveSlot {
 }
 
 impl Occupant {
-    /// What is in a slot after its source was opened.
+    /// Converts the result of opening a drive into the content of its slot.
     pub fn of(opened: Result<Arc<dyn Drive>, OpenError>) -> Occupant {
         match opened {
             Ok(drive) if drive.standing().joins_above.is_some() && !planted::has(Planted::BlankVotes) => {

@@ -6,7 +6,7 @@ const MIB: u64 = 1 << 20;
 /// The least and the most space that objects cannot use.
 const RESERVE: (u64, u64) = (64 * MIB, 512 * MIB);
 
-/// The bytes of the file system that holds a drive.
+/// The free and total bytes of a drive's file system.
 #[derive(Clone, Copy, Debug)]
 pub struct Space {
     free: u64,
@@ -30,43 +30,45 @@ impl Space {
         self.free.saturating_sub(self.reserve()) as f64 / self.total.max(1) as f64
     }
 
-    /// Whether objects are refused.
+    /// Whether the drive is too full to accept new objects.
     pub fn is_full(self) -> bool {
         self.free < self.reserve()
     }
 
-    /// Whether a little more would make it full: a copy by compaction, or the writes under way.
+    /// Whether in-flight writes or a compaction could make the drive full.
     pub fn is_nearly_full(self) -> bool {
         self.free < self.reserve() + self.reserve() / 4
     }
 
-    /// The size of new segments of the log. Compaction copies a segment before it frees it, so a small disk gets small ones.
+    /// Returns the size for new log segments. Compaction copies a segment before freeing it, so small disks get small
+    /// segments.
     pub fn segment_bytes(self) -> u64 {
         (self.total / 1_024 / MIB * MIB).clamp(4 * MIB, SEGMENT_BYTES)
     }
 
-    /// Whether freeing space is more urgent than sparing clients.
+    /// Whether free space is so low that reclaiming it takes priority over client requests.
     pub fn is_short(self) -> bool {
         self.room() < 0.15
     }
 
-    /// How many times as long as it has worked compaction pauses, in a segment of which this part is dead.
+    /// Returns how long compaction pauses, as a multiple of its working time, for a segment whose `dead` fraction is
+    /// dead.
     ///
-    /// The pause shrinks with the room, so under steady overwrites compaction settles at the pace that they need, without
-    /// bursts. It does so with little room left: the less of the disk is free, the more of each segment is dead, and the
-    /// fewer live bytes are copied for one that is freed.
+    /// The pause shrinks with the free space, so under steady overwrites compaction settles at the required pace
+    /// without bursts. It deliberately settles at little free space: the fuller the disk, the more of each segment is
+    /// dead, and the fewer live bytes are copied per byte freed.
     pub fn pause_factor(self, dead: f64) -> f64 {
         let most = if dead >= 0.5 { 3.0 } else { 15.0 };
         (400.0 * (self.room() - 0.01)).clamp(0.0, most)
     }
 
-    /// Whether compaction can copy so many bytes before it frees any.
+    /// Whether there is enough free space for compaction to copy `bytes` before it frees anything.
     pub fn fits_copies(self, bytes: u64) -> bool {
         self.free >= self.reserve() / 2 + bytes
     }
 
-    /// The part of a segment that must be dead before it is compacted. It falls as the disk fills: overwrites that are
-    /// spread over all segments would otherwise fill the disk before one segment is worth it.
+    /// Returns the fraction of a segment that must be dead before it is compacted. It decreases as the disk fills,
+    /// because evenly spread overwrites could otherwise fill the disk before any segment qualifies.
     pub fn least_dead(self) -> f64 {
         (2.0 * self.room()).clamp(0.05, 0.5)
     }

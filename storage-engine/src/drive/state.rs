@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::{Semaphore, watch};
 use uuid::Uuid;
 
-/// Why a drive that was closed is offline: the one reason that is no fault.
+/// The offline reason of a drive that was closed normally. Every other reason indicates a failure.
 pub const CLOSED: &str = "closed";
 
 /// Most threads that read for one drive at a time. Each takes about half a MiB, and a drive that hangs must not get all of them.
@@ -29,15 +29,15 @@ pub struct DriveState {
     pub listeners: Listeners,
     /// Blobs whose shard file is being written.
     pub new_shards: watch::Sender<BTreeSet<Uuid>>,
-    /// One permit for each thread that may wait for the drive, besides those that write its log and its shard files.
+    /// Limits the threads that block on this drive, other than those writing its log and shard files.
     pub threads: Arc<Semaphore>,
     /// Bits of the persisted ceiling.
     ceiling: AtomicU64,
     /// Bits of the floor of what may be forgotten.
     gc_floor: AtomicU64,
-    /// Seconds of each sync of the log.
+    /// The histogram of log sync durations, in seconds.
     pub fsync_seconds: Histogram,
-    /// Records that shared a sync.
+    /// The histogram of the number of records per group commit.
     pub group_records: Histogram,
 }
 
@@ -59,13 +59,15 @@ impl DriveState {
         }
     }
 
-    /// Why the drive takes no requests; `None`: it is online.
+    /// Returns why the drive is offline, or `None` if it is online.
     pub fn offline(&self) -> Option<&String> {
         self.offline.get()
     }
 
+    /// Checks that the drive is online.
+    ///
     /// # Errors
-    /// [`Error::Offline`] where the drive takes no requests.
+    /// [`Error::Offline`] if it is not.
     pub fn check_online(&self) -> Result<(), Error> {
         match self.offline() {
             Some(why) => Err(Error::Offline { slot: self.slot, why: why.clone() }),
@@ -83,29 +85,30 @@ impl DriveState {
         Error::Offline { slot: self.slot, why }
     }
 
-    /// Takes the drive offline because its folder no longer holds it. Whatever is there then may be opened.
+    /// Takes the drive offline because its directory was emptied, replaced or unmounted. The directory may then be
+    /// opened again.
     pub fn lose_folder(&self, why: &str) -> Error {
         self.folder_lost.store(true, Ordering::Release);
         self.go_offline(why)
     }
-    /// Whether that is why it is offline.
+    /// Whether the drive is offline because its directory was emptied, replaced or unmounted.
     pub fn has_lost_folder(&self) -> bool {
         self.folder_lost.load(Ordering::Acquire)
     }
 
-    /// The highest clock reading the drive has promised durably.
+    /// Returns the highest ballot that the drive has durably promised.
     pub fn ceiling(&self) -> Hlc {
         Hlc::from_bits(self.ceiling.load(Ordering::Acquire))
     }
-    /// Deleted versions at or below this ballot may be forgotten here.
+    /// Returns the GC floor. Tombstones at or below this ballot may be dropped from this drive.
     pub fn gc_floor(&self) -> Hlc {
         Hlc::from_bits(self.gc_floor.load(Ordering::Acquire))
     }
-    /// Publishes a floor that is durable.
+    /// Publishes a GC floor that has been made durable.
     pub fn set_gc_floor(&self, floor: Hlc) {
         self.gc_floor.store(floor.bits(), Ordering::Release);
     }
-    /// Publishes a ceiling that is durable, or the exact one of a drive that takes nothing more.
+    /// Publishes a ballot ceiling that has been made durable, or the exact ceiling of a drive that has stopped.
     pub fn set_ceiling(&self, ceiling: Hlc) {
         self.ceiling.store(ceiling.bits(), Ordering::Release);
     }

@@ -25,56 +25,57 @@ const ENCRYPTED_VERSION: u32 = 4;
 const STAND_IN_VERSION: u32 = 5;
 /// The format of a drive with records in their short form, which earlier programs cannot read.
 const SHORT_VERSION: u32 = 6;
-/// The latest format that this program reads.
+/// The newest drive format that this release can read.
 pub const NEWEST_VERSION: u32 = SHORT_VERSION;
 const MAGIC: [u8; 8] = *b"ISTHMSUP";
 /// Bytes of a superblock: one page, so that it is torn at few places.
 const BLOCK: usize = 4096;
 const NAMES: [&str; 2] = ["superblock.a", "superblock.b"];
 
-/// The identity and the promises of a drive.
+/// A drive's superblock: its identity, membership state and ballot ceiling.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Superblock {
-    /// The store it belongs to.
+    /// The ID of the store that the drive belongs to.
     pub store: Uuid,
-    /// The drive.
+    /// The ID of the drive.
     pub drive: Uuid,
-    /// Changes when the drive starts again without content.
+    /// A random ID that changes whenever the drive is formatted.
     pub incarnation: Uuid,
-    /// Index in its set, 0-based.
+    /// The drive's zero-based index in the drive set.
     pub slot: u8,
-    /// Drives in the set.
+    /// The number of drives in the set.
     pub drives: u8,
-    /// Parity shards.
+    /// The number of parity shards.
     pub parity: u8,
-    /// Highest epoch it adopted.
+    /// The highest epoch that the drive has adopted.
     pub epoch: u64,
-    /// No promise, fence or record is above it.
+    /// An upper bound on the ballots of all promises and records on this drive.
     pub ceiling: Hlc,
-    /// Rises with each write; of two intact copies the greater counts.
+    /// Increases with each write. Of two intact copies, the one with the higher generation is current.
     pub generation: u64,
-    /// The log reached at least this far when the block was written. A log that ends earlier has lost something.
+    /// The log was synced at least up to this LSN when the superblock was written. A shorter log has lost data.
     pub synced: Lsn,
-    /// How much of the store it holds.
+    /// The drive's membership state.
     pub standing: Membership,
-    /// Segments of its log were freed, or are about to be.
+    /// Whether compaction has freed log segments, or is about to.
     pub is_compacted: bool,
-    /// There is an encrypted version in its log, or there is about to be.
+    /// Whether the log contains an encrypted version, or is about to.
     pub is_encrypted: bool,
-    /// The same for a document that stands in for shards or tombstones.
+    /// Whether the log contains a cold copy or a tombstone pack, or is about to.
     pub has_stand_ins: bool,
-    /// The same for a record in its short form.
+    /// Whether the log contains a short-form record, or is about to.
     pub has_short_records: bool,
-    /// It may have forgotten deleted versions whose attempts are at or below this ballot.
+    /// The GC floor. Deleted versions whose attempts are at or below this ballot may have been dropped.
     pub gc_floor: Hlc,
-    /// The drives of the set as known when the block was written; empty: from a version that did not write them.
+    /// The incarnations and synced positions of all drives when the superblock was written. Empty if an older release
+    /// wrote it.
     pub members: LogPlaces,
-    /// Fields of a later format.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
 impl Superblock {
-    /// A new drive of a new store.
+    /// Creates the superblock for a drive of a new store.
     pub fn new(store: Uuid, drive: Uuid, incarnation: Uuid, slot: u8, drives: u8, parity: u8) -> Self {
         let (epoch, ceiling, generation, synced) = (1, Hlc::ZERO, 0, 0);
         Superblock {
@@ -99,7 +100,7 @@ impl Superblock {
         }
     }
 
-    /// The block as written.
+    /// Encodes the superblock.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut f = self.unknown.clone();
         f.put_bytes(1, self.store.as_bytes());
@@ -142,10 +143,10 @@ impl Superblock {
         block
     }
 
-    /// Reads a block.
+    /// Decodes a superblock.
     ///
     /// # Errors
-    /// What is wrong with it; [`Unreadable::Version`] only for a whole block of a later format.
+    /// [`Unreadable::Version`] if it is intact but has a newer format, and another [`Unreadable`] if it is damaged.
     pub fn from_bytes(block: &[u8]) -> Result<Self, Unreadable> {
         let torn = || Unreadable::Torn("checksum mismatch".into());
         if block.len() < 16 || block[..8] != MAGIC {
@@ -206,7 +207,7 @@ impl Superblock {
     /// Writes the next generation over the older copy and syncs it.
     ///
     /// # Errors
-    /// The disk's; whether the write took effect is then unknown.
+    /// Any I/O error of the disk. The write may or may not have taken effect.
     pub fn store(&mut self, disk: &dyn Disk) -> io::Result<()> {
         self.generation += 1;
         let name = NAMES[(self.generation % 2) as usize];
@@ -217,11 +218,11 @@ impl Superblock {
         if is_new { disk.sync_folder("") } else { Ok(()) }
     }
 
-    /// Whether the folder still holds this drive, as it was last written. Reads the files that are there now, not those
-    /// that were opened earlier.
+    /// Checks that the directory still contains this superblock as last written. It reopens the files by path instead
+    /// of using cached handles.
     ///
     /// # Errors
-    /// What is there instead.
+    /// A description of what was found instead.
     pub fn check_is_in_place(&self, disk: &dyn Disk) -> Result<(), String> {
         NAMES.iter().for_each(|name| disk.forget(name));
         match Superblock::load(disk) {
@@ -236,10 +237,10 @@ impl Superblock {
         }
     }
 
-    /// The newer intact copy; `None`: there is no copy at all.
+    /// Loads the newer intact copy. Returns `None` if neither copy exists.
     ///
     /// # Errors
-    /// [`Unreadable`] if there are copies but none is intact, or one has a later format.
+    /// [`Unreadable`] if no existing copy is intact, or one has a newer format.
     pub fn load(disk: &dyn Disk) -> Result<Option<Self>, Unreadable> {
         let mut newest: Option<Superblock> = None;
         let mut why = None;
@@ -281,10 +282,10 @@ fn take_places(f: &mut Fields, key: u32) -> Result<Option<LogPlaces>, wire::Erro
 /// Why a superblock cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum Unreadable {
-    /// It is not what was written.
+    /// The superblock is torn or corrupt.
     #[error("{0}")]
     Torn(String),
-    /// It has a later format.
+    /// The superblock has a newer format.
     #[error("unsupported format version {0}")]
     Version(u32),
     /// The disk failed.

@@ -10,14 +10,14 @@ use crc_fast::{CrcAlgorithm, Digest};
 use std::ops::Range;
 use uuid::Uuid;
 
-/// Bytes of a full block. 64 KiB: small enough for range reads, large enough that 8 bytes do not count.
+/// The size of a full block. 64 KiB is small enough for range reads, and makes the 8-byte checksum negligible.
 pub const BLOCK_BYTES: usize = 64 << 10;
 /// Bytes of the checksum before each block.
 pub const CHECKSUM_BYTES: usize = 8;
 /// Bytes of a page, of memory and of a file.
 const PAGE_BYTES: usize = 4 << 10;
 
-/// A block that differs from what was written there.
+/// The error for a block that fails its checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("checksum mismatch in block {block} of shard {shard} of blob {blob}")]
 pub struct Corrupt {
@@ -30,27 +30,27 @@ pub struct Corrupt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardId {
     pub blob: Uuid,
-    /// 0..k: data, k..k+m: parity.
+    /// The shard's index: 0..k for data, and k..k+m for parity.
     pub index: u8,
 }
 
-/// A run of blocks of one piece: where they are in the stored shard and which bytes they hold.
+/// A range of consecutive blocks within one stripe of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockRange {
     /// Number of the first block.
     pub first_block: u64,
-    /// Bytes on the drive, checksums included.
+    /// The blocks' byte range in the stored shard, including checksums.
     pub on_drive: Range<u64>,
-    /// The bytes they hold, within the piece; at least those that were asked for.
+    /// The byte range that the blocks cover within the stripe's piece. It includes the requested range.
     pub in_piece: Range<usize>,
 }
 
-/// Bytes on the drive of a piece of `piece_bytes`.
+/// Returns the on-disk size of a piece of `piece_bytes`, including checksums.
 pub fn framed_bytes(piece_bytes: usize) -> usize {
     piece_bytes + piece_bytes.div_ceil(BLOCK_BYTES) * CHECKSUM_BYTES
 }
 
-/// Where the bytes of each block are in a laid-out piece of `piece_bytes`, without the checksums.
+/// Returns the byte range of each block's data in the on-disk layout of a piece, skipping the checksums.
 pub fn blocks(piece_bytes: usize) -> impl Iterator<Item = Range<usize>> {
     (0..piece_bytes).step_by(BLOCK_BYTES).map(move |at| {
         let start = at + (at / BLOCK_BYTES + 1) * CHECKSUM_BYTES;
@@ -58,18 +58,18 @@ pub fn blocks(piece_bytes: usize) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-/// A piece in the layout of the drive, while it is being made.
+/// A buffer that holds one shard's piece of a stripe in the on-disk layout, while it is being built.
 pub struct LaidOut {
     buffer: Vec<u8>,
     start: usize,
 }
 
 impl LaidOut {
-    /// A piece of `piece_bytes`: room for the checksums, then `bytes`, then zeros to the end. Data is copied once, to here, and
-    /// parity is computed in place.
+    /// Allocates a piece of `piece_bytes` with space for the checksums, copies `bytes` into it and pads it with zeros.
+    /// This is the only copy of the data; parity is computed in place.
     ///
-    /// A large piece stands in its page of memory as `offset`, its place in the shard, does in a page of the file. A drive can
-    /// then write it past the kernel's cache without another copy.
+    /// A large piece has the same alignment within its memory page as `offset`, its position in the shard, has in the
+    /// file. A drive can then write it with direct I/O without another copy.
     pub fn new(piece_bytes: usize, bytes: &[u8], offset: u64) -> LaidOut {
         let is_large = piece_bytes >= BLOCK_BYTES;
         let mut buffer = Vec::<u8>::with_capacity(framed_bytes(piece_bytes) + if is_large { PAGE_BYTES } else { 0 });
@@ -105,7 +105,7 @@ impl ShardId {
         }
     }
 
-    /// Verifies what a drive returned for `place` and gives its blocks, without copying.
+    /// Verifies the bytes that a drive returned for `place`, and returns the blocks' data without copying.
     ///
     /// # Errors
     /// [`Corrupt`] names the first block that is too short or fails its checksum; no bytes are returned.

@@ -6,16 +6,16 @@
 //! below verify that.
 use rusty_erasure::{Coder, coder, compat};
 
-/// Most shards of a stripe. A set has at most 16 drives, so this leaves room.
+/// The maximum number of shards per stripe. A store has at most 16 drives, so this leaves a margin.
 pub const SHARDS_MAX: usize = 32;
 
-/// Why a code or a decode is impossible.
+/// An error from creating an erasure code, encoding or decoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// No such code: k is 0 or there are more than [`SHARDS_MAX`] shards.
+    /// The code is unsupported: k is 0, or there are more than [`SHARDS_MAX`] shards.
     #[error("unsupported erasure code: {k} data and {m} parity shards")]
     Impossible { k: usize, m: usize },
-    /// The shards are not k + m in number, or differ in length.
+    /// The number of shards is not k + m, or their lengths differ.
     #[error("the shards differ in length, or their number does not match the erasure code")]
     Shape,
     /// Fewer than k shards are present.
@@ -23,7 +23,7 @@ pub enum Error {
     TooFew { have: usize, k: usize },
 }
 
-/// A code of k data and m parity shards; building one takes microseconds.
+/// A Reed-Solomon code with k data shards and m parity shards. Creating one takes microseconds.
 #[derive(Clone, Debug)]
 pub struct Code {
     k: usize,
@@ -33,10 +33,10 @@ pub struct Code {
 }
 
 impl Code {
-    /// The code of `k` data and `m` parity shards.
+    /// Creates the code with `k` data shards and `m` parity shards.
     ///
     /// # Errors
-    /// [`Error::Impossible`]: the numbers come from a damaged or foreign record.
+    /// [`Error::Impossible`] if the numbers are unsupported, which indicates a corrupt record.
     pub fn new(k: usize, m: usize) -> Result<Self, Error> {
         let impossible = Error::Impossible { k, m };
         if k == 0 || k.saturating_add(m) > SHARDS_MAX {
@@ -51,23 +51,23 @@ impl Code {
         };
         Ok(Code { k, m, coder })
     }
-    /// Data shards.
+    /// Returns the number of data shards.
     pub fn k(&self) -> usize {
         self.k
     }
-    /// Parity shards.
+    /// Returns the number of parity shards.
     pub fn m(&self) -> usize {
         self.m
     }
-    /// Data and parity shards.
+    /// Returns the total number of data and parity shards.
     pub fn shards(&self) -> usize {
         self.k + self.m
     }
 
-    /// Computes the parity of k pieces of data of one length; `parity` is overwritten.
+    /// Computes the parity of k equally long data buffers into `parity`.
     ///
     /// # Errors
-    /// [`Error::Shape`] when the numbers or lengths do not fit, or there are no bytes.
+    /// [`Error::Shape`] if the buffers are empty, or their number or lengths do not match.
     pub fn encode(&self, data: &[&[u8]], parity: &mut [&mut [u8]]) -> Result<(), Error> {
         let bytes = data.first().map_or(0, |piece| piece.len());
         let counts = data.len() == self.k && parity.len() == self.m;

@@ -12,19 +12,19 @@ use tokio::time::Instant;
 /// Readers remembered with a span of the logs that holds nothing for them: some 600 bytes each, one per link.
 const READERS_MAX: usize = 4_096;
 
-/// Which changes of a bucket a reader wants; the default: all.
+/// A filter for the changes that a change feed reader wants. The default matches all changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Interest {
-    /// Only keys that begin with this.
+    /// Match only keys with this prefix.
     pub prefix: String,
-    /// Only versions of which this site set some component.
+    /// Match only versions that this origin created or modified.
     pub made_at: Option<Origin>,
-    /// Only versions of which some other site than this one set a component.
+    /// Match only versions that some other origin than this one created or modified.
     pub not_only_at: Option<Origin>,
 }
 
 impl Interest {
-    /// All changes of keys that begin with `prefix`.
+    /// Creates a filter for all changes to keys that begin with `prefix`.
     pub fn under(prefix: &str) -> Interest {
         Interest { prefix: prefix.into(), ..Interest::default() }
     }
@@ -36,14 +36,14 @@ impl Interest {
     }
 }
 
-/// What waits behind a cursor.
+/// The changes after a cursor that a reader has not processed yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// Changes.
+    /// The number of changed versions.
     pub versions: u64,
-    /// Bytes of their objects.
+    /// The total object size of those versions.
     pub bytes: u64,
-    /// Unix milliseconds when the oldest of them was committed; `None`: nothing waits.
+    /// When the oldest of the changes was committed, in Unix milliseconds. `None` if the backlog is empty.
     pub oldest_pending_since: Option<u64>,
 }
 
@@ -55,7 +55,7 @@ impl Backlog {
         self.oldest_pending_since = Some(self.oldest_pending_since.map_or(pending_since, |o| o.min(pending_since)));
     }
 
-    /// Estimates `left` more places of the logs from what was counted over `passed` places.
+    /// Extrapolates the counts from the `passed` log positions that were scanned to `left` further positions.
     pub fn extrapolate(&mut self, passed: Lsn, left: Lsn) {
         let more = |counted: u64| u64::try_from(u128::from(counted) * u128::from(left) / u128::from(passed.max(1)));
         self.versions = self.versions.saturating_add(more(self.versions).unwrap_or(u64::MAX));
@@ -69,29 +69,30 @@ fn bytes_to_send(version: &Version) -> u64 {
     birth.map_or(0, |b| b.size_bytes)
 }
 
-/// By reader, the span of the logs in which nothing of its interest was found. So a reader that waits while others
-/// write walks each log once and not at every measurement, and a reader for whom nothing waits asks no drive. A
-/// version that changes moves to a later place, so a span stays empty.
+/// For each reader, a log range that is known to contain no matching changes.
+///
+/// An idle reader's backlog can then be measured without rescanning other clients' writes, or without querying any
+/// drive. A modified version moves to the end of the log, so an empty range stays empty.
 #[derive(Debug, Default)]
 pub struct QuietSpans(BTreeMap<(BucketId, Interest), QuietSpan>);
 
-/// Nothing of the interest is between these two positions.
+/// A range between two feed positions that contains no changes matching a reader's filter.
 #[derive(Clone, Debug)]
 pub struct QuietSpan {
     pub from: Position,
     pub to: Position,
-    /// When all drives were last asked; `None`: never.
+    /// When all drives were last queried, or `None` if never.
     pub asked_at: Option<Instant>,
 }
 
 impl QuietSpan {
-    /// An empty span: nothing is known of the logs after `position`.
+    /// Creates a zero-length range at `position`.
     pub fn empty(position: &Position) -> QuietSpan {
         QuietSpan { from: position.clone(), to: position.clone(), asked_at: None }
     }
 
-    /// The span as a reader at `position` can use it: its `to` is where that reader must begin to look. `heads`: the
-    /// ends of the logs, by slot.
+    /// Adjusts the range for a reader at `position`, which can then start scanning at its `to`. `heads` is the last LSN
+    /// of each slot.
     pub fn for_reader_at(self, position: &Position, heads: &[Lsn]) -> QuietSpan {
         if heads.iter().enumerate().any(|(slot, head)| self.to.place(slot) > *head) {
             // A log is shorter than it was: the drive lost its end, and all logs must be read again.
@@ -109,20 +110,20 @@ impl QuietSpan {
 }
 
 impl QuietSpans {
-    /// The span of this reader, if it covers `position`.
+    /// Returns the reader's known empty range, if it covers `position`.
     pub fn covering(&self, reader: &(BucketId, Interest), position: &Position) -> Option<QuietSpan> {
         let known = self.0.get(reader)?;
         let is_same = known.from.incarnations().eq(position.incarnations());
         (is_same && known.from.is_at_or_before(position)).then(|| known.clone())
     }
-    /// Remembers a span of this reader.
+    /// Stores the known empty range of a reader.
     pub fn insert(&mut self, reader: (BucketId, Interest), span: QuietSpan) {
         if self.0.len() >= READERS_MAX && !self.0.contains_key(&reader) {
             self.0.clear();
         }
         self.0.insert(reader, span);
     }
-    /// The remembered spans.
+    /// Iterates over all stored ranges.
     #[cfg(test)]
     pub fn spans(&self) -> impl Iterator<Item = &QuietSpan> {
         self.0.values()

@@ -16,31 +16,31 @@ const FORMAT: u32 = 1;
 /// Stands for a log that the reader does not follow.
 const NOT_READ: (Uuid, Lsn) = (Uuid::nil(), 0);
 
-/// A cursor that can no longer be followed.
+/// The error for a cursor that is invalid or belongs to another store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the change feed cursor belongs to a different store")]
 pub struct Foreign;
 
-/// The log of a drive, as far as a reader must know it.
+/// The identity of a drive's log, as needed to interpret a cursor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DriveLog {
     pub incarnation: Uuid,
-    /// Its beginning was copied from other drives.
+    /// Set if the start of the log was copied from other drives during a rebuild.
     pub filled: Option<FilledLog>,
 }
 
-/// The logs of a set that can be read now.
+/// The logs of a drive set that are currently readable.
 #[derive(Clone, Copy, Debug)]
 pub struct SetLogs<'a> {
-    /// Map epoch.
+    /// The current epoch of the drive set.
     pub epoch: u64,
-    /// By slot; `None`: no drive votes there.
+    /// The log of each slot, or `None` if the slot has no voting drive.
     pub drives: &'a [Option<DriveLog>],
-    /// Logs that together are sure to have every acked change.
+    /// The read quorum: any this many logs together contain every acknowledged change.
     pub read_quorum: usize,
 }
 
-/// A position in the feed of a bucket.
+/// A decoded change feed cursor: a log position for each drive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
     /// Map epoch in which it was written.
@@ -60,7 +60,7 @@ impl Position {
         Position::after(&[], logs)
     }
 
-    /// The current end of the feed. `heads`: the ends of the logs, by slot.
+    /// Returns the current end of the feed. `heads` is the last LSN of each slot.
     pub fn end(logs: SetLogs<'_>, heads: &[Lsn]) -> Self {
         let place =
             |(log, head): (&Option<DriveLog>, &Lsn)| log.as_ref().map_or(NOT_READ, |log| (log.incarnation, *head));
@@ -68,11 +68,10 @@ impl Position {
         Position { epoch: logs.epoch, places, kept: BTreeMap::new(), unknown: Fields::default() }
     }
 
-    /// The position of a cursor on the drives as they are now.
+    /// Decodes a cursor and maps it to the current drives.
     ///
     /// # Errors
-    /// [`Foreign`] when the cursor is damaged, of another format, or knows other drives in the place of all that are
-    /// here.
+    /// [`Foreign`] if the cursor is malformed, has another format, or matches none of the current drives.
     pub fn resume(cursor: &Cursor, logs: SetLogs<'_>) -> Result<Self, Foreign> {
         let found = Self::from_bytes(&cursor.0).map_err(|_| Foreign)?;
         let pairs = || found.places.iter().zip(logs.drives).filter_map(|(held, log)| Some((held.0, log.as_ref()?)));
@@ -114,12 +113,12 @@ impl Position {
         Position { epoch: logs.epoch, places, kept, unknown: Fields::default() }
     }
 
-    /// Whether the reader follows the log of the drive in `slot`. It leaves out a copy while the originals are enough:
-    /// it would see everything twice.
+    /// Whether the reader should read the log of the drive in `slot`. A rebuilt drive's copied entries are skipped
+    /// while the original logs suffice, to avoid duplicates.
     pub fn reads(&self, slot: usize) -> bool {
         self.places.get(slot).is_some_and(|place| place.0 != NOT_READ.0)
     }
-    /// What was read of each log.
+    /// Returns the incarnation and LSN reached for each drive.
     pub fn places(&self) -> LogPlaces {
         let read = |(slot, place): (usize, &(Uuid, Lsn))| *self.kept.get(&slot).unwrap_or(place);
         self.places.iter().enumerate().map(read).collect()
@@ -135,7 +134,7 @@ impl Position {
             place.1 = lsn;
         }
     }
-    /// Whether it is beyond `other` on no drive. Incarnations are not compared.
+    /// Whether this position is at or before `other` on every drive. Incarnations are not compared.
     pub fn is_at_or_before(&self, other: &Position) -> bool {
         (0..self.places.len().max(other.places.len())).all(|slot| self.place(slot) <= other.place(slot))
     }
@@ -156,7 +155,7 @@ impl Position {
         self.places.iter().map(|(incarnation, _)| *incarnation)
     }
 
-    /// The position as a cursor.
+    /// Encodes the position as an opaque cursor.
     pub fn to_cursor(&self) -> Cursor {
         let mut f = self.unknown.clone();
         f.put(1, &FORMAT);
@@ -196,15 +195,15 @@ fn logs_past(places: &[(Uuid, Lsn)], mark: &[(Uuid, Lsn)]) -> usize {
 }
 
 impl Cursor {
-    /// Whether a reader at this position has been shown everything acked before `mark`. Also `false` where this is
-    /// unknown: for a cursor of another store, or after drives were replaced.
+    /// Whether a reader at this position has received everything acknowledged before `mark`. Returns `false` if that is
+    /// unknown, as for a cursor from another store or after drives were replaced.
     pub fn has_passed(&self, mark: &Cursor) -> bool {
         match (Position::from_bytes(&self.0), Position::from_bytes(&mark.0)) {
             (Ok(here), Ok(mark)) => here.has_passed(&mark),
             _ => false,
         }
     }
-    /// Whether the store whose end this is has lost something that it had when it ended at `mark`.
+    /// Whether the store has lost data, given that this is the current end of its feed and `mark` was an earlier end.
     pub fn has_lost(&self, mark: &Cursor) -> bool {
         match (Position::from_bytes(&self.0), Position::from_bytes(&mark.0)) {
             (Ok(here), Ok(mark)) => here.has_lost(&mark),

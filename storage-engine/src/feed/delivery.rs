@@ -11,8 +11,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Versions that one [`Progress`] lists as exceptions at most. The list is written with every commit of its consumer,
-/// and takes 10 KiB at this length.
+/// The maximum number of exceptions in one [`Progress`]. The list is written with every commit of its consumer, and
+/// takes 10 KiB at this length.
 pub const EXCEPTIONS_MAX: usize = 512;
 
 /// How far the date of a version may be ahead of the clock of a consumer.
@@ -21,7 +21,7 @@ const SKEW_MAX_MILLIS: u64 = 60_000;
 /// The destinations of all buckets that have any, by bucket name.
 pub type Destinations = BTreeMap<String, Vec<Destination>>;
 
-/// The value of `x-amz-replication-status`. Of several destinations the greatest status counts.
+/// The value of `x-amz-replication-status`. With several destinations, the greatest status is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReplicationStatus {
     /// Another store wrote the version.
@@ -35,7 +35,7 @@ pub enum ReplicationStatus {
 }
 
 impl ReplicationStatus {
-    /// The status as S3 writes it.
+    /// Returns the status as it appears in the S3 header.
     pub fn name(self) -> &'static str {
         match self {
             ReplicationStatus::Replica => "REPLICA",
@@ -73,14 +73,14 @@ impl Selection {
     }
 }
 
-/// A bucket elsewhere that gets some versions of a bucket of this store.
+/// A remote bucket to which some versions of a local bucket are replicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {
-    /// Identifies the destination and what is sent to it. A [`Progress`] under another id does not count.
+    /// Identifies the destination together with its filters. A [`Progress`] with a different ID is ignored.
     pub id: String,
     /// The name that clients see, unique in the source bucket.
     pub name: String,
-    /// The name of the bucket there.
+    /// The name of the destination bucket.
     pub bucket: String,
     pub selection: Selection,
     /// Versions with user metadata of one of these names are never sent.
@@ -91,12 +91,13 @@ pub struct Destination {
     pub sends_existing: bool,
 }
 
-/// Which of the selected versions are at a destination.
+/// A consumer's report of which selected versions have reached its destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// The [`Destination::id`] that the consumer works for.
     pub destination: String,
-    /// A version has arrived if it is before all of these positions and no other field objects. Empty: none has.
+    /// A version has been replicated if it was logged before all of these positions, unless another field excludes it.
+    /// If empty, none has.
     pub through: Vec<Cursor>,
     /// The [`fingerprint`]s of versions that are queued, in flight or retried.
     pub pending: BTreeSet<u64>,
@@ -108,12 +109,12 @@ pub struct Progress {
     pub start: Option<Start>,
 }
 
-/// A second pass over the versions before a position, which may be missing at the destination.
+/// A second pass over the versions before a feed position, which sends those that the destination may lack.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backfill {
     /// Versions after this position do not depend on the pass.
     pub until: Cursor,
-    /// How far the pass has come; `None`: not known as a position.
+    /// The position that the pass has reached, or `None` if its progress is not a feed position.
     pub through: Option<Cursor>,
     /// Versions that were sent before the pass began.
     pub sent: Option<Selection>,
@@ -129,10 +130,10 @@ pub struct Start {
     pub position: Option<Cursor>,
 }
 
-/// Where the present state of a version is logged, relative to a position in the feed.
+/// Where a version's current state was logged, relative to a change feed position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// Some drive logged it before the position, so a reader at that position was shown it.
+    /// Some drive logged it before the position, so a reader at that position has received it.
     Before,
     /// No drive logged it before the position.
     After,
@@ -140,7 +141,8 @@ pub enum Side {
     Unknown,
 }
 
-/// Identifies a version in the exceptions of a [`Progress`]. A collision can only hide that a version has arrived.
+/// Hashes a version's key and ID for the exception lists of a [`Progress`]. A collision can only make a replicated
+/// version appear unreplicated.
 pub fn fingerprint(key: &str, id: VersionId) -> u64 {
     let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme);
     digest.update(id.as_bytes());
@@ -148,7 +150,8 @@ pub fn fingerprint(key: &str, id: VersionId) -> u64 {
     digest.finalize()
 }
 
-/// The status of a version that this store wrote; `None`: it is sent to no destination. `side` locates the version.
+/// Returns the replication status of a version that this store wrote, or `None` if no destination selects it. `side`
+/// locates the version in the feed.
 ///
 /// # Source
 /// Amazon S3 User Guide, "Getting replication status information": with several destinations the status is COMPLETED

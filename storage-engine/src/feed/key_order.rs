@@ -11,17 +11,17 @@ use crate::record::Record;
 use crate::version::{Hlc, Origin, VersionId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How far the logs were read.
+/// Describes how far the logs extended when they were read.
 #[derive(Clone, Copy, Debug)]
 pub struct Reach<'a> {
-    /// By slot, their ends.
+    /// The last LSN of each slot.
     pub heads: &'a [Lsn],
-    /// A clock reading from before the ends were.
+    /// An HLC reading taken before `heads` was read.
     pub read_at: Hlc,
-    /// Logs that had nothing new.
+    /// The number of logs that had no new entries.
     pub silent: usize,
     pub read_quorum: usize,
-    /// The name of this store: the clocks of others say nothing about its logs.
+    /// This store's origin. Timestamps from other origins say nothing about the order of its logs.
     pub origin: &'a Origin,
 }
 
@@ -52,8 +52,8 @@ fn age(record: &Record, origin: &Origin) -> Hlc {
     own.map(|stamp| stamp.hlc).max().unwrap_or(Hlc::ZERO).max(record.ballot)
 }
 
-/// Takes out of `merged` what is to be shown later, and moves the places back before it. `merged` must be without a limit of
-/// its own: that may take the younger changes.
+/// Removes the changes that must wait for per-key ordering from `merged`, and moves its positions back before them.
+/// `merged` must have been built without a limit, which could have cut off newer changes.
 pub fn keep(merged: &mut MergedFeed, tails: &[DriveTail], reach: &Reach<'_>) {
     let mut places: BTreeMap<usize, Lsn> = merged.places.iter().copied().collect();
     loop {

@@ -13,51 +13,51 @@ use crate::record::{EncodedRecord, Record};
 use crate::version::{Hlc, Version, VersionId, merge};
 use std::collections::BTreeMap;
 
-/// What one drive returned of its log.
+/// A page of one drive's log.
 #[derive(Clone, Debug)]
 pub struct DriveTail {
     /// Slot of the drive.
     pub slot: usize,
-    /// Its changes, in log order.
+    /// The changes in the page, in log order.
     pub entries: Vec<Logged>,
-    /// The place of the drive once all entries are dealt with: its head, where there is nothing in between.
+    /// The drive's log position after all entries are processed. It is the head of the log if no entries remain.
     pub through: Lsn,
 }
 
-/// A change that may be shown.
+/// A committed change that can be delivered to readers.
 #[derive(Clone, Debug)]
 pub struct SettledChange {
     pub event: FeedEvent,
-    /// The record that a drive holds of it.
+    /// The change's record, from one of the drives.
     pub record: EncodedRecord,
-    /// Where exactly this state is logged: slot and lsn.
+    /// The slots and LSNs at which exactly this state is logged.
     pub seen: Vec<(usize, Lsn)>,
 }
 
-/// A change that cannot be called settled from these logs.
+/// A change that the logs read so far do not prove to be committed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UndecidedChange {
     pub key: String,
     pub version: VersionId,
-    /// Clock reading of the youngest part of it: an attempt, or what joined it.
+    /// The HLC timestamp of the change's newest part: the write attempt, or a later modification.
     pub begun: Hlc,
-    /// The drives that have it.
+    /// The slots of the drives that have the change.
     pub slots: Vec<usize>,
 }
 
-/// The result of a merge.
+/// The result of merging the logs of several drives.
 #[derive(Clone, Debug, Default)]
 pub struct MergedFeed {
-    /// Changes to show, at most the limit, in the order of their clocks. `places` are after all of them, so that a
-    /// reader gets each change once.
+    /// The changes to deliver, up to the limit, in HLC order. `places` lie after all of them, so a reader gets each
+    /// change once.
     pub settled: Vec<SettledChange>,
     /// Changes to wait for or to resolve.
     pub undecided: Vec<UndecidedChange>,
-    /// By slot, the place reached once `settled` is dealt with. Slots that are not named stay where they are.
+    /// The new LSN of each slot after `settled` is processed. Slots that are not listed keep their position.
     pub places: Vec<(usize, Lsn)>,
 }
 
-/// What a read quorum decided about undecided versions; `None`: the change was aborted.
+/// The outcomes of quorum reads for undecided versions. `None` means that the change was aborted.
 pub type Decisions = BTreeMap<(String, VersionId), Option<Record>>;
 
 /// All log entries of one version.
@@ -68,8 +68,8 @@ struct VersionGroup<'a> {
     rank: usize,
 }
 
-/// Merges the logs. `is_past`: whether this reader was shown this state before. `decided`: what was resolved since an
-/// earlier merge of the same logs.
+/// Merges pages from the drives' logs. `is_past` tells whether the reader has already received a state. `decided` has
+/// the changes that were resolved since an earlier merge of the same pages.
 pub fn merge(
     tails: &[DriveTail],
     write_quorum: usize,

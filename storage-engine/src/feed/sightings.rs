@@ -16,7 +16,7 @@ const VERSIONS_MAX: usize = 8_192;
 
 type VersionName = (BucketId, String, VersionId);
 
-/// Where the last shown state of each recent version is logged.
+/// The log positions of recently delivered changes, used to suppress duplicates.
 #[derive(Debug, Default)]
 pub struct Sightings {
     /// The incarnations of the drives that the places refer to.
@@ -28,7 +28,7 @@ pub struct Sightings {
 }
 
 impl Sightings {
-    /// Whether this state was shown before `position`.
+    /// Whether a reader at `position` has already received this state of the version.
     pub fn is_past(&self, bucket: BucketId, version: &Version, position: &Position) -> bool {
         let name = (bucket, version.key.clone(), version.id);
         let Some((state, places)) = self.seen.get(&name) else { return false };
@@ -37,7 +37,8 @@ impl Sightings {
             && *state == version.state_hash()
     }
 
-    /// Remembers that this state is being shown. `places`: where exactly this state is logged.
+    /// Records that this state is being delivered. `places` are the slots and LSNs at which exactly this state is
+    /// logged.
     pub fn note(&mut self, bucket: BucketId, version: &Version, places: &[(usize, Lsn)], position: &Position) {
         if !self.incarnations.iter().copied().eq(position.incarnations()) {
             *self = Sightings { incarnations: position.incarnations().collect(), ..Sightings::default() };

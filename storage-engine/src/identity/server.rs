@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 /// The protocol inside TLS; the S3 listener does not support HTTP/2.
 const ALPN: &[u8] = b"http/1.1";
 
-/// The certificate of a server; always the newest one that could be read.
+/// A server's TLS certificate, as of the last successful load of its files.
 #[derive(Debug)]
 pub struct ServerCertificate {
     /// PEM: its certificate, then intermediates.
@@ -31,12 +31,12 @@ struct LoadedCertificate {
 }
 
 impl ServerCertificate {
-    /// The files that the folder must contain.
+    /// Returns the paths of the certificate and key files in a directory.
     pub fn files_in(folder: &Path) -> [PathBuf; 2] {
         [folder.join("tls.crt"), folder.join("tls.key")]
     }
 
-    /// Reads `tls.crt` and `tls.key` in a folder, as in a mounted secret.
+    /// Loads `tls.crt` and `tls.key` from a directory, as in a mounted Kubernetes Secret.
     ///
     /// # Errors
     /// Any [`Error`], naming the file. Nothing may start without a certificate.
@@ -47,17 +47,17 @@ impl ServerCertificate {
         Ok(ServerCertificate { certificate, key, current })
     }
 
-    /// The settings for new handshakes.
+    /// Returns the current TLS configuration, for new connections.
     pub fn config(&self) -> Arc<ServerConfig> {
         self.current.read().unwrap_or_else(PoisonError::into_inner).config.clone()
     }
 
-    /// Unix milliseconds of start and end of its validity.
+    /// Returns the start and end of the certificate's validity, in Unix milliseconds.
     pub fn valid_millis(&self) -> (u64, u64) {
         self.current.read().unwrap_or_else(PoisonError::into_inner).valid
     }
 
-    /// Reads the files again; `true`: they have changed. Open connections are not affected.
+    /// Reloads the files and returns whether they changed. Open connections are not affected.
     ///
     /// # Errors
     /// Any [`Error`]; the current certificate stays in use.

@@ -2,19 +2,19 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What one filter has counted.
+/// The counters of one request metrics filter.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FilterCount {
-    /// By operation and HTTP status.
+    /// The number of requests by operation and HTTP status.
     pub requests: BTreeMap<(String, u16), u64>,
     pub uploaded_bytes: u64,
     pub downloaded_bytes: u64,
 }
 
-/// By bucket and id of the filter.
+/// Request metrics by bucket and filter ID.
 pub type ByFilter = BTreeMap<(String, String), FilterCount>;
 
-/// The counts of all filters of a store.
+/// The counters of all request metrics filters in a store.
 #[derive(Debug, Default)]
 pub struct FilterCounts(Mutex<ByFilter>);
 

@@ -3,12 +3,12 @@ use std::collections::BTreeMap;
 use std::ops::Add;
 use std::sync::{Mutex, PoisonError};
 
-/// Bytes of shards that no version needs and that could not be freed.
+/// The size of unreferenced shards that cannot be freed yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeptBytes {
-    /// An object lock may still make their delete void.
+    /// Bytes kept because Object Lock may still cancel their deletion.
     pub for_locks: u64,
-    /// Somebody was reading them.
+    /// Bytes kept because a read was in progress.
     pub for_readers: u64,
 }
 
@@ -19,7 +19,7 @@ impl Add for KeptBytes {
     }
 }
 
-/// What the collector has found on each drive.
+/// The unreferenced shards that garbage collection had to keep, by drive.
 #[derive(Debug, Default)]
 pub struct KeptShards(Mutex<BTreeMap<usize, KeptBytes>>);
 
@@ -28,7 +28,7 @@ impl KeptShards {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(slot, kept);
     }
 
-    /// Of all drives together.
+    /// Returns the total over all drives.
     pub fn sum(&self) -> KeptBytes {
         let drives = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         drives.values().fold(KeptBytes::default(), |sum, kept| sum + *kept)

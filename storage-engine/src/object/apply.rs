@@ -9,16 +9,16 @@ use super::{Body, BodyClaims, Bucket, Error, Inner, Objects, PieceLayout, Protec
 use crate::clock::DATE_AHEAD_MAX_MILLIS;
 use crate::version::{Birth, Encryption, Hlc, Version, VersionKind, merge};
 
-/// What became of a version from another site.
+/// The outcome of applying a replica from another site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applied {
-    /// Something of it was new here.
+    /// The replica contained new state, which was stored.
     Applied,
-    /// All of it was held already.
+    /// This store already had all of the replica's state.
     AlreadyPresent,
-    /// It is purged here and will not be shown.
+    /// The version has been permanently deleted here, and stays deleted.
     Superseded,
-    /// The birth is new here and came without its bytes: send them.
+    /// The version is new here but came without its data. The sender must send it again with the data.
     NeedsBody,
 }
 
@@ -44,21 +44,21 @@ pub(super) enum Protect {
 }
 
 impl Objects {
-    /// Joins a version that was born on another site. It keeps its id, order and origin.
+    /// Merges a replica from another site into this store. It keeps its version ID, order and origin.
     ///
-    /// Like a local write, an object that is new here gets the default retention and the default encryption of the bucket,
-    /// unless it has its own.
+    /// Like a local write, a new object gets the bucket's default retention and default encryption, unless it has its
+    /// own.
     ///
-    /// `body` yields exactly the bytes of the birth; it is read only if the birth is new here. On return a write
-    /// quorum has synced what was new. Safe to repeat, in any order.
+    /// `body` must yield exactly the object's data, and is only read if the version is new here. On return, a write
+    /// quorum has synced all new state. Replicas may be applied repeatedly and in any order.
     ///
     /// # Errors
-    /// - [`Error::BadDigest`], [`Error::Body`]: the bytes are not those of the birth; send them again.
-    /// - [`Error::Keys`]: it must be encrypted, and cannot be here.
-    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives; try again.
+    /// - [`Error::BadDigest`], [`Error::Body`]: the data does not match the version; send it again.
+    /// - [`Error::Keys`]: the version must be encrypted, and this store has no usable key.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available; retry.
     ///
     /// # Source
-    /// The join: `version/merge.rs`. Two null versions of one key: `version/null.rs`.
+    /// The merge rules are in `version/merge.rs`, and those for null versions in `version/null.rs`.
     pub async fn apply(
         &self,
         bucket: &str,

@@ -18,9 +18,9 @@ const ENTRIES_MAX: usize = 256;
 const RECHECK: Duration = Duration::from_secs(5);
 
 impl Objects {
-    /// What a reader at `cursor` has still to read of its `interest`: each version counted once, as the drives that
-    /// answer know it. Exact for a short backlog; of a long one the oldest part is counted and the rest estimated by
-    /// the lengths of the logs.
+    /// Measures the changes after `cursor` that match `interest`, counting each version once. A short backlog is
+    /// counted exactly. For a long one, the oldest part is counted and the rest is estimated from the lengths of the
+    /// logs.
     ///
     /// # Errors
     /// As [`Objects::changes`].

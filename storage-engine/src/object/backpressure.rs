@@ -20,12 +20,12 @@ pub(super) struct Backpressure {
 }
 
 impl Backpressure {
-    /// Space is being freed until the result is dropped.
+    /// Signals that space is being reclaimed, until the returned guard is dropped.
     pub fn freeing(&self) -> Arc<()> {
         self.freeing.clone()
     }
 
-    /// Waits as long as room is lacking and space is being freed. Afterwards the drives decide whether the write fits.
+    /// Waits while free space is short and reclamation is running. The drives then decide whether the write fits.
     pub async fn admit(&self, lacks_room: impl Fn() -> bool) {
         let must_wait = || Arc::strong_count(&self.freeing) > 1 && lacks_room();
         let wait = async {

@@ -4,23 +4,23 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use std::collections::BTreeMap;
 
-/// The bytes of an object on their way in or out. After an error none of them may be used.
+/// A stream of object data. If it yields an error, all of its data must be discarded.
 pub type Body = BoxStream<'static, Result<Bytes, std::io::Error>>;
 
-/// What a client states about a body: it is verified before anything is committed.
+/// The length and checksums that a client declares for a request body. They are verified before anything is committed.
 #[derive(Default)]
 pub struct BodyClaims {
-    /// Content-MD5.
+    /// The expected MD5, from the Content-MD5 header.
     pub md5: Option<[u8; 16]>,
-    /// By algorithm in lower case (`crc32`, `crc32c`, `crc64nvme`, `sha1`, `sha256`), the expected checksum in base64.
-    /// `None`: compute and keep it; the expected value comes in a trailer, or there is none.
+    /// The expected checksums in base64, by lower-case algorithm name (`crc32`, `crc32c`, `crc64nvme`, `sha1`,
+    /// `sha256`). For `None`, the checksum is computed and stored, and any expected value arrives in a trailer.
     pub checksums: BTreeMap<String, Option<String>>,
     /// Called once the body has ended cleanly; returns the trailing checksums (algorithm to base64).
     pub trailer: Option<Box<dyn FnOnce() -> BTreeMap<String, String> + Send>>,
     /// Exact length of the body, if known.
     pub size_bytes: Option<u64>,
-    /// The key of the client under which it is to be sealed. Nothing is stated about it; it comes with every body.
+    /// The customer-provided key (SSE-C) with which to encrypt the body.
     pub customer_key: Option<CustomerKey>,
-    /// It comes from another site with its ETag and is verified by its CRC, so nobody needs its MD5.
+    /// Whether the body is a replica. A replica already has an ETag and is verified by its CRC, so no MD5 is computed.
     pub is_replica: bool,
 }

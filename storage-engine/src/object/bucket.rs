@@ -37,7 +37,7 @@ impl Objects {
         self.make_bucket(name, versioning, None, None, None).await
     }
 
-    /// Creates a bucket with versioning and object lock on.
+    /// Creates a bucket with versioning and Object Lock enabled.
     ///
     /// # Errors
     /// As [`Objects::create_bucket`].
@@ -45,7 +45,7 @@ impl Objects {
         self.make_bucket(name, Versioning::Enabled, Some(BucketLock::default()), None, None).await
     }
 
-    /// Creates a bucket that belongs to a user, as clients do: with object lock or without versioning.
+    /// Creates a bucket that a user owns, as CreateBucket does: either with Object Lock, or unversioned.
     ///
     /// # Errors
     /// As [`Objects::create_bucket`].
@@ -88,11 +88,12 @@ impl Objects {
         }
     }
 
-    /// Deletes an empty bucket. Its uploads in progress vanish with it.
+    /// Deletes an empty bucket, along with its incomplete multipart uploads.
     ///
     /// # Errors
-    /// [`Error::NoSuchBucket`]; [`Error::BucketNotEmpty`] while any version or delete marker is live;
-    /// [`Error::Conflict`] when somebody wrote or changed it meanwhile: try again.
+    /// - [`Error::NoSuchBucket`].
+    /// - [`Error::BucketNotEmpty`] if any version or delete marker exists.
+    /// - [`Error::Conflict`] if the bucket was written to or modified concurrently; retry.
     pub async fn delete_bucket(&self, name: &str) -> Result<(), Error> {
         let held = self.0.stored_bucket(name).await?;
         let busy = |err: Error| match err {
@@ -115,7 +116,7 @@ impl Objects {
         self.0.swap_bucket(name, Some(&mark), None).await.map(|_| ()).map_err(busy)
     }
 
-    /// A bucket by its name.
+    /// Looks up a bucket by name.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -123,10 +124,10 @@ impl Objects {
         self.0.bucket_by_name(name).await
     }
 
-    /// All buckets, by name.
+    /// Lists all buckets, sorted by name.
     ///
     /// # Errors
-    /// [`Error::Unavailable`]; the list is never shortened instead.
+    /// [`Error::Unavailable`]. A partial list is never returned.
     pub async fn buckets(&self) -> Result<Vec<Bucket>, Error> {
         let documents = self.0.documents(PREFIX).await?;
         documents.iter().map(|d| from_document(d).map(|held| held.bucket)).collect()
@@ -135,8 +136,8 @@ impl Objects {
     /// Enables or suspends versioning.
     ///
     /// # Errors
-    /// [`Error::Conflict`] when it is to be suspended although a registered consumer or object lock needs it;
-    /// [`Error::Invalid`] for the way back to [`Versioning::Unversioned`], which S3 does not have.
+    /// - [`Error::Conflict`] when suspending, if a change feed consumer or Object Lock requires versioning.
+    /// - [`Error::Invalid`] for [`Versioning::Unversioned`], because S3 does not allow going back to it.
     pub async fn set_versioning(&self, name: &str, versioning: Versioning) -> Result<(), Error> {
         let bucket = self.0.bucket_by_name(name).await?;
         if versioning != Versioning::Enabled && self.0.needs_versioning(bucket.id).await? {
@@ -163,10 +164,11 @@ impl Objects {
             .await
     }
 
-    /// Sets how new versions are encrypted whose writer does not say; those that are there stay as they are.
+    /// Sets the bucket's default encryption for new versions. Existing versions are not changed.
     ///
     /// # Errors
-    /// [`Error::Keys`]: the store could not encrypt them. [`Error::NoSuchBucket`], [`Error::Unavailable`].
+    /// [`Error::Keys`] if the store has no suitable master key. Also [`Error::NoSuchBucket`] and
+    /// [`Error::Unavailable`].
     pub async fn set_encryption(&self, bucket: &str, encryption: Option<DefaultEncryption>) -> Result<(), Error> {
         if encryption.is_some() {
             self.0.keys.check()?;
@@ -178,10 +180,10 @@ impl Objects {
         self.0.change_bucket(bucket, change).await
     }
 
-    /// Turns object lock on, or changes the default retention of new versions. It cannot be turned off.
+    /// Enables Object Lock, or changes the default retention for new versions. Object Lock cannot be disabled.
     ///
     /// # Errors
-    /// [`Error::Conflict`] unless versioning is on; [`Error::Invalid`] for a period S3 does not have.
+    /// [`Error::Conflict`] unless versioning is enabled, and [`Error::Invalid`] for an invalid retention period.
     pub async fn set_lock(&self, bucket: &str, lock: BucketLock) -> Result<(), Error> {
         if lock.default_retention.is_some_and(|d| !d.period.is_valid()) {
             return Err(Error::Invalid(format!(

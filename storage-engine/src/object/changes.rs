@@ -40,14 +40,17 @@ const REPORT_DELAY: Duration = Duration::from_millis(50);
 const RESOLVES_AT_ONCE: usize = 16;
 
 impl Objects {
-    /// Changes of a bucket after `cursor` (`None`: from the beginning), at most `limit`; waits until there is one.
-    /// Each acked change is shown at least once. The batch is empty if all that followed the cursor was shown before
-    /// or aborted: its cursor has moved on, and a reader that kept the old one would see a backlog.
+    /// Returns up to `limit` changes of a bucket after `cursor`, or from the start for `None`. Waits until there is a
+    /// change.
+    ///
+    /// Every acknowledged change is delivered at least once. The batch is empty if all entries after the cursor were
+    /// duplicates or aborted. Its cursor has still advanced, and a reader that kept the old one would see a backlog.
     ///
     /// # Errors
-    /// - [`Error::Expired`]: the cursor is of another store, or the beginning lacks deletes that were packed; reconcile instead.
-    /// - [`Error::Unavailable`]: too few drives answer to say that nothing is missing; call again.
-    /// - [`Error::NoSuchBucket`]: also when it is deleted while the call waits, or made again under its name.
+    /// - [`Error::Expired`]: the cursor belongs to another store, or the start of the feed lacks deletes whose
+    ///   tombstones were packed. Compare the bucket instead.
+    /// - [`Error::Unavailable`]: too few drives answered to guarantee completeness; retry.
+    /// - [`Error::NoSuchBucket`]: the bucket does not exist, or was deleted or recreated while the call waited.
     pub async fn changes(&self, name: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
         self.read_changes(name, cursor, limit, false).await
     }
@@ -151,8 +154,8 @@ impl Objects {
         }
     }
 
-    /// The current end of a bucket's feed. Changes acked before the call are before it, changes that begin later are
-    /// after it; a change under way may be on either side.
+    /// Returns a cursor at the current end of a bucket's change feed. Changes acknowledged before the call lie before
+    /// it, and changes that start later lie after it. In-flight changes may be on either side.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`]: call again.

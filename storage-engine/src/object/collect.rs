@@ -32,7 +32,7 @@ const BLOBS_AT_ONCE: usize = 250;
 /// How often blobs that had to stay are looked at again.
 const AGAIN_EVERY: Duration = Duration::from_secs(600);
 
-/// Frees space on the drives of one store.
+/// The garbage collector, which frees space on the drives of one store.
 pub struct Collector {
     objects: Objects,
     grace: Duration,
@@ -73,13 +73,13 @@ impl Collector {
         Collector::with_grace(objects, GRACE)
     }
 
-    /// The same with another time for readers to begin.
+    /// Creates a collector with a custom grace period, which gives readers time to start before data is freed.
     pub fn with_grace(objects: Objects, grace: Duration) -> Self {
         let places = objects.drives().iter().map(|drive| Mutex::new(DrivePlace::new(drive.incarnation()))).collect();
         Collector { objects, grace, places, searched: Mutex::default() }
     }
 
-    /// Collects until `stop` is cancelled. It may be dropped at any time.
+    /// Collects garbage until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
         let drives = join_all(self.objects.drives().iter().map(async |drive| {
             loop {
@@ -103,7 +103,7 @@ impl Collector {
         }
     }
 
-    /// Deletes what writes that were cut off, ended uploads and transfers leave behind.
+    /// Deletes the leftovers of interrupted writes, finished multipart uploads and finished transfers.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -141,7 +141,7 @@ impl Collector {
         }
     }
 
-    /// Frees what can be freed on all drives now.
+    /// Runs one round of garbage collection on all drives.
     ///
     /// # Errors
     /// [`Error::Unavailable`]: a drive does not answer, or it is not known which buckets have object lock.

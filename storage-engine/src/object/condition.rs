@@ -4,25 +4,25 @@ use super::resolve::newest;
 use crate::record::Record;
 use crate::version::VersionKind;
 
-/// Conditions on a write; of several writers with the same condition one wins, within this store.
+/// The preconditions of a write. Within one store, only one of several writers with the same condition succeeds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Conditions {
     /// ETag, without quotes, that the latest version must have; `*`: any.
     pub if_match: Option<String>,
     /// ETag that the latest version must not have; `*`: the key must not exist.
     pub if_none_match: Option<String>,
-    /// Bytes that the latest version must have.
+    /// The size in bytes that the latest version must have.
     pub size_bytes: Option<u64>,
-    /// Unix seconds at which it must have been written.
+    /// The modification time that the latest version must have, in Unix seconds.
     pub written_seconds: Option<u64>,
 }
 
 impl Conditions {
-    /// Only if the latest version has this ETag.
+    /// Creates the condition that the latest version has this ETag (If-Match).
     pub fn of_etag(etag: &str) -> Conditions {
         Conditions { if_match: Some(etag.into()), ..Conditions::default() }
     }
-    /// Only if the key does not exist.
+    /// Creates the condition that the key does not exist (`If-None-Match: *`).
     pub fn only_new() -> Conditions {
         Conditions { if_none_match: Some("*".into()), ..Conditions::default() }
     }

@@ -22,38 +22,38 @@ const NAME_BYTES_MAX: usize = 256;
 /// A registered reader of one bucket's feed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Consumer {
-    /// Name, unique in the bucket.
+    /// The consumer's name, which is unique within the bucket.
     pub name: String,
-    /// Everything before it was read by the consumer; `None`: nothing yet.
+    /// The position up to which the consumer has read, or `None` if it has not read anything.
     pub cursor: Option<Cursor>,
-    /// Everything before it is durable on the consumer's side. Nothing after it may be forgotten.
+    /// The position up to which the consumer has durably processed all changes. Tombstones after it must be kept.
     pub floor: Option<Cursor>,
-    /// The bucket's versioning must stay on.
+    /// Whether this consumer requires the bucket's versioning to stay enabled.
     pub keeps_versioning: bool,
-    /// What the consumer keeps for itself beside its place.
+    /// Opaque state that the consumer stores together with its cursor.
     pub note: Option<String>,
-    /// Which versions are at its destination, as it last reported.
+    /// The consumer's last report of which versions have reached its destination.
     pub progress: Option<Arc<Progress>>,
 }
 
-/// A registered consumer, and what waits for it.
+/// A registered change feed consumer and its backlog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerUsage {
     pub bucket: String,
     pub name: String,
-    /// What lies after its floor.
+    /// The changes that the consumer has not durably processed yet.
     pub waits: Backlog,
-    /// When it was registered or last moved, in Unix milliseconds.
+    /// When the consumer was registered or last advanced, in Unix milliseconds.
     pub moved_millis: u64,
-    /// The bucket's versioning must stay on for it.
+    /// Whether this consumer requires the bucket's versioning to stay enabled.
     pub keeps_versioning: bool,
 }
 
 impl Objects {
-    /// The registered consumers of all buckets.
+    /// Lists the registered change feed consumers of all buckets.
     ///
     /// # Errors
-    /// [`Error::Unavailable`]; the list is never shortened instead.
+    /// [`Error::Unavailable`]. A partial list is never returned.
     pub async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error> {
         let mut found = Vec::new();
         for bucket in self.buckets().await? {
@@ -72,8 +72,10 @@ impl Objects {
         Ok(found)
     }
 
-    /// Registers a consumer. If it was registered before, returns its last floor, from which a consumer that lost its
-    /// own state goes on. From now on nothing after its floor is forgotten.
+    /// Registers a change feed consumer. From then on, changes that it has not durably processed are retained.
+    ///
+    /// If it is already registered, this returns its last durable position (`floor`), from which a consumer that has
+    /// lost its own state can resume.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Invalid`] for a name that is empty or too long,
@@ -99,7 +101,7 @@ impl Objects {
         Ok(registered.and_then(|c| c.floor))
     }
 
-    /// Records how far a consumer has read (`cursor`), and up to where everything is durable on its side (`floor`).
+    /// Records how far a consumer has read (`cursor`), and how far it has durably processed the changes (`floor`).
     ///
     /// # Errors
     /// [`Error::Expired`] when either is not of this store, [`Error::Invalid`] when the consumer is not
@@ -112,8 +114,8 @@ impl Objects {
         self.0.move_consumer(self.bucket(bucket).await?.id, consumer, &place).await
     }
 
-    /// Records which versions are at the destination of a consumer. If `place` is given, the same write commits that
-    /// cursor and floor, as [`Objects::commit`] does.
+    /// Records which versions have reached a consumer's destination. If `place` is given, the same write also commits
+    /// that cursor and floor, as [`Objects::commit`] does.
     ///
     /// # Errors
     /// As [`Objects::commit`].
@@ -190,7 +192,7 @@ impl Objects {
         self.0.move_consumer(self.bucket(bucket).await?.id, consumer, &place).await
     }
 
-    /// Removes a consumer; what was kept for it alone is kept no longer. An unknown consumer is no error.
+    /// Removes a change feed consumer, which releases the data retained for it. It succeeds if the consumer is unknown.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`]: call again.

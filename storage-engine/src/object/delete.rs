@@ -17,9 +17,9 @@ const RACES_MAX: u32 = 16;
 /// The result of a DELETE.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deleted {
-    /// The marker that was made, or the version that was purged.
+    /// The ID of the delete marker that was created, or of the version that was permanently deleted.
     pub version_id: Option<VersionId>,
-    /// Whether a delete marker was made or removed.
+    /// Whether a delete marker was created or removed.
     pub delete_marker: bool,
 }
 
@@ -34,9 +34,9 @@ pub(crate) struct DeleteOptions {
 }
 
 impl Objects {
-    /// Deletes the key (`version: None`; by a delete marker where the bucket is versioned), or one version
-    /// permanently. Deleting something that does not exist succeeds and changes nothing. `bypass`: the user may delete
-    /// versions under governance retention.
+    /// Deletes a key, or permanently deletes one version of it. With `version: None`, a versioned bucket gets a delete
+    /// marker. Deleting something that does not exist succeeds. `bypass` allows deleting versions under governance
+    /// retention.
     ///
     /// # Errors
     /// - [`Error::Guarded`]: retention or legal hold forbids it; nothing was done.

@@ -83,7 +83,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Objects {
-    /// Replaces the destinations of all buckets. Only the lists that have changed are written.
+    /// Replaces the replication destinations of all buckets. Only the lists that have changed are written.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Full`]: the change applies, but may be lost at a restart; call again.
@@ -110,7 +110,7 @@ impl Objects {
         Ok(())
     }
 
-    /// The destinations of the bucket with this name; `None`: it has none.
+    /// Returns the replication destinations of a bucket, or `None` if it has none.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -121,7 +121,7 @@ impl Objects {
         }
     }
 
-    /// The replication status of a version of this bucket; `None`: it is not a replica and is not known to be replicated.
+    /// Returns the replication status of a version, or `None` if it is neither a replica nor known to be replicated.
     pub async fn replication_status(&self, bucket: &str, opened: &OpenedVersion) -> Option<ReplicationStatus> {
         // A bucket that never had versioning neither sends nor receives versions.
         if !opened.versioned {

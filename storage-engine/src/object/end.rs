@@ -5,7 +5,7 @@ use crate::feed::Cursor;
 use crate::feed::cursor::Position;
 
 impl Objects {
-    /// The end of the feeds of all buckets: everything acked so far lies before it.
+    /// Returns a cursor at the end of the change feeds of all buckets. Everything acknowledged so far lies before it.
     pub fn end(&self) -> Cursor {
         let (logs, heads) = (self.0.logs(), self.0.heads());
         Position::end(self.0.set_logs(&logs), &heads).to_cursor()

@@ -2,7 +2,7 @@
 use crate::seal::KeyError;
 use crate::version::{VersionId, guard};
 
-/// Why an operation did not happen. There is a variant for each way in which callers react.
+/// An error from an object or bucket operation. There is one variant for each way in which callers react.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("bucket {0} does not exist")]
@@ -19,13 +19,13 @@ pub enum Error {
     InvalidBucketName { name: String, rule: &'static str },
     #[error("bucket is not empty")]
     BucketNotEmpty,
-    /// Retention or legal hold was requested, but object lock is off.
+    /// Retention or legal hold was requested, but the bucket does not have Object Lock.
     #[error("Object Lock is not enabled on bucket {0}")]
     LockMissing(String),
-    /// A condition of the request does not hold.
+    /// A precondition of the request was not met.
     #[error("precondition failed: {0}")]
     PreconditionFailed(&'static str),
-    /// The version named is a delete marker.
+    /// The requested version is a delete marker.
     #[error("the version is a delete marker")]
     DeleteMarker { version_id: VersionId, is_latest: bool },
     #[error("part {0} was not uploaded, or its ETag does not match")]
@@ -34,45 +34,47 @@ pub enum Error {
     InvalidPartOrder,
     #[error("part {0} is smaller than 5 MiB; only the last part may be smaller")]
     EntityTooSmall(u16),
-    /// The body is not what the client stated; nothing was written.
+    /// The body does not match its declared length or checksum. Nothing was written.
     #[error("{0} does not match the body")]
     BadDigest(String),
     /// The body ended early or was refused; nothing was written.
     #[error("cannot read the request body: {0}")]
     Body(#[source] std::io::Error),
-    /// Too few drives answered; the outcome of a write is unknown. Try again.
+    /// Too few drives answered, or the request conflicted with concurrent requests. The outcome of a write is unknown;
+    /// retry.
     #[error("the store is temporarily unavailable: {0}")]
     Unavailable(String),
-    /// The store has lost data and does not have all of it back: what is missing here may exist. Try again.
+    /// The store has lost data and is still resyncing, so an object that is missing here may exist. Retry later.
     #[error("the store has lost data and has not finished resyncing it")]
     Incomplete,
-    /// No room on a write quorum of drives; nothing was acked.
+    /// Too few drives have free space for a write quorum. The write was not acknowledged.
     #[error("the drives are full")]
     Full,
-    /// The bucket has as much as it may have; nothing was written.
+    /// The bucket has reached its quota. Nothing was written.
     #[error("{0}")]
     QuotaReached(String),
     /// The operation conflicts with another one, or with something that depends on the current state.
     #[error("{0}")]
     Conflict(String),
-    /// More than m shards of a block are lost or corrupt.
+    /// Stored data is unreadable: a block has lost more shards than the parity covers, or a system object is malformed.
     #[error("stored data is lost or corrupt: {0}")]
     Corrupt(String),
-    /// A tier does not take bytes, or does not give them back. Try again.
+    /// A storage tier failed to store or return data. Retry later.
     #[error("storage tier {class} failed: {why}")]
     Tier { class: String, why: String },
-    /// The cursor belongs to a store that no longer exists: reconcile instead.
+    /// The change feed cursor can no longer be used, for example because the store was replaced. Compare the bucket
+    /// instead.
     #[error("the change feed cursor has expired")]
     Expired,
     #[error("{0}")]
     Invalid(String),
-    /// Something must be encrypted, or is, and the key for it is missing; nothing was written.
+    /// The master key that is needed to encrypt or decrypt the data is missing. Nothing was written.
     #[error(transparent)]
     Keys(#[from] KeyError),
-    /// A client did not send its key, or another one than before; nothing was written.
+    /// The customer-provided key (SSE-C) is missing or wrong. Nothing was written.
     #[error("{0}")]
     CustomerKey(&'static str),
-    /// Retention or legal hold forbids it; nothing was changed.
+    /// A retention period or legal hold forbids the operation. Nothing was changed.
     #[error("{0}")]
     Guarded(#[from] guard::GuardRefusal),
 }

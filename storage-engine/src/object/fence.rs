@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Longest fence; no drill takes longer.
+/// The maximum duration of a bucket fence. No drill takes longer.
 pub const FENCE_MAX: Duration = Duration::from_secs(3600);
 /// How long to wait for writes that began before the fence.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
@@ -16,7 +16,7 @@ const POLL: Duration = Duration::from_millis(5);
 /// Buckets remembered before those without writes under way are forgotten.
 const BUCKETS_MAX: usize = 256;
 
-/// The fences of a store.
+/// The bucket fences that failover drills have set in a store.
 #[derive(Debug, Default)]
 pub struct Fences(Mutex<FenceState>);
 
@@ -35,31 +35,31 @@ struct BucketFence {
     until: Instant,
 }
 
-/// Why a request is turned away.
+/// Describes the failover drill fence that rejected a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fenced {
     /// Id of the drill that set the fence.
     pub drill: String,
-    /// Reads are turned away too.
+    /// Whether reads are rejected as well as writes.
     pub shuts_reads: bool,
-    /// Until the fence ends by itself.
+    /// The time until the fence expires.
     pub left: Duration,
 }
 
-/// A write under way, until it is dropped.
+/// A guard that marks a write as in flight until it is dropped.
 #[derive(Debug)]
 pub struct WriteInProgress(#[expect(dead_code, reason = "it is counted, not read")] Arc<()>);
 
 impl Fences {
-    /// Turns clients that write to a bucket away from now on, with `shuts_reads` all clients. The fence ends by itself
-    /// after `ttl`, at most [`FENCE_MAX`].
+    /// Rejects S3 writes to a bucket, and reads too if `shuts_reads` is set. The fence expires after `ttl`, which is
+    /// capped at [`FENCE_MAX`].
     pub fn set(&self, bucket: &str, drill: &str, shuts_reads: bool, ttl: Duration) {
         let until = Instant::now() + ttl.min(FENCE_MAX);
         let fence = BucketFence { drill: drill.into(), shuts_reads, until };
         self.state().fences.insert(bucket.into(), fence);
     }
 
-    /// Lifts the fence of a drill; one that is not there is fine.
+    /// Lifts a drill's fence, if it exists.
     pub fn lift(&self, bucket: &str, drill: &str) {
         let mut state = self.state();
         if state.fences.get(bucket).is_some_and(|fence| fence.drill == drill) {
@@ -67,7 +67,7 @@ impl Fences {
         }
     }
 
-    /// Registers a write before it is held against [`Fences::check`], so that no write slips past a new fence.
+    /// Registers an in-flight write. Call it before [`Fences::check`], so that no write slips past a new fence.
     pub fn write(&self, bucket: &str) -> WriteInProgress {
         let mut state = self.state();
         if state.writing.len() >= BUCKETS_MAX {
@@ -76,7 +76,7 @@ impl Fences {
         WriteInProgress(state.writing.entry(bucket.into()).or_default().clone())
     }
 
-    /// Waits until all writes registered before this call are answered. `false`: some took too long.
+    /// Waits for all writes that were registered before this call to finish. Returns `false` on timeout.
     pub async fn drain_writes(&self, bucket: &str) -> bool {
         let Some(begun) = self.state().writing.insert(bucket.into(), Arc::default()) else { return true };
         let ended = async {
@@ -87,7 +87,7 @@ impl Fences {
         timeout(DRAIN_TIMEOUT, ended).await.is_ok()
     }
 
-    /// Whether a request is turned away, and by which drill; `None`: it may pass.
+    /// Returns the fence that rejects this request, or `None` if the request may proceed.
     pub fn check(&self, bucket: &str, is_write: bool) -> Option<Fenced> {
         let mut state = self.state();
         let fence = state.fences.get(bucket)?;

@@ -13,23 +13,23 @@ use futures::stream::{self, StreamExt};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// A version that was found; its bytes can be read while this exists.
+/// A version that is open for reading. Its data is not freed while this handle exists.
 #[derive(Clone)]
 pub struct OpenedVersion {
     pub is_latest: bool,
     pub versioned: bool,
     pub(crate) record: EncodedRecord,
     pub(crate) objects: Objects,
-    /// The key of the client that reads it, for bytes that only this key opens.
+    /// The customer-provided key (SSE-C) with which to decrypt the data.
     pub customer_key: Option<CustomerKey>,
-    /// Set if another store holds it.
+    /// Set if the version is read from another site.
     pub elsewhere: Option<Arc<RemoteVersion>>,
-    /// Set if a tier holds its bytes.
+    /// Set if the version's data is in a storage tier.
     pub cold: Option<Arc<ColdCopy>>,
 }
 
 impl Objects {
-    /// Finds a version: `version: None` opens the latest.
+    /// Opens a version for reading, or the latest version for `version: None`.
     ///
     /// # Errors
     /// - [`Error::NoSuchKey`], [`Error::NoSuchVersion`]: a read quorum knows that it does not exist.
@@ -50,11 +50,11 @@ impl Objects {
         self.opened(&bucket, record, is_latest).await
     }
 
-    /// As [`Objects::open`], but a version that this store neither holds nor knows to be deleted is opened at its
-    /// neighbour, if it has one.
+    /// Like [`Objects::open`], but proxies the read to another site if this store neither has the version nor knows
+    /// that it was deleted.
     ///
     /// # Errors
-    /// As [`Objects::open`]; [`Error::Incomplete`]: it may exist, but not everybody who may hold it can be asked.
+    /// As [`Objects::open`], and [`Error::Incomplete`] if the version may exist at a site that is unreachable.
     pub async fn open_anywhere(
         &self,
         bucket: &str,
@@ -109,7 +109,7 @@ impl Objects {
         })
     }
 
-    /// Whether this store has lost data and does not have all of it back.
+    /// Whether this store has lost data and has not finished resyncing it.
     pub fn is_incomplete(&self) -> bool {
         self.0.neighbour.get().is_some_and(|neighbour| neighbour.is_incomplete())
     }
@@ -130,7 +130,8 @@ impl Objects {
         })
     }
 
-    /// All that is held of one version, even if it is purged or has no birth yet; `None`: nothing is.
+    /// Returns the full state of a version, even if it is a tombstone or only its later changes have arrived. Returns
+    /// `None` if the store has nothing for it.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -142,7 +143,7 @@ impl Objects {
         }
     }
 
-    /// Every version of a key that S3 shows, markers included, newest first.
+    /// Returns all versions of a key that are visible in S3, including delete markers, newest first.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -152,7 +153,7 @@ impl Objects {
         Ok(records.into_iter().map(|record| record.version).filter(Version::is_live).collect())
     }
 
-    /// One version by id with its bytes, for replication; a delete marker opens like an object without bytes.
+    /// Opens a version by ID for replication. A delete marker opens like an empty object.
     ///
     /// # Errors
     /// [`Error::NoSuchVersion`]: it has no birth yet or is purged. [`Error::Unavailable`]: too few drives to know.
@@ -163,7 +164,7 @@ impl Objects {
         self.opened(&bucket, record, is_latest).await
     }
 
-    /// Some of the bytes of a version, as other sites get them: what a client's key sealed stays sealed.
+    /// Reads a byte range of a version for replication. SSE-C data stays encrypted.
     ///
     /// # Errors
     /// As [`Objects::read_version`]; [`Error::Invalid`] for a range outside the object.
@@ -185,7 +186,7 @@ impl Objects {
         Ok(opened.read_sent(range))
     }
 
-    /// Refuses the bytes of an encrypted version to a replicator that would send them where they are kept plain.
+    /// Refuses to serve an encrypted version to an old replicator, which would have it stored unencrypted.
     ///
     /// # Errors
     /// [`Error::Unavailable`]: upgrade the replicator.
@@ -210,7 +211,7 @@ impl Objects {
         }
     }
 
-    /// The size and the bytes of a version, as other sites get them; a delete marker has none.
+    /// Returns the size and data of a version for replication. A delete marker has no data.
     ///
     /// # Errors
     /// As [`Objects::read_version`].
@@ -226,12 +227,12 @@ impl OpenedVersion {
         &self.record.version
     }
 
-    /// How the version is encrypted in this store; `None`: it is not.
+    /// Returns how this store has encrypted the version, or `None` if it is unencrypted.
     pub fn encryption(&self) -> Option<&Encryption> {
         self.record.encryption()
     }
 
-    /// The bytes of the range, every block verified; `range` lies within the object. What a client's key sealed needs
+    /// Streams a byte range and verifies every block. `range` must lie within the object. SSE-C data requires
     /// [`OpenedVersion::customer_key`].
     pub fn read(&self, range: Range<u64>) -> Body {
         debug_assert!(
@@ -257,7 +258,7 @@ impl OpenedVersion {
         read_parts(self.version(), range, sent, key)
     }
 
-    /// What the key of a client must fit; `None`: none is needed.
+    /// Returns the value that a customer-provided key (SSE-C) is checked against, or `None` if no key is needed.
     pub fn customer_check(&self) -> Option<&[u8]> {
         match &self.version().birth.as_ref()?.encryption.as_ref()?.method {
             EncryptionMethod::Customer(check) => Some(check),

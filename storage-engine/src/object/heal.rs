@@ -39,7 +39,7 @@ const COMPARE_EVERY: Duration = Duration::from_secs(10);
 /// How long a drive may take to confirm an epoch.
 const CONFIRM_MAX: Duration = Duration::from_secs(10);
 
-/// Heals the drives of one store.
+/// The background task that rebuilds, repairs and scrubs the drives of one store.
 pub struct Healer {
     objects: Objects,
     slots: Vec<Arc<DriveSlot>>,
@@ -57,7 +57,7 @@ pub struct Healer {
 }
 
 impl Healer {
-    /// A healer for the slots below `objects`.
+    /// Creates a healer for the drive slots of `objects`.
     pub fn new(objects: Objects, slots: Vec<Arc<DriveSlot>>, scrub_days: u32) -> Self {
         let (joined, joins, vacant_above) = (Notify::new(), Default::default(), Default::default());
         let (requests, forgetting) = Default::default();
@@ -75,13 +75,13 @@ impl Healer {
         *vacant.entry(slot).or_insert_with(|| self.inner().clock.tick(Hlc::ZERO))
     }
 
-    /// Looks at every slot that has no drive. Where this comes before the first write, new drives know of every write
-    /// that the drives before them cannot have it.
+    /// Checks every empty slot for a drive. If this runs before the first write, a new drive knows that its predecessor
+    /// cannot have accepted any of this process's writes.
     pub async fn look_at_vacant(&self) {
         join_all(self.vacant().map(|slot| self.occupy(slot))).await;
     }
 
-    /// Heals until `stop` is cancelled. It may be dropped at any time.
+    /// Heals drives until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
         let occupied = join_all(self.slots.iter().map(|slot| self.keep_occupied(slot)));
         let scrubbed = async {
@@ -119,7 +119,7 @@ impl Healer {
         }
     }
 
-    /// Opens the drive of a slot again when there is something new in its folder, or makes a new one.
+    /// Checks a slot's directory, and reopens the drive or formats a new one if its contents have changed.
     pub async fn look_at(&self, slot: &Arc<DriveSlot>) {
         match slot.occupant() {
             Occupant::Voting { drive, .. } | Occupant::Joining { drive, .. } => {
@@ -139,7 +139,7 @@ impl Healer {
         }
     }
 
-    /// Fills new drives, and gives the others what they missed.
+    /// Rebuilds new drives, and copies missed writes to the others.
     pub async fn heal(&self) {
         let begun = self.forgetting.begin_heal();
         let mark = self.places_of(&self.inner().heads());
@@ -222,7 +222,7 @@ impl Healer {
         self.slots.iter().filter_map(voter).collect()
     }
 
-    /// Whether every drive votes and holds everything that was written before the last [`heal`](Self::heal).
+    /// Whether every drive votes and has everything that was written before the last [`heal`](Self::heal).
     pub fn is_done(&self) -> bool {
         self.voters().len() == self.slots.len() && !self.slots.iter().any(|slot| slot.lagging().is_some())
     }

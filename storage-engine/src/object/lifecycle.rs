@@ -48,7 +48,7 @@ const BESIDE_CLIENTS: usize = 4;
 /// Versions removed one after the other before clients are looked for.
 const ROUNDS: usize = 16;
 
-/// Carries out the lifecycle of all buckets of one store.
+/// The background task that applies the lifecycle rules of all buckets in a store.
 pub struct Expirer {
     objects: Objects,
     /// How far each bucket is, by name, as this process knows it. It alone writes that.
@@ -62,12 +62,12 @@ pub(super) struct SetRules {
 }
 
 impl Expirer {
-    /// For the buckets of `objects`.
+    /// Creates an expirer for the buckets of `objects`.
     pub fn new(objects: Objects) -> Self {
         Expirer { objects, passes: Mutex::default() }
     }
 
-    /// Works until `stop` is cancelled. It may be dropped at any time.
+    /// Applies lifecycle rules until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
         let work = async {
             loop {
@@ -83,7 +83,7 @@ impl Expirer {
         stop.run_until_cancelled(work).await;
     }
 
-    /// Works on each bucket that has something due, for about as long as `turn`. Returns whether some pass is not at its end.
+    /// Processes each bucket that has work due, for about `turn` each. Returns whether any scan is unfinished.
     ///
     /// # Errors
     /// [`Error::Unavailable`]: the buckets cannot be listed.

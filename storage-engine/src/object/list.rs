@@ -9,7 +9,7 @@ use super::{ColdCopy, Error, Inner, Objects};
 use crate::record::{BucketId, Record};
 use crate::version::{Encryption, Order, Version, VersionId, VersionKind};
 
-/// Entries and common prefixes in one page, as S3 has it.
+/// The maximum number of entries and common prefixes in one page of a listing, as in S3.
 pub const PAGE_MAX: usize = 1_000;
 
 /// Keys read first when there is a delimiter: the next key is often under a prefix that is listed already, and then
@@ -22,54 +22,54 @@ const KEYS_AT_ONCE: usize = PAGE_MAX / 4 + 1;
 /// Longest key S3 allows, in bytes of UTF-8.
 pub(crate) const KEY_BYTES_MAX: usize = 1_024;
 
-/// One entry of a list.
+/// One object or version in a listing.
 #[derive(Clone, Debug)]
 pub struct ListEntry {
     pub version: Version,
     pub is_latest: bool,
-    /// Set if a tier holds its bytes.
+    /// Set if the version's data is in a storage tier.
     pub cold: Option<Box<ColdCopy>>,
     cold_id: Option<ColdId>,
     /// See [`Record::default_encryption`].
     pub(crate) default_encryption: Option<Box<Encryption>>,
 }
 
-/// A page of a list.
+/// One page of a bucket listing.
 #[derive(Clone, Debug, Default)]
 pub struct ListPage {
-    /// By key; versions of a key newest first.
+    /// The entries, sorted by key, with the versions of a key newest first.
     pub entries: Vec<ListEntry>,
-    /// Prefixes up to the delimiter, ascending; they count as rows between the entries.
+    /// The common prefixes up to the delimiter, in ascending order. They count towards the page limit.
     pub common_prefixes: Vec<String>,
     /// Where the next page begins; `None` at the end.
     pub next: Option<ListMarker>,
 }
 
-/// Where a list continues.
+/// The position at which a listing continues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListMarker {
-    /// After this key (or after every key under this common prefix).
+    /// Continue after this key, or after all keys under this common prefix.
     pub key: String,
-    /// After this version of the key; `None`: after all of its versions.
+    /// Continue after this version of the key, or after all its versions for `None`.
     pub version: Option<VersionId>,
 }
 
-/// What to list.
+/// The parameters of a bucket listing.
 #[derive(Clone, Debug, Default)]
 pub struct ListQuery {
     pub prefix: String,
     pub delimiter: Option<String>,
     pub after: Option<ListMarker>,
-    /// Entries and common prefixes together, at most 1,000.
+    /// The maximum number of entries and common prefixes together, up to 1,000.
     pub limit: usize,
-    /// All versions, with delete markers and null versions, or only latest objects.
+    /// Whether to list all versions, including delete markers and null versions, instead of only the latest objects.
     pub versions: bool,
 }
 
 impl Objects {
-    /// One page of a bucket's list, at most [`PAGE_MAX`] entries and common prefixes.
+    /// Returns one page of a bucket listing, with at most [`PAGE_MAX`] entries and common prefixes.
     ///
-    /// Everything acked before the call is in it. `next` is set exactly if there is more to show.
+    /// It reflects every write that was acknowledged before the call. `next` is set if and only if more entries follow.
     ///
     /// # Errors
     /// - [`Error::NoSuchBucket`].
@@ -88,7 +88,7 @@ impl Objects {
         Ok(page)
     }
 
-    /// The versions that S3 shows after this one, by key, newest first within a key, at most `limit`.
+    /// Lists up to `limit` visible versions after the given one, sorted by key and then newest first.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`]; a list is never shortened instead.

@@ -11,8 +11,8 @@ use crate::version::{Guards, Hlc, Stamp, Version, VersionId};
 const RACES_MAX: usize = 16;
 
 impl Objects {
-    /// Sets the retention of a version (`version: None`: the latest; `retention: None`: removes it) and returns the id
-    /// of the version. `bypass`: the user may shorten and lift governance retention.
+    /// Sets the retention of a version, or removes it for `retention: None`, and returns the version's ID.
+    /// `version: None` selects the latest version. `bypass` allows shortening or removing governance retention.
     ///
     /// # Errors
     /// - [`Error::Guarded`]: it would weaken the current retention; nothing was changed.

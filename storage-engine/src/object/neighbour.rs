@@ -9,13 +9,13 @@ use async_trait::async_trait;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Reads some of the bytes of a remote version; the range is within the object.
+/// A function that streams a byte range of a version at another site. The range must lie within the object.
 pub type ReadRange = Arc<dyn Fn(Range<u64>) -> Body + Send + Sync>;
 
 /// A version that another store holds.
 #[derive(Clone)]
 pub struct RemoteVersion {
-    /// Where it is, in words for the client.
+    /// The version's location, as text for the client.
     pub place: String,
     pub version: Version,
     pub read: ReadRange,
@@ -24,13 +24,13 @@ pub struct RemoteVersion {
 /// Reads versions from other stores.
 #[async_trait]
 pub trait Neighbour: Send + Sync + 'static {
-    /// Finds the version with this id, or the latest of the key. `None`: nobody has it, can be reached or may be
-    /// asked. The implementation limits the time.
+    /// Finds a version, or the latest version of the key, at other sites. Returns `None` if no site that can be queried
+    /// has it. The implementation must apply a timeout.
     ///
     /// # Errors
-    /// [`Error::Incomplete`]: this store has lost data, and not everybody who may hold the version could be asked.
+    /// [`Error::Incomplete`] if this store has lost data and a site that may have the version is unreachable.
     async fn find(&self, bucket: &str, key: &str, version: Option<VersionId>) -> Result<Option<RemoteVersion>, Error>;
-    /// Whether this store has lost data and does not have all of it back. Then a key that is deleted here may have a
+    /// Whether this store has lost data and has not finished resyncing it. If so, a key that is deleted here may have a
     /// newer version elsewhere.
     fn is_incomplete(&self) -> bool {
         false

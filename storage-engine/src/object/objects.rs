@@ -98,9 +98,9 @@ const STRAGGLER_KIB: usize = 4;
 const SETTLE_MAX: Duration = Duration::from_secs(5);
 
 impl Objects {
-    /// The object layer over one set of drives. `origin` names this store in every version born here.
+    /// Creates the object layer over a set of drives. `origin` identifies this store in the versions that it creates.
     ///
-    /// The clock starts above every reading that the drives ever promised.
+    /// The hybrid logical clock starts above every ballot that the drives have ever promised.
     pub fn new(drives: Vec<Arc<dyn Drive>>, parity: usize, clock: Arc<dyn Clock>, origin: Origin) -> Self {
         let ceiling = drives.iter().map(|d| d.ceiling()).max().unwrap_or(Hlc::ZERO);
         let epoch = drives.iter().map(|d| d.epoch()).max().unwrap_or(1);
@@ -140,7 +140,7 @@ impl Objects {
         }))
     }
 
-    /// The name this store gives to every version born in it.
+    /// Returns the origin that this store records in the versions that it creates.
     pub fn origin(&self) -> &Origin {
         &self.0.origin
     }
@@ -150,7 +150,7 @@ impl Objects {
         &self.0.drives
     }
 
-    /// What this store counts.
+    /// Returns the store's metrics.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.0.metrics
     }
@@ -160,18 +160,18 @@ impl Objects {
         self.0.clock.now_millis()
     }
 
-    /// Why the clock of this machine is not believed at the moment; `None`: it is.
+    /// Returns why the system clock is currently distrusted, or `None` if it is trusted.
     pub fn clock_doubt(&self) -> Option<ClockDoubt> {
         self.0.clock.doubt()
     }
 
-    /// Why clients may not write yet; `None`: they may.
+    /// Returns why S3 writes are currently paused, or `None` if they are allowed.
     pub fn writes_wait(&self) -> Option<String> {
         let doubt = self.clock_doubt().filter(|doubt| matches!(doubt, ClockDoubt::Jumped { .. }));
         doubt.map(|doubt| doubt.to_string())
     }
 
-    /// Waits until slow drives have what was answered without them, but no longer than a working disk may take.
+    /// Waits for slow drives to finish writes that were already acknowledged without them, up to a timeout.
     pub async fn settle(&self) {
         let all = self.0.stragglers.acquire_many(STRAGGLERS_KIB as u32);
         drop(timeout(SETTLE_MAX, all).await);
@@ -182,21 +182,21 @@ impl Objects {
         &self.0.keys
     }
 
-    /// Buckets whose clients are turned away at the S3 front door.
+    /// Returns the bucket fences that failover drills have set.
     pub fn fences(&self) -> &Arc<Fences> {
         &self.0.fences
     }
 
-    /// What a person must mend in the accounts of the store; `None`: nothing.
+    /// Returns a problem with the store's accounts that an operator must fix, if there is one.
     pub fn accounts_trouble(&self) -> Option<String> {
         self.0.accounts_trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
-    /// Keeps what is wrong with the accounts, so that the health of the store shows it.
+    /// Sets or clears the problem with the accounts that the health report shows.
     pub fn set_accounts_trouble(&self, trouble: Option<String>) {
         *self.0.accounts_trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
     }
 
-    /// Why each receiver refuses events, a sentence each; empty: none does.
+    /// Returns one error message for each notification target that is not accepting events.
     pub fn event_troubles(&self) -> Vec<String> {
         let held = self.0.event_troubles.lock().unwrap_or_else(PoisonError::into_inner);
         let mut of_receivers: BTreeMap<&str, (&str, Vec<&str>)> = BTreeMap::new();
@@ -241,7 +241,7 @@ impl Objects {
         self.0.clock.present()
     }
 
-    /// Asks `neighbour` from now on for versions that are not here. Only the first call counts.
+    /// Sets the proxy for reading versions that have not been replicated here yet. Only the first call has an effect.
     pub fn set_neighbour(&self, neighbour: Arc<dyn Neighbour>) {
         let _ = self.0.neighbour.set(neighbour);
     }

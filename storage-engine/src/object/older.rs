@@ -23,7 +23,7 @@ pub(crate) struct VersionsPage {
 }
 
 impl Objects {
-    /// As [`Objects::versions`], but most of those born before `since` are left out.
+    /// Like [`Objects::versions`], but omits most versions that were created before `since`.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].

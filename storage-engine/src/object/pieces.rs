@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 impl Objects {
-    /// Stores one piece; it is durable on return. Safe to repeat. `crc64nvme` is the checksum of its bytes.
+    /// Durably stores one chunk of a large version. It is idempotent. `crc64nvme` is the checksum of the chunk's data.
     ///
     /// # Errors
     /// [`Error::Invalid`]: there is no such piece. [`Error::BadDigest`], [`Error::Body`]: nothing was written.
@@ -58,7 +58,7 @@ impl Objects {
         self.0.put_document(&piece_key(bucket.id, version, number), &piece).await.map(|_| ())
     }
 
-    /// The pieces of a version that are durable here, by number.
+    /// Returns the numbers of the version's transfer chunks that are stored durably.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -67,12 +67,12 @@ impl Objects {
         Ok(self.0.held_pieces(bucket.id, version, stored_in(&bucket, layout)).await?.into_keys().collect())
     }
 
-    /// As [`Objects::apply`], with the bytes that [`Objects::put_piece`] stored.
+    /// Like [`Objects::apply`], but takes the data from the chunks that [`Objects::put_piece`] stored.
     ///
-    /// [`Applied::NeedsBody`]: pieces are missing; [`Objects::pieces`] lists those that are here.
+    /// Returns [`Applied::NeedsBody`] if chunks are missing. [`Objects::pieces`] lists those that are stored.
     ///
     /// # Errors
-    /// [`Error::BadDigest`]: together the pieces are not the version; they are deleted.
+    /// [`Error::BadDigest`] if the assembled chunks do not match the version. They are then deleted.
     pub async fn apply_pieces(
         &self,
         bucket: &str,
@@ -88,8 +88,8 @@ impl Objects {
         Ok(applied)
     }
 
-    /// Deletes the pieces of versions that were not applied and whose youngest piece was written before
-    /// `before_millis`; returns how many.
+    /// Deletes the chunks of unfinished transfers whose newest chunk was written before `before_millis`, and returns
+    /// how many.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].

@@ -15,18 +15,18 @@ use crate::version::{
 use crate::wire::Fields;
 use std::collections::BTreeMap;
 
-/// Everything of a new object but its bytes.
+/// The metadata and options of a new object: everything except its data.
 #[derive(Default)]
 pub struct NewObject {
     pub headers: BTreeMap<String, String>,
     pub metadata: BTreeMap<String, String>,
     pub tags: BTreeMap<String, String>,
-    /// Its access control list; absent: it belongs to the owner of the bucket and is private.
+    /// The object's ACL. If absent, the object is private and belongs to the bucket owner.
     pub access: Option<String>,
-    /// The user who writes it; kept with uploads in parts.
+    /// The user who writes the object. It is stored with multipart uploads.
     pub writer: Option<String>,
     pub protection: Protection,
-    /// `None`: as the bucket has it.
+    /// The requested encryption, or `None` to use the bucket's default.
     pub encryption: Option<Encryption>,
     pub expect: BodyClaims,
     pub conditions: Conditions,
@@ -34,7 +34,7 @@ pub struct NewObject {
     pub traceparent: Option<String>,
 }
 
-/// The version that a PUT made.
+/// The version that a PUT created.
 #[derive(Clone, Debug)]
 pub struct WrittenVersion {
     pub version: Version,

@@ -43,17 +43,18 @@ pub(crate) struct Scan {
     pub(crate) through: Option<String>,
 }
 
-/// All that is held of a range of keys, including tombstones and versions without a birth.
+/// The full state of a range of keys, including tombstones and versions of which only later changes have arrived.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Stretch {
-    /// Keys ascending; the order within a key is undefined.
+    /// The versions, sorted by key. The order within a key is unspecified.
     pub versions: Vec<Version>,
-    /// Complete up to this key; `None`: up to the end.
+    /// The last key that the result covers, or `None` if it reaches the end of the bucket.
     pub through: Option<String>,
 }
 
 impl Objects {
-    /// All that is held of about `limit` keys with `prefix` after `after`, whole keys only.
+    /// Returns the full state of about `limit` keys that begin with `prefix` and sort after `after`. A key is never
+    /// split between results.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`]; the range is never shortened instead.

@@ -23,7 +23,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-/// A store outside, such as a bucket at an S3 endpoint. The process that runs the store knows how to reach it.
+/// An external store for tiered data, such as a bucket at an S3 endpoint. The process that embeds the engine implements
+/// it.
 #[async_trait]
 pub trait Tier: Send + Sync + 'static {
     /// Writes an object. On return it is durable.

@@ -17,7 +17,7 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// Waits for the turn of this name. Whoever has one must not wait for another.
+    /// Acquires the lock for `name`. The caller must not hold another of these locks, or it may deadlock.
     pub async fn take(&self, name: &str) -> MutexGuard<'_, ()> {
         self.0[crc_fast::crc32_iscsi(name.as_bytes()) as usize % LINES].lock().await
     }

@@ -13,7 +13,7 @@ use super::participant::KeyView;
 use crate::record::BucketId;
 use crate::version::{Ballot, Version, VersionId};
 
-/// A version that is deleted and may be forgotten.
+/// A deleted version whose tombstone can be garbage-collected.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeletedVersion {
     pub bucket: BucketId,
@@ -21,15 +21,15 @@ pub struct DeletedVersion {
     pub id: VersionId,
 }
 
-/// Whether nobody can see this version any more. Delete markers are versions too, which people see; but the store's own
-/// documents are deleted by them.
+/// Whether a version is deleted and no longer visible. A delete marker is a visible version, except in the system
+/// bucket, where it marks a deleted system object.
 pub fn is_deleted(bucket: BucketId, version: &Version) -> bool {
     version.purged().is_some() || (bucket == BucketId::SYSTEM && version.is_delete_marker())
 }
 
 impl KeyView {
-    /// Whether everything that is held of a version says that it is deleted, and none of it is above `floor`, which the
-    /// drive keeps. Also true where nothing is held.
+    /// Whether a version's records can be dropped: all of them show it as deleted, and none is above the GC floor
+    /// `floor`. Also `true` if there are none.
     pub fn may_forget(&self, bucket: BucketId, id: VersionId, floor: Ballot) -> bool {
         let held = || self.records.iter().filter(|r| r.id() == id);
         let is_low = self.gc_floor >= floor

@@ -10,46 +10,46 @@ use uuid::Uuid;
 /// A request of a coordinator to a drive.
 #[derive(Clone, Debug)]
 pub struct DriveRequest {
-    /// Map epoch in which the operation began.
+    /// The epoch of the drive set in which the operation began.
     pub epoch: u64,
     /// Bucket of the key.
     pub bucket: BucketId,
     /// The key that all records in the request belong to.
     pub key: String,
-    /// What to do.
+    /// The operation to perform.
     pub op: DriveOp,
 }
 
 /// One operation of the protocol.
 #[derive(Clone, Debug)]
 pub enum DriveOp {
-    /// Rule 3: store this attempt. `shards` are this drive's small shards, by blob.
+    /// Rule 3: store this write attempt. `shards` are this drive's inline shards, by blob.
     Accept { record: EncodedRecord, shards: Vec<(Uuid, Bytes)> },
-    /// Rule 4: promise to refuse lower ballots, and return what is held; of a key with many versions the newest one, the
-    /// null version and this one.
+    /// Rule 4: promise to refuse lower ballots, and return the key's state. For a key with many versions, return only
+    /// the newest version, the null version and `version`.
     Prepare { ballot: Ballot, version: VersionId },
-    /// Rule 5: promise to refuse this attempt, unless it is held already.
+    /// Rule 5: promise to refuse this write attempt, unless it is already stored.
     Fence { version: VersionId, ballot: Ballot },
     /// Rule 5: like accept, but a refusal counts as a denial.
     Forward { record: EncodedRecord, shards: Vec<(Uuid, Bytes)> },
-    /// Rule 6: this attempt shall never count.
+    /// Rule 6: permanently abort this write attempt.
     Abort { version: VersionId, ballot: Ballot },
-    /// Rule 7, for every later component: join this state (a purge, tags, guards) into the version, whether it is held
-    /// or not. Everything this drive logged up to lsn `passed` is durable at every registered consumer.
+    /// Rule 7: merge a later change (a permanent delete, tags or Object Lock state) into the version, even if the drive
+    /// does not have the version yet. All consumers have durably processed this drive's log up to LSN `passed`.
     Join { version: Box<Version>, pending_since: u64, passed: u64, traceparent: Option<String> },
-    /// Rule 7: a write quorum holds these later components. Flag the version if it has exactly these.
+    /// Rule 7: a write quorum has these later changes. Flag the version as settled if the drive has exactly these.
     Settle { version: Box<Version> },
-    /// Rule 7: flag a held attempt as acked.
+    /// Rule 7: flag a stored attempt as committed (`acked`).
     Ack { version: VersionId, ballot: Ballot },
-    /// Rule 8: store a record that is decided; promises do not matter. A record that is held gets what it lacks:
-    /// components, and shards that were missing.
+    /// Rule 8: store a committed record, regardless of promises. If it is already stored, add any missing changes and
+    /// shards.
     Insert { record: EncodedRecord, shards: Vec<(Uuid, Bytes)> },
-    /// Say that you are there.
+    /// Return the key's state without changing anything.
     Read,
 }
 
 impl DriveOp {
-    /// The version it is about.
+    /// Returns the ID of the version that the operation refers to.
     pub fn version(&self) -> VersionId {
         match self {
             DriveOp::Accept { record, .. } | DriveOp::Forward { record, .. } | DriveOp::Insert { record, .. } => {
@@ -70,75 +70,76 @@ impl DriveOp {
 pub struct DriveReply {
     /// The drive's incarnation when it answered.
     pub incarnation: Uuid,
-    /// Its epoch when it answered.
+    /// The drive's epoch when it answered.
     pub epoch: u64,
-    /// Whether its answers counted at that moment.
+    /// Whether the drive counted towards quorum when it answered.
     pub voting: bool,
-    /// The answer.
+    /// The result of the request.
     pub verdict: DriveVerdict,
 }
 
-/// The answer of a drive.
+/// The result of a commit protocol request on one drive.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DriveVerdict {
-    /// Held and durable.
+    /// The change is stored durably.
     Ok,
-    /// Refused: a ballot above `max` is needed. A denial.
+    /// Refused, because the ballot is too low: it must exceed `max`. This counts as a denial.
     Stale { max: Ballot },
-    /// Refused: that attempt was aborted. A denial.
+    /// Refused, because the attempt was aborted. This counts as a denial.
     Aborted,
-    /// At or below the garbage collection floor: neither a hold nor a denial.
+    /// The attempt is at or below the GC floor. This is neither an acceptance nor a denial.
     Gone,
-    /// Not held and refused from now on. A denial.
+    /// The attempt is not stored and will never be accepted. This counts as a denial.
     Denied,
-    /// Held; whether it is flagged. Of components that join a version: held, but the birth is missing here, or they
-    /// could not be flagged.
+    /// The attempt is stored, and `acked` tells whether it is flagged as committed. For a merged change, it means that
+    /// the drive lacks the version itself or could not set the settled flag.
     Held { acked: bool },
-    /// The version is purged.
+    /// The version has been permanently deleted.
     Tombstoned,
-    /// Refused: a guard held here forbids it to everybody. Neither a hold nor a denial.
+    /// Refused by a retention period or legal hold on this drive. This is neither an acceptance nor a denial.
     Guarded,
     /// The operation began in an older epoch; no effect.
     Epoch { current: u64 },
-    /// Everything held of the key.
+    /// The drive's state of the key.
     State(KeyView),
 }
 
-/// Everything one drive holds of one key.
+/// The records and aborted attempts that one drive stores for one key.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct KeyView {
-    /// Attempts, one per (version id, ballot). A version known only by later components has ballot zero.
+    /// The write attempts, one per (version ID, ballot). A version of which only later changes have arrived has ballot
+    /// zero.
     pub records: Vec<EncodedRecord>,
-    /// Attempts that never count.
+    /// The write attempts that were aborted.
     pub aborts: Vec<(VersionId, Ballot)>,
-    /// Attempts at or below this ballot may have been deleted.
+    /// The drive's GC floor. Attempts at or below this ballot may have been garbage-collected.
     pub gc_floor: Ballot,
     /// Set if the view leaves out versions of a key that has many.
     pub rest: Option<RestOfKey>,
 }
 
-/// Versions that a view leaves out.
+/// A summary of the versions that a partial [`KeyView`] omits.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RestOfKey {
     /// No attempt of the key has a greater ballot.
     pub highest: Ballot,
-    /// Those that are not deleted for good are older than this version; `None`: all of them are deleted.
+    /// All omitted versions that are not tombstones are older than this. `None` if all of them are tombstones.
     pub below: Option<Order>,
 }
 
 /// Ballot of a record that has components but no birth.
 const NO_BIRTH: Ballot = Ballot::ZERO;
 
-/// What a drive knows besides the records of the key when it judges a request.
+/// The state, other than the key's records, that a drive needs to evaluate a request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DriveContext {
-    /// The drive's epoch. A drive adopts a newer one durably before it judges.
+    /// The drive's epoch. A drive durably adopts a newer epoch before it evaluates a request.
     pub epoch: u64,
-    /// The promise given for this key since the process started; zero: none.
+    /// The ballot promised for this key since startup, or zero if there is none.
     pub promise: Ballot,
-    /// The durable ceiling when the process started (rule 9), and the join floor where that is higher.
+    /// The drive's ballot ceiling at startup (rule 9), or its join floor if that is higher.
     pub ceiling_at_start: Ballot,
-    /// For a join: position of the version in the drive's feed; zero: it has none.
+    /// For [`DriveOp::Join`], the version's LSN in this drive's change feed, or zero if it has none.
     pub place: u64,
 }
 
@@ -153,24 +154,25 @@ pub struct Decision {
     pub promise: Option<Ballot>,
 }
 
-/// A change of what a drive holds of one key.
+/// A change to a drive's state of one key.
 #[derive(Clone, Debug)]
 pub enum Effect {
-    /// Store this attempt, with this drive's small shards.
+    /// Store this write attempt, with this drive's inline shards.
     Put { record: EncodedRecord, shards: Vec<(Uuid, Bytes)> },
-    /// The attempt never counts.
+    /// Mark the write attempt as aborted.
     Abort { version: VersionId, ballot: Ballot },
-    /// The attempt is known to be held by a write quorum.
+    /// Mark the write attempt as stored by a write quorum.
     Ack { version: VersionId, ballot: Ballot },
-    /// Join these components (a record with ballot zero and no birth) into every record of the version. If it is
-    /// flagged `settled`, they are held already, and a write quorum holds them too.
+    /// Merge these later changes, given as a record with ballot zero and no birth, into every record of the version. If
+    /// the record is flagged `settled`, the drive already has them, and so does a write quorum.
     Join { record: EncodedRecord },
-    /// All that is held of one version, logged again with these small shards. Earlier entries about it are not needed.
+    /// The complete state of a version with its inline shards, rewritten by compaction. It supersedes all earlier log
+    /// entries for the version.
     Restate { state: VersionState, shards: Vec<(Uuid, Bytes)> },
 }
 
 impl Effect {
-    /// The version it changes.
+    /// Returns the ID of the version that the effect changes.
     pub fn version(&self) -> VersionId {
         match self {
             Effect::Put { record, .. } | Effect::Join { record } => record.id(),
@@ -178,14 +180,14 @@ impl Effect {
             Effect::Restate { state, .. } => state.id,
         }
     }
-    /// The shards that come inside it.
+    /// Returns the effect's inline shards.
     pub fn shards(&self) -> &[(Uuid, Bytes)] {
         match self {
             Effect::Put { shards, .. } | Effect::Restate { shards, .. } => shards,
             Effect::Abort { .. } | Effect::Ack { .. } | Effect::Join { .. } => &[],
         }
     }
-    /// Whether it brings a record of this kind.
+    /// Whether the effect contains a record that satisfies `is_of_kind`.
     pub fn brings(&self, is_of_kind: fn(&EncodedRecord) -> bool) -> bool {
         match self {
             Effect::Put { record, .. } | Effect::Join { record } => is_of_kind(record),
@@ -195,30 +197,30 @@ impl Effect {
     }
 }
 
-/// Everything one drive holds of one version.
+/// The complete state of one version on one drive.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VersionState {
     pub id: VersionId,
-    /// Its records as they came, and whether each is flagged acked since.
+    /// The version's records as received, each with whether it has since been flagged as committed.
     pub records: Vec<(EncodedRecord, bool)>,
-    /// Its attempts that never count.
+    /// The ballots of the version's aborted write attempts.
     pub aborts: Vec<Ballot>,
-    /// Its place in the drive's feed; `None`: it has none.
+    /// The version's LSN in the drive's change feed, if it has one.
     pub place: Option<u64>,
 }
 
 impl VersionState {
-    /// Nothing is held of it.
+    /// Creates the state of a version that the drive does not have.
     pub fn empty(id: VersionId) -> Self {
         VersionState { id, records: Vec::new(), aborts: Vec::new(), place: None }
     }
-    /// Whether nothing is held of it.
+    /// Whether the drive stores nothing for the version.
     pub fn is_empty(&self) -> bool {
         *self == VersionState::empty(self.id)
     }
 }
 
-/// Judges one request against what the drive holds of the key, by rules 1 to 9. Changes nothing.
+/// Evaluates a request against the drive's state of the key, by commit protocol rules 1 to 9. It has no side effects.
 pub fn decide(view: &KeyView, context: &DriveContext, request: &DriveRequest) -> Decision {
     if request.epoch < context.epoch {
         return Decision::answer(DriveVerdict::Epoch { current: context.epoch });
@@ -468,7 +470,7 @@ impl KeyView {
         let ballots = self.records.iter().map(|r| r.ballot).chain(self.aborts.iter().map(|(_, ballot)| *ballot));
         ballots.chain(self.rest.as_ref().map(|rest| rest.highest)).max().unwrap_or(Ballot::ZERO)
     }
-    /// The newest version that is not deleted for good.
+    /// Returns the newest version that is not permanently deleted.
     pub fn newest(&self) -> Option<(&Order, VersionId)> {
         let is_object = |r: &&EncodedRecord| !r.id().is_null() || r.version.is_live();
         let records = self.records.iter().filter(is_object);
@@ -477,7 +479,8 @@ impl KeyView {
         born.sort_by(|a, b| b.cmp(a));
         born.into_iter().find(|(_, id)| !self.tombstoned(*id))
     }
-    /// The same with no more than the newest version that is not deleted for good, the null version and this one.
+    /// Returns a partial view with only the newest version that is not permanently deleted, the null version and
+    /// `also`.
     pub fn narrowed(&self, also: VersionId) -> KeyView {
         let newest = self.newest();
         let is_kept = |id: VersionId| id.is_null() || id == also || newest.is_some_and(|(_, newest)| id == newest);
@@ -488,16 +491,17 @@ impl KeyView {
             rest: Some(RestOfKey { highest: self.highest(), below: newest.map(|(order, _)| order.clone()) }),
         }
     }
-    /// The versions of which it has something.
+    /// Returns the IDs of all versions in the view.
     pub fn versions(&self) -> BTreeSet<VersionId> {
         self.records.iter().map(|r| r.id()).chain(self.aborts.iter().map(|(id, _)| *id)).collect()
     }
-    /// Whether what was found in it is all that counts for the newest version: `newest` is not below what was left out.
+    /// Whether the view is sufficient to determine the latest version, which is so if no omitted version can be newer
+    /// than `newest`.
     pub fn covers(&self, newest: Option<&Order>) -> bool {
         let below = self.rest.as_ref().and_then(|rest| rest.below.as_ref());
         below.is_none_or(|below| newest.is_some_and(|newest| newest >= below))
     }
-    /// The attempt, where it is held.
+    /// Returns the record of a write attempt, if it is stored.
     pub fn held(&self, id: VersionId, ballot: Ballot) -> Option<&Record> {
         self.records.iter().map(|r| &**r).find(|r| r.ballot == ballot && r.id() == id)
     }
@@ -514,8 +518,9 @@ impl KeyView {
     pub fn aborted(&self, id: VersionId, ballot: Ballot) -> bool {
         self.aborts.contains(&(id, ballot))
     }
-    /// Whether the version is purged, considering all guards this drive knows: a purge that one of them forbids is
-    /// kept but has no effect. A purge of the null version is an ordered record (rule 16) and does not count here.
+    /// Whether the version is permanently deleted, given all Object Lock state on this drive. A delete that a lock
+    /// forbids is stored but has no effect. Deletes of the null version are separate records (rule 16) and are not
+    /// considered.
     pub fn tombstoned(&self, id: VersionId) -> bool {
         self.tombstoned_with(id, &Guards::default())
     }
@@ -584,8 +589,8 @@ impl KeyView {
         guarded.filter_map(|r| r.version.displaced_id()).collect()
     }
 
-    /// Applies a change; applying it twice has no further effect. Drives use this for new requests and during replay,
-    /// so what they hold is a function of the log.
+    /// Applies a change idempotently. Drives use this for new requests and for replay, so their state is a function of
+    /// the log.
     pub fn apply(&mut self, effect: &Effect) {
         match effect {
             Effect::Put { record, .. } => {

@@ -10,47 +10,49 @@ use crate::version::{Ballot, Order, Version, VersionId, merge};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One attempt at a version.
+/// Identifies one attempt to write a version.
 pub type AttemptId = (VersionId, Ballot);
 
-/// How much of a key a read needs decided. The rest stays undecided, so that an attempt that cannot be decided now
-/// does not hide a version acked long ago.
+/// Which versions of a key a read must resolve. Others are left undecided, so that an attempt that cannot be resolved
+/// now does not block reading a version that was committed long ago.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadScope {
-    /// Every version.
+    /// Resolve every version.
     All,
-    /// The newest live version and all above it.
+    /// Resolve the newest live version and all newer attempts.
     Latest,
-    /// One version.
+    /// Resolve only this version.
     Version(VersionId),
 }
 
-/// What became of an attempt.
+/// The outcome of a write attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptFate {
-    /// It counts, permanently.
+    /// The attempt is permanently committed.
     Committed,
-    /// It never counts.
+    /// The attempt is permanently aborted.
     Aborted,
-    /// Its version was purged: read again.
+    /// The attempt's version was permanently deleted. The key must be read again.
     Tombstoned,
-    /// A committed null version is above it, and drives delete null versions below such a one (rule 17). Whether it
-    /// ever counted can no longer be known and does not matter: read again.
+    /// A newer null version is committed, so drives may have dropped this one (rule 17). Its outcome is unknowable and
+    /// no longer matters. The key must be read again.
     Superseded,
 }
 
-/// What a read has to do next.
+/// The next step of a quorum read.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReadStep {
-    /// Rule 19: join these into W drives, add R fresh replies, call [`KeyReader::forwarded`], and go on.
+    /// Read repair (rule 19): merge these changes into a write quorum, add fresh replies from a read quorum, call
+    /// [`KeyReader::forwarded`], and continue.
     Forward(Vec<Version>),
-    /// Rule 22: decide this attempt, call [`KeyReader::decided`], and go on.
+    /// Rule 22: resolve this write attempt, call [`KeyReader::decided`], and continue.
     Resolve(Box<Record>),
-    /// The answer: decided records with their components, greatest order first; versions without a birth last.
+    /// The result: the committed records with all later changes merged in, newest first. Versions without a birth come
+    /// last.
     Done(Vec<Record>),
 }
 
-/// A read of one key.
+/// The state machine for a quorum read of one key.
 #[derive(Clone, Debug)]
 pub struct KeyReader {
     scope: ReadScope,
@@ -71,11 +73,11 @@ impl KeyReader {
     pub fn add(&mut self, views: impl IntoIterator<Item = KeyView>) {
         self.views.extend(views);
     }
-    /// A write quorum holds these components now.
+    /// Records that a write quorum now has these changes.
     pub fn forwarded(&mut self, versions: Vec<Version>) {
         self.written_forward.extend(versions.into_iter().map(|v| (v.id, v)));
     }
-    /// The attempt was resolved.
+    /// Records the outcome of a write attempt that was resolved.
     pub fn decided(&mut self, attempt: AttemptId, fate: AttemptFate) {
         self.fates.insert(attempt, fate);
     }
@@ -86,10 +88,11 @@ impl KeyReader {
         records.any(|r| r.settled && r.id() == joined.id && later_components(&r.version) == *joined)
     }
 
-    /// What to do now.
+    /// Returns the next step of the read.
     ///
-    /// Where R is below W, all R replies may hold components that no write quorum holds, and the next read could miss
-    /// them. So they are written forward, unless a reply says that a write quorum has them.
+    /// If the read quorum is smaller than the write quorum, all replies may contain a change that no write quorum has,
+    /// and the next read could miss it. Such a change is repaired first, unless a reply shows that a write quorum has
+    /// it.
     pub fn step(&self) -> ReadStep {
         let is_untouched = self.fates.is_empty() && self.written_forward.is_empty();
         if let Some(records) = agreed(&self.views).filter(|_| is_untouched) {
@@ -201,8 +204,7 @@ impl KeyReader {
     }
 }
 
-/// The answer to a read that has nothing to decide, which is the usual case: every reply is empty, or has the same
-/// decided record and nothing else.
+/// The fast path of a read. Returns the result if all replies are empty, or all have the same single committed record.
 pub fn agreed<'a>(views: impl IntoIterator<Item = &'a KeyView>) -> Option<&'a [EncodedRecord]> {
     let mut views = views.into_iter().peekable();
     let first: &KeyView = views.peek().copied()?;
@@ -211,7 +213,7 @@ pub fn agreed<'a>(views: impl IntoIterator<Item = &'a KeyView>) -> Option<&'a [E
     (is_plain && views.all(|view| view.aborts.is_empty() && view.records == records)).then_some(records)
 }
 
-/// Whether a read of any scope answers with this record alone, if every reply has it and nothing else.
+/// Whether a record needs no resolution or repair, provided that every reply has it and nothing else.
 pub fn is_decided(record: &Record) -> bool {
     let is_as_born = record.id().is_null() || has_no_components(&later_components(&record.version));
     record.acked && record.version.birth.is_some() && is_as_born
@@ -225,7 +227,8 @@ fn is_purged(record: &Record, later: &Version) -> bool {
     later.purges.effective(&guards).is_some()
 }
 
-/// The decision about one attempt. A drive that does not answer decides nothing.
+/// The state machine that determines whether one write attempt is committed or aborted. A drive that does not answer
+/// counts for neither.
 #[derive(Clone, Debug)]
 pub struct AttemptResolver {
     quorum: Quorum,
@@ -246,21 +249,22 @@ pub struct AttemptResolver {
     fate: Option<AttemptFate>,
 }
 
-/// What becomes of an attempt that no quorum decides because drives were replaced: rule 24.
+/// The outcome of a write attempt that no quorum can decide because drives were replaced (rule 24).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LossVerdict {
-    /// It cannot have been committed.
+    /// The attempt cannot have been committed, so it is aborted.
     Abort,
-    /// It may have been committed, so it must be from now on, unless a later conditional write proves the contrary.
+    /// The attempt may have been committed, so it must be committed now, unless a later conditional write proves
+    /// otherwise.
     Adopt,
 }
 
 /// What to ask of a drive that does not hold the attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Challenge {
-    /// Store it, or refuse it permanently.
+    /// Ask the drive to store the attempt, or else refuse it permanently.
     Forward,
-    /// Refuse it permanently, unless it is held.
+    /// Ask the drive to refuse the attempt permanently, unless it has stored it by now.
     Fence,
 }
 
@@ -286,7 +290,8 @@ impl AttemptResolver {
         }
     }
 
-    /// Counts what a drive reported without a promise: only holds count.
+    /// Counts the state that a drive returned for a plain read. The drive has promised nothing, so lacking the attempt
+    /// is not a denial.
     pub fn view(&mut self, slot: usize, view: &KeyView) -> Option<AttemptFate> {
         if view.aborted(self.attempt.0, self.attempt.1) {
             self.fate = Some(AttemptFate::Aborted);
@@ -329,7 +334,7 @@ impl AttemptResolver {
         self.fate()
     }
 
-    /// Rule 23.
+    /// Returns the attempt's outcome, or `None` if the replies so far do not decide it (rule 23).
     pub fn fate(&self) -> Option<AttemptFate> {
         if self.fate.is_some() {
             return self.fate;
@@ -340,7 +345,8 @@ impl AttemptResolver {
         (self.denied.count_ones() as usize >= self.quorum.read()).then_some(AttemptFate::Aborted)
     }
 
-    /// Rule 24, for an attempt that is still open. `None`: some drive has not answered.
+    /// Decides an attempt that is still open because drives were replaced (rule 24). Returns `None` unless all drives
+    /// have answered.
     pub fn after_loss(&self) -> Option<LossVerdict> {
         let count = |drives: u64| drives.count_ones() as usize;
         if count(self.held | self.denied | self.replaced) < self.quorum.n {
@@ -352,13 +358,13 @@ impl AttemptResolver {
         }
     }
 
-    /// The epoch in which it is being decided.
+    /// Returns the epoch in which the attempt is being resolved.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// What to ask of the drives that do not hold it, if `answered` drives answer. A record with bytes is forwarded
-    /// (without shards) only where denials by all others could not decide it.
+    /// Chooses the request for drives that lack the attempt, given that `answered` drives are responding. A record with
+    /// data is forwarded, without shards, only if denials from all those drives could not abort it.
     pub fn challenge(&self, answered: usize) -> Challenge {
         let (held, with_shard) = (self.held.count_ones() as usize, self.with_shard.count_ones() as usize);
         let refusable = answered.saturating_sub(held) >= self.quorum.read();
@@ -368,11 +374,11 @@ impl AttemptResolver {
             Challenge::Forward
         }
     }
-    /// The drives that hold it, one bit per drive.
+    /// Returns a bitmask of the drives that store the attempt.
     pub fn holders(&self) -> u64 {
         self.held
     }
-    /// The drives that hold it with their shard.
+    /// Returns a bitmask of the drives that store both the attempt and their shard of it.
     pub fn holders_with_shard(&self) -> u64 {
         self.with_shard
     }

@@ -6,12 +6,12 @@ use super::Quorum;
 use super::participant::{DriveReply, DriveVerdict};
 use crate::version::Ballot;
 
-/// What the replies so far mean.
+/// The outcome of a quorum write, given the replies so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TallyState {
-    /// Undecided; more replies can decide it.
+    /// The write is undecided, and further replies can decide it.
     Open,
-    /// A write quorum holds it, durably.
+    /// A write quorum has stored the write durably.
     Held,
     /// So many drives refused permanently that no write quorum is possible. An attempt with a ballot above `max` may
     /// succeed.
@@ -20,7 +20,7 @@ pub enum TallyState {
     Unknown,
 }
 
-/// The replies to one request, one bit per drive.
+/// Counts the drives' replies to one write request.
 #[derive(Clone, Copy, Debug)]
 pub struct Tally {
     quorum: Quorum,
@@ -54,7 +54,7 @@ impl Tally {
         }
     }
 
-    /// Counts the reply of the drive in `slot`; `None`: it will give none.
+    /// Counts the reply of the drive in `slot`. `None` means that the drive failed to answer.
     pub fn reply(&mut self, slot: usize, reply: Option<&DriveReply>) -> TallyState {
         let voice = 1u64 << slot;
         let Some(reply) = reply else {
@@ -86,7 +86,7 @@ impl Tally {
         }
     }
 
-    /// What the replies so far mean.
+    /// Returns the outcome of the write, given the replies so far.
     pub fn progress(&self) -> TallyState {
         let count = |voices: u64| voices.count_ones() as usize;
         if count(self.held) >= self.quorum.write() {
@@ -104,23 +104,24 @@ impl Tally {
         if can_hold || can_deny { TallyState::Open } else { TallyState::Unknown }
     }
 
-    /// Whether the drive in `slot` refused: it needs the record by insert once it is decided.
+    /// Whether the drive in `slot` denied the write. If the write commits, that drive needs the record through
+    /// `insert`.
     pub fn refused(&self, slot: usize) -> bool {
         self.denied & (1 << slot) != 0
     }
-    /// Drives that hold it.
+    /// Returns the number of drives that have stored the write.
     pub fn holders(&self) -> usize {
         self.held.count_ones() as usize
     }
-    /// The drives that are not known to hold it, one bit per drive.
+    /// Returns a bitmask of the drives that are not known to have stored the write.
     pub fn lacking(&self) -> u64 {
         !self.held & ((1 << self.quorum.n) - 1)
     }
-    /// The holders that said that they have no flag for it, one bit per drive.
+    /// Returns a bitmask of the drives that stored the write but have not flagged it as committed.
     pub fn unflagged(&self) -> u64 {
         self.unflagged
     }
-    /// Whether some drive refused it because a newer epoch has begun.
+    /// Whether some drive refused the write because a newer epoch has begun.
     pub fn is_outdated(&self) -> bool {
         self.is_outdated
     }

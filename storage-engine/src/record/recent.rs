@@ -15,11 +15,11 @@ const PLACES: usize = 1_024;
 /// most.
 const BYTES_MAX: usize = 4 << 10;
 
-/// Decoded records, each in the slot given by the hash of its bytes.
+/// A direct-mapped cache of decoded records, indexed by the hash of their bytes.
 #[derive(Clone)]
 pub struct Recent(Arc<[Mutex<Option<Decoded>>]>);
 
-/// A record, and the bytes that it came from.
+/// A decoded record together with its encoding.
 #[derive(Clone)]
 pub struct Decoded {
     pub record: EncodedRecord,
@@ -29,10 +29,11 @@ pub struct Decoded {
 }
 
 impl Decoded {
-    /// Decodes a record, and flags it if it is `acked`. That spares the copy which [`EncodedRecord::flagged`] makes.
+    /// Decodes a record and sets its flag if `acked` is true, which avoids the copy that [`EncodedRecord::flagged`]
+    /// makes.
     ///
     /// # Errors
-    /// [`wire::Error`] when the bytes are no record.
+    /// [`wire::Error`] if the bytes are malformed.
     pub fn new(bytes: &[u8], acked: bool) -> Result<Decoded, wire::Error> {
         if !acked {
             let record = EncodedRecord::from_bytes(bytes)?;
@@ -55,10 +56,10 @@ impl Recent {
         Recent((0..places).map(|_| Mutex::default()).collect())
     }
 
-    /// As [`Decoded::new`].
+    /// Returns the cached record for these bytes, or decodes them like [`Decoded::new`].
     ///
     /// # Errors
-    /// [`wire::Error`] when the bytes are no record.
+    /// [`wire::Error`] if the bytes are malformed.
     pub fn read(&self, bytes: &[u8], acked: bool) -> Result<Decoded, wire::Error> {
         if bytes.len() > BYTES_MAX {
             return Decoded::new(bytes, acked);

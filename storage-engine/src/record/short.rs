@@ -11,7 +11,7 @@ use crate::wire::plain::{Plain, put_number, put_sized};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// The first byte. Fields begin with the head of a CBOR map, which is 0xa0 or more.
+/// The first byte of a short-form record. Tagged fields begin with a CBOR map header, which is 0xa0 or higher.
 pub const TAG: u8 = 1;
 
 /// The stripes of its blob; part of this format, whatever new blobs get.
@@ -28,7 +28,7 @@ const FLAGS: u64 = (1 << 7) - 1;
 
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
 
-/// The short form; `None`: the record has something that it cannot say.
+/// Encodes a record in the short form. Returns `None` if that form cannot represent it.
 pub fn write(record: &Record) -> Option<Vec<u8>> {
     let Record { version, ballot, tested, traceparent, .. } = record;
     let (birth, [blob]) = (version.birth.as_ref()?, &record.blobs[..]) else { return None };
@@ -133,7 +133,7 @@ fn fits(record: &Record, birth: &Birth, blob: &Blob) -> bool {
     says_it_twice && is_unguarded && [of_record, of_version, of_birth, of_part, unknown].iter().all(|f| f.is_empty())
 }
 
-/// A record from its short form; `None`: the bytes are not one.
+/// Decodes a short-form record. Returns `None` if the bytes are malformed.
 pub fn read(bytes: &[u8]) -> Option<Record> {
     let rest = &mut Plain(bytes.strip_prefix(&[TAG])?);
     let flags = rest.number().filter(|flags| flags & !FLAGS == 0)?;

@@ -33,7 +33,7 @@ const GRANT_HEADERS: [(&str, Permission); 5] = [
     ("x-amz-grant-full-control", Permission::FullControl),
 ];
 
-/// The list of a version.
+/// Returns the ACL of a version.
 pub fn of_version(version: &Version) -> Cow<'static, Acl> {
     version.access.as_ref().map_or(Cow::Borrowed(&PRIVATE), |list| Cow::Owned(Acl::of_text(&list.text)))
 }
@@ -171,11 +171,11 @@ fn check_block(list: &Acl, rules: &BucketRules) -> S3Result<()> {
     Ok(())
 }
 
-/// The list of a new object, as its headers and the ownership of the bucket say. `None`: it belongs to the owner of the bucket
-/// and is private.
+/// Returns the ACL for a new object, from the request headers and the bucket's Object Ownership. `None` means that the
+/// object is private and belongs to the bucket owner.
 ///
 /// # Errors
-/// 400 for lists that are none or do not count in this bucket; 403 where the sender may not share, or public lists are
+/// 400 if the ACL is invalid or the bucket has ACLs disabled. 403 if the caller may not set an ACL, or public ACLs are
 /// blocked.
 pub fn of_new_object(
     door: &FrontDoor,
@@ -203,15 +203,17 @@ pub fn of_new_object(
     Ok((list != private()).then(|| list.to_text()))
 }
 
-/// What CreateBucket asks for: ownership and list of the bucket.
+/// The Object Ownership and ACL that a CreateBucket request specifies.
 pub struct NewBucketAccess {
     pub ownership: Ownership,
     pub list: Option<Acl>,
 }
 
 impl NewBucketAccess {
+    /// Parses the ownership and ACL headers of a CreateBucket request.
+    ///
     /// # Errors
-    /// 400 for a list in a bucket where lists do not count.
+    /// 400 if an ACL is given although the ownership setting disables ACLs.
     pub fn of(door: &FrontDoor, asked: Option<ObjectOwnership>, headers: &HeaderMap) -> S3Result<NewBucketAccess> {
         let named = |name: ObjectOwnership| {
             let invalid = || s3_error!(InvalidArgument, "Invalid x-amz-object-ownership header: {}", name.as_str());
@@ -230,7 +232,7 @@ impl NewBucketAccess {
         Ok(NewBucketAccess { ownership, list })
     }
 
-    /// Writes them. The bucket is private until then.
+    /// Stores the ownership and ACL of the new bucket, which is private until then.
     pub async fn set(self, door: &FrontDoor, bucket: &str) -> S3Result<()> {
         if self.ownership != Ownership::Enforced {
             door.set_rule(bucket, DocumentKind::Ownership, Some(self.ownership.name().into())).await?;

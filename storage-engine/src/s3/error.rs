@@ -7,17 +7,18 @@ use hyper::{HeaderMap, StatusCode};
 use s3s::{S3Error, S3ErrorCode, s3_error};
 use std::io;
 
-/// Code of the 503 for a write that finds no room on a write quorum of drives. Nothing was acked, and nothing is lost.
-/// A retry only helps after space was freed.
+/// The error code (503) for a write when too few drives have free space. The write was not acknowledged, and no
+/// existing data is lost. A retry only helps after space has been freed.
 pub const STORAGE_FULL: &str = "XIsthmusStorageFull";
-/// The code for a bucket that has as much as it may have. S3 has no quotas; Ceph's gateway answers this.
+/// The error code for a bucket that has reached its quota. AWS S3 has no quotas; this is the code of Ceph's RADOS
+/// Gateway.
 pub const QUOTA_REACHED: &str = "QuotaExceeded";
 
-/// Code of the 503 for what is encrypted, or must be, while its master key is missing. Nothing was written, and nothing is
-/// lost as long as somebody has the key.
+/// The error code (503) for a missing master key. Nothing was written, and encrypted data is readable again once the
+/// key is restored.
 pub const KEY_MISSING: &str = "XIsthmusKeyMissing";
 
-/// An error with a code that the codec does not know.
+/// Creates an S3 error with a code that the `s3s` crate does not define.
 pub fn custom(code: &'static str, status: StatusCode, message: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
     let code = S3ErrorCode::from_bytes(code.as_bytes()).unwrap_or(S3ErrorCode::InternalError);
     let mut error = S3Error::with_message(code, message);
@@ -25,7 +26,7 @@ pub fn custom(code: &'static str, status: StatusCode, message: impl Into<std::bo
     error
 }
 
-/// An error with additional headers.
+/// Adds response headers to an S3 error.
 pub fn with_headers(mut error: S3Error, headers: impl IntoIterator<Item = (HeaderName, String)>) -> S3Error {
     // The codec replaces all headers by these, including the content type.
     let mut map = HeaderMap::new();
@@ -44,7 +45,7 @@ pub const fn header(name: &'static str) -> HeaderName {
     HeaderName::from_static(name)
 }
 
-/// The S3 error for an error of the object layer. `by_id`: the request named a version id.
+/// Converts an error of the object layer to an S3 error. `by_id` tells whether the request specified a version ID.
 pub fn from_object(error: Error, by_id: bool) -> S3Error {
     match error {
         Error::NoSuchBucket(_) => s3_error!(NoSuchBucket, "The specified bucket does not exist."),
@@ -125,7 +126,7 @@ fn delete_marker(version_id: String, by_id: bool) -> S3Error {
     }
 }
 
-/// The answer to a client whose bucket is fenced by a failover drill.
+/// Returns the error for a request to a bucket that a failover drill has fenced.
 pub fn fenced(bucket: &str, fence: &Fenced) -> S3Error {
     let seconds = fence.left.as_secs() + 1;
     let (drill, what) = (&fence.drill, if fence.shuts_reads { "all requests are" } else { "writes are" });
@@ -137,18 +138,18 @@ pub fn fenced(bucket: &str, fence: &Fenced) -> S3Error {
     with_headers(error, [(header("retry-after"), seconds.to_string())])
 }
 
-/// The answer to a client that writes to a store which takes no writes yet.
+/// Returns the error for a write while the store has paused writes.
 pub fn writes_wait(why: &str) -> S3Error {
     let error = s3_error!(ServiceUnavailable, "Please try again: {why}. The request had no effect.");
     with_headers(error, [(header("retry-after"), "10".to_owned())])
 }
 
-/// The error for a body that comes too slowly.
+/// Returns the error for a request body that arrives too slowly.
 pub fn too_slow() -> S3Error {
     s3_error!(RequestTimeout, "The request body arrived too slowly: less than 1 KiB/s, or no data for a minute.")
 }
 
-/// The S3 error for a body that failed on its way in; `body.rs` sets the kinds.
+/// Converts an error from reading the request body to an S3 error. `body.rs` sets the error kinds.
 pub fn from_body(source: io::Error) -> S3Error {
     if let Some(error) = WrongSize::of(&source) {
         return error;

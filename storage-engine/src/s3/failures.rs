@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a wrong signature waits for its answer after too many of them.
+/// The delay for responses to invalid signatures, once a client has had too many failures.
 pub const PENALTY: Duration = Duration::from_secs(2);
 /// Failures are counted per this period.
 const WINDOW: Duration = Duration::from_secs(60);
@@ -23,7 +23,7 @@ struct FailureCount {
     failures: u32,
 }
 
-/// The recent failures.
+/// The recent authentication failures, by client address and access key.
 pub struct Failures {
     most: u32,
     counts: Mutex<BTreeMap<(IpAddr, String), FailureCount>>,
@@ -35,7 +35,7 @@ impl Failures {
         Failures { most, counts: Mutex::default() }
     }
 
-    /// How long wrong signatures of this client with this key are still answered late; `None`: they are not.
+    /// Returns how much longer this client and access key are throttled, or `None` if they are not.
     pub fn wait(&self, client: IpAddr, access_key: &str, now: Instant) -> Option<Duration> {
         let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts.get(&(client, short(access_key)))?;
@@ -43,7 +43,7 @@ impl Failures {
         (count.failures >= self.most && !left.is_zero()).then_some(left)
     }
 
-    /// Counts a wrong signature.
+    /// Counts an invalid signature.
     pub fn failed(&self, client: IpAddr, access_key: &str, now: Instant) {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let pair = (client, short(access_key));

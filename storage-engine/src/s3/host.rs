@@ -15,12 +15,12 @@ use std::sync::Arc;
 /// Query parameters of a request for the list of buckets, besides those of a signature.
 const OF_BUCKET_LIST: [&str; 5] = ["bucket-region", "continuation-token", "max-buckets", "prefix", "x-id"];
 
-/// The domains below which host names begin with a bucket.
+/// The configured S3 domains, whose subdomains name buckets in virtual-hosted-style requests.
 #[derive(Clone, Debug, Default)]
 pub struct Domains(Arc<[String]>);
 
 impl Domains {
-    /// These domains, without ports.
+    /// Creates the list from domain names without ports.
     pub fn new(domains: &[String]) -> Self {
         Domains(domains.iter().map(|domain| domain.to_ascii_lowercase()).collect())
     }
@@ -36,7 +36,7 @@ impl Domains {
         self.0.iter().filter_map(below).min_by_key(String::len).filter(|bucket| !bucket.is_empty())
     }
 
-    /// The path of a request as it is with the bucket in it.
+    /// Returns the request's path in path-style form, which begins with the bucket.
     pub fn path<'p>(&self, parts: &'p Parts) -> Cow<'p, str> {
         let path = parts.uri.path();
         match host(parts).and_then(|host| self.bucket(host)) {
@@ -45,11 +45,11 @@ impl Domains {
         }
     }
 
-    /// Refuses what a client means for the bucket in a host name that is not of these domains. Read by its path alone it
-    /// would be another request: it would list buckets instead of objects, or make a bucket instead of an object.
+    /// Rejects a virtual-hosted-style request whose domain is not configured. Treating it as path-style would run a
+    /// different operation, such as listing buckets instead of objects, or creating a bucket instead of an object.
     ///
     /// # Errors
-    /// 400, with what to do.
+    /// 400, with a message that explains the fix.
     pub async fn check(&self, objects: &Objects, parts: &Parts) -> S3Result<()> {
         let Some(host) = host(parts).map(without_port) else { return Ok(()) };
         let is_own = self.0.iter().any(|domain| domain.eq_ignore_ascii_case(host));

@@ -23,7 +23,7 @@ use std::sync::Arc;
 /// Most rows of a page, as in S3; a client that asks for more gets this many.
 const ROWS_MAX: i32 = 1000;
 
-/// The number of rows to show.
+/// Validates a page size parameter, such as `max-keys`, and returns the limit to apply.
 pub fn limit(asked: Option<i32>, name: &str) -> S3Result<i32> {
     let asked = asked.unwrap_or(ROWS_MAX);
     if asked < 0 {
@@ -32,7 +32,7 @@ pub fn limit(asked: Option<i32>, name: &str) -> S3Result<i32> {
     Ok(asked.min(ROWS_MAX))
 }
 
-/// How names are written: as they are, or percent-encoded, because XML cannot hold every character of a key.
+/// Whether keys in a listing are percent-encoded (`encoding-type=url`), because XML cannot represent every character.
 pub struct Names(bool);
 
 impl Names {

@@ -41,7 +41,7 @@ macro_rules! show {
 }
 pub(crate) use show;
 
-/// The protection requested by the values of the lock headers.
+/// Parses the Object Lock request headers into the requested retention and legal hold.
 pub fn protection(mode: Option<&str>, until: Option<&Timestamp>, hold: Option<&str>) -> S3Result<Protection> {
     let retention = match (mode, until) {
         (None, None) => None,

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 const COUNT_MAX: usize = 100;
 const ID_BYTES_MAX: usize = 64;
 
-/// The configurations in the text of a document.
+/// Parses a stored set of configurations, keyed by their IDs.
 pub fn read<T: DeserializeOwned>(text: Option<&str>) -> BTreeMap<String, T> {
     text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
@@ -32,7 +32,7 @@ pub async fn one<T: DeserializeOwned>(door: &FrontDoor, bucket: &str, kind: Docu
     all(door, bucket, kind).await?.remove(id).ok_or_else(absent)
 }
 
-/// Checks the id, which a request names in its query and again in its document.
+/// Validates a configuration ID, and checks that the query string and the request body agree on it.
 pub fn check_id(id: &str, in_document: &str) -> S3Result<()> {
     let is_plain = id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     if !is_plain || !(1..=ID_BYTES_MAX).contains(&id.len()) {

@@ -28,7 +28,7 @@ struct CorsRequest<'a> {
     headers: Vec<String>,
 }
 
-/// Answers OPTIONS. `path`: with the bucket in it.
+/// Answers a CORS preflight (OPTIONS) request. `path` must begin with the bucket.
 ///
 /// # Errors
 /// 400 if it is not a preflight request, 403 if no rule allows the request, 503 if the configuration cannot be read.
@@ -50,8 +50,8 @@ pub async fn answer(objects: &Objects, parts: &Parts, path: &str) -> S3Result<Ht
     Ok(response)
 }
 
-/// The headers that let a page read the answer to this request; none if no rule allows it or the configuration cannot
-/// be read.
+/// Returns the CORS headers for the response to a request. They are empty if no rule allows it or the configuration
+/// cannot be read.
 pub async fn of_answer(objects: &Objects, parts: &Parts, path: &str) -> HeaderMap {
     let Some(origin) = text(&parts.headers, "origin") else { return HeaderMap::new() };
     match Box::pin(rules(objects, path)).await {

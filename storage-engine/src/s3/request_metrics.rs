@@ -13,7 +13,7 @@ use s3s::{HttpResponse, S3Request, S3Response, S3Result, dto, s3_error};
 
 const KIND: DocumentKind = DocumentKind::RequestMetrics;
 
-/// A request that some filters of its bucket cover.
+/// A request that matches at least one of its bucket's request metrics filters.
 pub struct CountedRequest {
     bucket: String,
     filters: Vec<String>,
@@ -22,7 +22,8 @@ pub struct CountedRequest {
 }
 
 impl CountedRequest {
-    /// `None`: no filter covers it. A request without a key only counts for the whole bucket.
+    /// Matches a request against the filters, and returns `None` if none applies. A request without a key only matches
+    /// filters for the whole bucket.
     pub fn of(
         rules: &BucketRules,
         operation: &str,
@@ -42,7 +43,7 @@ impl CountedRequest {
         })
     }
 
-    /// Counts it. Bytes count only if it succeeded, and as they were announced.
+    /// Adds the request to the metrics. Bytes are taken from the declared lengths, and only counted on success.
     pub fn count(&self, metrics: &Metrics, response: &HttpResponse) {
         let answered = || response.body().size_hint().exact().or(length(response.headers())).unwrap_or(0);
         let bytes = if response.status().is_success() { (self.body_bytes, answered()) } else { (0, 0) };

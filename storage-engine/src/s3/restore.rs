@@ -41,7 +41,7 @@ pub async fn begin(
     Ok(response)
 }
 
-/// `x-amz-restore` of GET and HEAD.
+/// Returns the value of the `x-amz-restore` header for GET and HEAD.
 pub fn header(cold: &ColdCopy) -> Option<String> {
     Some(match cold.restore()? {
         Restore::Ongoing => r#"ongoing-request="true""#.to_owned(),

@@ -24,7 +24,7 @@ const KNOWN: [&str; 8] = [
     "DEEP_ARCHIVE",
 ];
 
-/// Puts the class that a request asks for among the headers that are stored with the object.
+/// Adds the requested storage class to the headers that are stored with the object.
 ///
 /// # Errors
 /// 400 `InvalidStorageClass`.
@@ -40,12 +40,12 @@ pub fn set(headers: &mut BTreeMap<String, String>, asked: Option<&StorageClass>)
     Ok(())
 }
 
-/// The class of a version, as lists show it.
+/// Returns the storage class of a version, as listings report it.
 pub fn of(birth: &Birth, cold: Option<&ColdCopy>) -> String {
     named(birth, cold).unwrap_or_else(|| STANDARD.to_owned())
 }
 
-/// The same as GET and HEAD show it: the standard class goes without saying.
+/// Returns the storage class for GET and HEAD responses, which omit the standard class.
 pub fn said(birth: &Birth, cold: Option<&ColdCopy>) -> Option<StorageClass> {
     named(birth, cold).map(StorageClass::from)
 }

@@ -24,7 +24,7 @@ pub fn has_parameter(uri: &Uri, name: &str) -> bool {
     query.split('&').any(|pair| pair.split('=').next() == Some(name))
 }
 
-/// The date of a Unix time in milliseconds; 1970 if it is beyond all dates.
+/// Converts Unix milliseconds to a timestamp. An out-of-range value becomes 1970.
 pub fn date(millis: u64) -> Timestamp {
     i64::try_from(millis).ok().and_then(|millis| Timestamp::from_millisecond(millis).ok()).unwrap_or_default()
 }
@@ -71,7 +71,7 @@ pub fn tags(header: &str) -> Option<BTreeMap<String, String>> {
     Some(set)
 }
 
-/// An XML document in the form in which it is stored.
+/// Serializes a value as XML for storage.
 pub fn to_xml<T: Serialize>(value: &T) -> S3Result<String> {
     let mut out = Vec::new();
     let mut serializer = Serializer::new(&mut out);
@@ -79,19 +79,19 @@ pub fn to_xml<T: Serialize>(value: &T) -> S3Result<String> {
     String::from_utf8(out).map_err(S3Error::internal_error)
 }
 
-/// Whether XML 1.0 has no way to write this character.
+/// Whether XML 1.0 cannot represent this character.
 pub fn is_beyond_xml(c: char) -> bool {
     matches!(c, '\0'..='\u{8}' | '\u{b}' | '\u{c}' | '\u{e}'..='\u{1f}' | '\u{fffe}' | '\u{ffff}')
 }
 
-/// An XML document that every parser reads as it is meant: a CR would come back as LF, and other control characters would
-/// make the whole document unreadable.
+/// Makes an XML document safe for all parsers. Unescaped, a CR would be read as LF, and other control characters would
+/// make the whole document unparsable.
 pub fn as_xml_can_hold(document: &str) -> String {
     let kept = document.replace('\r', "&#13;");
     kept.replace(is_beyond_xml, "\u{fffd}")
 }
 
-/// Parses a stored XML document. If that fails, it is not the fault of this client.
+/// Parses stored XML. A failure is a server error, because the current client did not supply the text.
 pub fn from_xml<T: for<'xml> Deserialize<'xml>>(text: &str) -> S3Result<T> {
     let mut deserializer = Deserializer::new(text.as_bytes());
     let value = T::deserialize(&mut deserializer).map_err(S3Error::internal_error)?;

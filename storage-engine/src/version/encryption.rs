@@ -8,34 +8,34 @@ use crate::wire::{self, Fields};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Encryption {
     pub method: EncryptionMethod,
-    /// Fields of a later format.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
-/// Who has the key.
+/// The kind of server-side encryption.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EncryptionMethod {
-    /// The store (SSE-S3).
+    /// SSE-S3: each store encrypts the data with its own master key.
     Store,
-    /// Only the client (SSE-C). The bytes are sealed once and travel so. This tells the key from others
-    /// (`CustomerKey::check`).
+    /// SSE-C: the data is encrypted once with a customer-provided key, and replicated as ciphertext. The value verifies
+    /// that key (`CustomerKey::check`).
     Customer(Vec<u8>),
-    /// The store, under the master key of this name (SSE-KMS).
+    /// SSE-KMS: each store encrypts the data with its master key of this name.
     Named(String),
-    /// A method of a later version: this one can neither write nor read such bytes.
+    /// A method from a newer release. This release can neither write nor read such data.
     Later(u32),
 }
 
 impl Encryption {
-    /// Encryption under keys of the store.
+    /// Creates the setting for SSE-S3.
     pub fn by_store() -> Self {
         Encryption { method: EncryptionMethod::Store, unknown: Fields::default() }
     }
-    /// Encryption under the key of a client that this check belongs to.
+    /// Creates the setting for SSE-C, with the value that verifies the customer-provided key.
     pub fn by_customer(check: Vec<u8>) -> Self {
         Encryption { method: EncryptionMethod::Customer(check), unknown: Fields::default() }
     }
-    /// Encryption under the master key of this name.
+    /// Creates the setting for SSE-KMS with the named master key.
     pub fn by_key(name: &str) -> Self {
         Encryption { method: EncryptionMethod::Named(name.into()), unknown: Fields::default() }
     }

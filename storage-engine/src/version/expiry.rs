@@ -10,18 +10,19 @@ use sha2::{Digest as _, Sha256};
 const LIFECYCLE: &str = "(lifecycle)";
 
 impl Origin {
-    /// The origin of purges that a lifecycle made.
+    /// Returns the reserved origin of permanent deletes by lifecycle rules.
     pub fn lifecycle() -> Origin {
         Origin::new(LIFECYCLE)
     }
-    /// Whether a lifecycle made it.
+    /// Whether this is the reserved origin of lifecycle deletes.
     pub fn is_lifecycle(&self) -> bool {
         self.as_str() == LIFECYCLE
     }
 }
 
 impl Version {
-    /// The marker that hides a version which was due at `at`. `at` is later than that version.
+    /// Creates the deterministic delete marker for a version that expired at `at`, which must be later than that
+    /// version.
     pub fn expiry_marker(key: &str, expired: &Order, at: Hlc) -> Version {
         let version_id = marker_id(key, expired, at);
         let order = Order { hlc: at, origin: expired.origin.clone(), version_id };
@@ -30,14 +31,14 @@ impl Version {
         marker
     }
 
-    /// Whether a lifecycle made it: a delete marker above the version that is its base.
+    /// Whether this is a delete marker that a lifecycle rule created for an expired version.
     pub fn is_expiry_marker(&self) -> bool {
         let birth = self.birth.as_ref().filter(|birth| birth.kind == VersionKind::DeleteMarker);
         let made_for = birth.and_then(|birth| Some((birth.base.as_ref()?, birth.order.hlc)));
         made_for.is_some_and(|(expired, at)| self.id == marker_id(&self.key, expired, at))
     }
 
-    /// Whether it is there, or gone, only because of a lifecycle.
+    /// Whether the version was created or deleted only by lifecycle rules.
     pub fn is_by_lifecycle(&self) -> bool {
         match self.purged() {
             Some(purge) => purge.origin.is_lifecycle(),

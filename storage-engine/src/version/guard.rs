@@ -11,12 +11,12 @@ use super::{Hlc, Origin, Stamp};
 use crate::wire::{self, Fields};
 use std::collections::BTreeMap;
 
-/// How strictly a retention binds.
+/// The Object Lock retention mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RetentionMode {
-    /// A privileged user may lift or shorten it.
+    /// A privileged user may shorten or remove the retention.
     Governance,
-    /// Nobody may lift or shorten it.
+    /// Nobody may shorten or remove the retention.
     Compliance,
 }
 
@@ -34,44 +34,45 @@ impl RetentionMode {
     }
 }
 
-/// A retention as S3 shows it.
+/// An Object Lock retention as S3 reports it: a mode and an end date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     pub mode: RetentionMode,
-    /// Unix milliseconds until which the version may not be purged.
+    /// The time until which the version cannot be permanently deleted, in Unix milliseconds.
     pub until_millis: u64,
 }
 
-/// Governance retention as set and lifted at one site.
+/// The governance retention that one site has set on a version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Governance {
-    /// When it was last set there; zero: never.
+    /// When that site last set the retention, or zero if never.
     pub on: Hlc,
-    /// Unix milliseconds it was set to.
+    /// The retain-until date, in Unix milliseconds.
     pub until_millis: u64,
-    /// The newest setting of that site that a bypass has lifted, on whatever site the bypass was made.
+    /// The timestamp of that site's newest setting that has been removed with a governance bypass, at any site.
     pub cancelled: Hlc,
 }
 
-/// Legal hold as set and lifted at one site.
+/// The legal hold that one site has set on a version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LegalHold {
-    /// When it was last set there; zero: never.
+    /// When that site last set the hold, or zero if never.
     pub on: Hlc,
-    /// The newest setting of that site that somebody has lifted.
+    /// The timestamp of that site's newest hold that has been removed.
     pub cancelled: Hlc,
 }
 
-/// Compliance retention. Of two the later date wins, whichever site set it; of equal dates the later setting.
+/// Compliance retention. In a merge, the later retain-until date wins regardless of site, and a tie goes to the later
+/// setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Compliance {
-    /// Unix milliseconds; zero: none.
+    /// The retain-until date in Unix milliseconds, or zero if there is none.
     pub until_millis: u64,
-    /// When it was set to that date; zero: not recorded.
+    /// When that date was set, or zero if this was not recorded.
     pub on: Hlc,
 }
 
-/// All guards of a version, merged component by component; see [`Guards::join`].
+/// The Object Lock state of a version: its retention and legal holds from all sites. See [`Guards::join`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Guards {
     compliance: Compliance,
@@ -81,25 +82,25 @@ pub struct Guards {
     unknown: Fields,
 }
 
-/// Why a change of the guards, or a purge, is refused. Nothing was changed.
+/// Why Object Lock refuses a permanent delete or a change of retention. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GuardRefusal {
-    /// Compliance is never shortened, lowered to governance or removed.
+    /// Compliance retention can never be shortened, lowered to governance or removed.
     #[error("the version is under compliance retention until {until_millis} (Unix ms), which cannot be shortened")]
     Compliance { until_millis: u64 },
-    /// Governance is shortened or removed only with a bypass.
+    /// Governance retention can only be shortened or removed with a bypass.
     #[error(
         "the version is under governance retention until {until_millis} (Unix ms); overriding it requires \
          x-amz-bypass-governance-retention and the permission to use it"
     )]
     Governance { until_millis: u64 },
-    /// A legal hold is in force until somebody lifts it.
+    /// A legal hold applies until it is removed.
     #[error("the version is under legal hold; remove the hold first")]
     Hold,
 }
 
 impl Guards {
-    /// The guards of a version born at `stamp`.
+    /// Creates the Object Lock state of a version that is created at `stamp`.
     pub fn at_birth(retention: Option<Retention>, is_held: bool, stamp: &Stamp) -> Guards {
         let none = Guards::default();
         let mut guards = none.retain(retention, false, stamp).expect("there is no existing retention to weaken");
@@ -109,17 +110,17 @@ impl Guards {
         guards
     }
 
-    /// Whether no guard was ever set.
+    /// Whether no retention or legal hold was ever set.
     pub fn is_empty(&self) -> bool {
         *self == Guards::default()
     }
 
-    /// Whether a legal hold of any site is in force.
+    /// Whether a legal hold from any site is active.
     pub fn is_held(&self) -> bool {
         self.holds.values().any(|h| h.on > h.cancelled)
     }
 
-    /// Whether a legal hold was ever set, lifted or not.
+    /// Whether a legal hold was ever set, even if it has been removed.
     pub fn was_held(&self) -> bool {
         !self.holds.is_empty()
     }
@@ -134,10 +135,10 @@ impl Guards {
         Some(Retention { mode: RetentionMode::Governance, until_millis })
     }
 
-    /// Checks whether the version may be purged at `at_millis`.
+    /// Checks whether the version may be permanently deleted at `at_millis`.
     ///
     /// # Errors
-    /// [`GuardRefusal`] names the strictest guard.
+    /// [`GuardRefusal`] names the strictest lock that forbids it.
     pub fn permit_purge(&self, at_millis: u64) -> Result<(), GuardRefusal> {
         if self.is_held() {
             return Err(GuardRefusal::Hold);
@@ -156,13 +157,13 @@ impl Guards {
         compliance.or_else(|| stands(RetentionMode::Governance, self.standing_governance()?))
     }
 
-    /// The change to join in order to set this retention (`None`: to remove it) at `stamp`.
+    /// Returns the change to merge in order to set this retention at `stamp`, or to remove it for `None`.
     ///
-    /// `bypass`: the user may shorten or lift governance. Only retention known in `self` is lifted: an extension made
-    /// on another site at the same time survives.
+    /// `bypass` allows shortening or removing governance retention. Only retention that `self` knows is removed, so a
+    /// concurrent extension at another site survives.
     ///
     /// # Errors
-    /// [`GuardRefusal`] where the new retention is weaker than the current one and must not be.
+    /// [`GuardRefusal`] if the change would weaken the current retention and that is not allowed.
     pub fn retain(&self, retention: Option<Retention>, bypass: bool, stamp: &Stamp) -> Result<Guards, GuardRefusal> {
         let now = stamp.hlc.millis();
         let mut change = Guards::default();
@@ -196,7 +197,7 @@ impl Guards {
         Ok(change)
     }
 
-    /// The change to join so that a purge by a user who may bypass governance goes through.
+    /// Returns the change that removes all known governance retention, for a permanent delete with a bypass.
     pub fn lift_governance(&self) -> Guards {
         let lift = |(origin, set): (&Origin, &Governance)| {
             (origin.clone(), Governance { cancelled: set.on, ..Governance::default() })
@@ -204,7 +205,7 @@ impl Guards {
         Guards { governance: self.governance.iter().map(lift).collect(), ..Guards::default() }
     }
 
-    /// The change to join in order to set a hold (`true`), or to lift every hold known in `self`.
+    /// Returns the change that sets a legal hold (`on`), or removes every hold that `self` knows.
     pub fn hold(&self, on: bool, stamp: &Stamp) -> Guards {
         let holds = if on {
             [(stamp.origin.clone(), LegalHold { on: stamp.hlc, cancelled: Hlc::ZERO })].into()
@@ -217,8 +218,8 @@ impl Guards {
         Guards { holds, ..Guards::default() }
     }
 
-    /// Joins `other` in: the later compliance date and, per site, the newest setting and the newest lifting.
-    /// Commutative, associative, idempotent.
+    /// Merges `other` into `self`. It keeps the later compliance date and, for each site, the newest setting and the
+    /// newest removal. The merge is commutative, associative and idempotent.
     pub fn join(&mut self, other: &Guards) {
         self.compliance = self.compliance.max(other.compliance);
         for (origin, theirs) in &other.governance {
@@ -234,15 +235,15 @@ impl Guards {
         self.unknown.join(&other.unknown);
     }
 
-    /// Whether joining `other` in would change nothing.
+    /// Whether merging `other` would change nothing.
     pub fn contains_all(&self, other: &Guards) -> bool {
         let mut both = self.clone();
         both.join(other);
         both == *self
     }
 
-    /// The guards without those that `site` set. Liftings stay, because any site may have made them, and so does the
-    /// compliance date, which belongs to no site.
+    /// Returns this state without the locks that `site` set. Removals are kept, because any site may have made them,
+    /// and so is the compliance date, which belongs to no site.
     pub fn without_settings_of(&self, site: &Origin) -> Guards {
         let mut part = self.clone();
         if let Some(set) = part.governance.remove(site).filter(|set| set.cancelled > Hlc::ZERO) {
@@ -254,8 +255,8 @@ impl Guards {
         part
     }
 
-    /// Whether somebody who saw `self` had seen every guard that was ever set in `now`. Liftings do not matter:
-    /// lifting a hold later does not validate a purge that had not seen the hold.
+    /// Whether `self` includes every lock that was ever set in `now`. Removals are ignored: removing a hold later does
+    /// not validate a delete that had not seen the hold.
     pub fn cover(&self, now: &Guards) -> bool {
         let governed = now
             .governance
@@ -268,7 +269,7 @@ impl Guards {
         self.compliance.until_millis >= now.compliance.until_millis && governed && held
     }
 
-    /// Greatest clock reading in any guard.
+    /// Returns the newest HLC timestamp in the Object Lock state.
     pub fn max_hlc(&self) -> Hlc {
         let governance = self.governance.values().map(|g| g.on.max(g.cancelled));
         let holds = self.holds.values().map(|h| h.on.max(h.cancelled));
@@ -279,7 +280,7 @@ impl Guards {
         self.governance.values().filter(|g| g.on > g.cancelled).map(|g| g.until_millis).max()
     }
 
-    /// The guards as fields.
+    /// Encodes the Object Lock state as tagged fields.
     pub fn to_fields(&self) -> Fields {
         let mut f = self.unknown.clone();
         if self.compliance.until_millis > 0 {
@@ -296,7 +297,7 @@ impl Guards {
         f
     }
 
-    /// Guards from their fields.
+    /// Decodes the Object Lock state from tagged fields.
     ///
     /// # Errors
     /// [`wire::Error`] when a field is of another type.
@@ -335,9 +336,10 @@ type GuardRow = (String, u64, u64, u64);
 /// The guards a purge had seen, and its stamp; each as the bytes of its fields.
 pub(super) type PurgeRow = (minicbor::bytes::ByteVec, minicbor::bytes::ByteVec);
 
-/// The purges of a version: for each set of guards seen, the earliest stamp.
+/// The permanent deletes of a version. For each Object Lock state that a deleter had seen, it keeps the earliest
+/// delete.
 ///
-/// They are kept apart: two purges that each saw a different guard do not make one that saw both.
+/// They are stored separately, because two deletes that each saw a different lock do not amount to one that saw both.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Purges(BTreeMap<Guards, Stamp>);
 
@@ -349,25 +351,25 @@ impl From<Stamp> for Purges {
 }
 
 impl Purges {
-    /// One purge, made by somebody who had seen `seen`.
+    /// Creates a set with one permanent delete, whose author had seen the Object Lock state `seen`.
     pub fn one(seen: Guards, stamp: Stamp) -> Self {
         Purges([(seen, stamp)].into())
     }
 
-    /// Whether there was no purge.
+    /// Whether the version has no permanent deletes.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The earliest purge that is in effect despite these guards: its author had seen them all, and none of them was
-    /// in force when it was made. `None`: the version lives.
+    /// Returns the earliest delete that is valid under the Object Lock state `now`: its author had seen every lock, and
+    /// none was active at the time. `None` means that the version is not deleted.
     pub fn effective(&self, now: &Guards) -> Option<&Stamp> {
         let counts =
             |(seen, stamp): &(&Guards, &Stamp)| seen.cover(now) && seen.permit_purge(stamp.hlc.millis()).is_ok();
         self.0.iter().filter(counts).map(|(_, stamp)| stamp).min()
     }
 
-    /// Joins `other` in. Commutative, associative, idempotent.
+    /// Merges `other` into `self`. The merge is commutative, associative and idempotent.
     pub fn join(&mut self, other: &Purges) {
         for (seen, theirs) in &other.0 {
             match self.0.get_mut(seen) {
@@ -377,7 +379,7 @@ impl Purges {
         }
     }
 
-    /// Whether joining `other` in would change nothing.
+    /// Whether merging `other` would change nothing.
     pub fn contains_all(&self, other: &Purges) -> bool {
         let mut both = self.clone();
         both.join(other);
@@ -406,12 +408,12 @@ impl Purges {
         Ok(purges)
     }
 
-    /// Every purge with the guards that its author had seen.
+    /// Iterates over the permanent deletes, each with the Object Lock state that its author had seen.
     pub fn iter(&self) -> impl Iterator<Item = (&Guards, &Stamp)> {
         self.0.iter()
     }
 
-    /// Keeps the purges whose stamp passes.
+    /// Keeps only the permanent deletes whose stamp satisfies `keep`.
     pub fn retain(&mut self, mut keep: impl FnMut(&Stamp) -> bool) {
         self.0.retain(|_, stamp| keep(stamp));
     }

@@ -2,16 +2,16 @@
 //! replicator both use it, and there are no other merge rules.
 use super::{Birth, Version};
 
-/// What a join did to its left side.
+/// The result of merging another state into a version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Joined {
-    /// The left side has changed.
+    /// Whether the merge changed the version.
     pub changed: bool,
-    /// Two different births have the same id. The greater one won; an operator must look into it.
+    /// Whether two different versions had the same ID. The greater one won, and an operator must investigate.
     pub equivocation: bool,
 }
 
-/// Joins `other` into `version`; both are of the same key and id.
+/// Merges `other` into `version`. Both must have the same key and version ID.
 pub fn join(version: &mut Version, other: &Version) -> Joined {
     debug_assert_eq!(
         (&version.key, version.id),
@@ -65,8 +65,8 @@ fn rank(birth: &Birth) -> (&super::Order, &Birth) {
     (&birth.order, birth)
 }
 
-/// Whether the later of two versions of a key was written without knowledge of the earlier one: its `base` is below
-/// the order of the earlier one, and they have different origins.
+/// Whether two versions of a key were written concurrently: they have different origins, and the later one's `base` is
+/// older than the earlier one.
 pub fn is_conflict(later: &Birth, earlier: &Birth) -> bool {
     // The ID is left out, because it changes when a null version is displaced.
     let is_below = |base: &super::Order| (base.hlc, &base.origin) < (earlier.order.hlc, &earlier.order.origin);
@@ -75,7 +75,8 @@ pub fn is_conflict(later: &Birth, earlier: &Birth) -> bool {
         && later.base.as_ref().is_none_or(is_below)
 }
 
-/// The conflicts between a version that has just arrived and the `versions` of its key, each as the later and the earlier one.
+/// Returns the conflicts between a newly arrived version and the other `versions` of its key, as (later, earlier)
+/// pairs.
 pub fn conflicts<'a>(arrived: &Version, versions: &[&'a Version]) -> Vec<(&'a Version, &'a Version)> {
     // An arriving null version is held as the null version or in its displaced form.
     let is_same_write = |held: &&&Version| match &arrived.birth {

@@ -11,22 +11,23 @@ use super::{Birth, Order, Purges, Stamp, Version, VersionId};
 use sha2::{Digest as _, Sha256};
 use std::cmp::Ordering;
 
-/// What a store does with a null version that arrives.
+/// What a store does with a null version that arrives from another site.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Arrival {
-    /// It is the write that is held already: join the two.
+    /// The store already has this write, so the two states are merged.
     Join,
-    /// It becomes the null version. `keep` is the version that it displaces, which must be stored first.
+    /// The arriving version becomes the null version. `keep` is the displaced one, which must be stored first.
     Replace { keep: Option<Version> },
-    /// The held null version stays, and the arriving one is stored in this displaced form.
+    /// The existing null version stays, and the arriving one is stored in this displaced form.
     Displace(Version),
-    /// The held null version stays, and it has overwritten or deleted the arriving one.
+    /// The existing null version stays, and the arriving one is discarded because it was already overwritten or
+    /// deleted.
     Drop,
 }
 
-/// Decides what happens when `arriving` meets the null version that is `held`.
+/// Resolves the conflict between an `arriving` null version and the one that the store has (`held`).
 ///
-/// Only a permanent delete removes what is held, and only if its author can have seen it.
+/// The existing version is only removed by a permanent delete whose author can have seen it.
 pub fn arrival(held: Option<&Version>, arriving: &Version) -> Arrival {
     let Some(theirs) = &arriving.birth else { return Arrival::Drop };
     let Some((held, ours)) = held.and_then(|held| Some((held, held.birth.as_ref()?))) else {
@@ -89,7 +90,7 @@ impl Version {
         Some(Version { purges, later_guards, ..Version::blank(&self.key, self.displaced_id()?) })
     }
 
-    /// The tags, access list and guards of this version, as a change to the null version `null`.
+    /// Returns this version's tags, ACL and Object Lock state as a change to the null version `null`.
     pub fn as_change_to(&self, null: &Version) -> Version {
         Version { id: null.id, birth: null.birth.clone(), purges: Purges::default(), ..self.clone() }
     }

@@ -14,7 +14,7 @@ use uuid::Uuid;
 pub struct Hlc(u64);
 
 impl Hlc {
-    /// The reading below every other.
+    /// The lowest possible reading.
     pub const ZERO: Hlc = Hlc(0);
     /// The first reading of a millisecond.
     pub const fn from_millis(millis: u64) -> Self {
@@ -24,7 +24,7 @@ impl Hlc {
     pub const fn from_bits(bits: u64) -> Self {
         Hlc(bits)
     }
-    /// The 64 bits of the reading; their order is the order of readings.
+    /// Returns the reading as 64 bits, which sort in the same order as readings.
     pub const fn bits(self) -> u64 {
         self.0
     }
@@ -52,19 +52,19 @@ impl fmt::Debug for Hlc {
     }
 }
 
-/// The number of one attempt to write; local to a store and no part of the order of versions.
+/// The Paxos-style ballot of one write attempt. It is local to a store and does not affect the order of versions.
 pub type Ballot = Hlc;
 
-/// Where a version was born: opaque to the store, at most 32 bytes.
+/// The site that created or modified a version. It is opaque to the store, and at most 32 bytes long.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Origin(std::sync::Arc<str>);
 
 impl Origin {
-    /// An origin by its name.
+    /// Creates an origin from its name.
     pub fn new(name: &str) -> Self {
         Origin(name.into())
     }
-    /// The name.
+    /// Returns the origin's name.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -85,7 +85,7 @@ impl fmt::Display for Origin {
 pub struct VersionId(Uuid);
 
 impl VersionId {
-    /// The version of a bucket without versioning.
+    /// The ID of the null version, which is written while versioning is not enabled.
     pub const NULL: VersionId = VersionId(Uuid::nil());
     /// An id from a UUID made by `entropy`.
     pub const fn from_uuid(id: Uuid) -> Self {
@@ -114,7 +114,7 @@ impl fmt::Debug for VersionId {
         fmt::Display::fmt(self, f)
     }
 }
-/// The text is no version id.
+/// The error for text that is not a valid version ID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid version ID: expected `null` or 32 hexadecimal digits")]
 pub struct InvalidVersionId;
@@ -132,20 +132,21 @@ impl FromStr for VersionId {
     }
 }
 
-/// Position of a version among the versions of its key, equal on every site. Orders are compared everywhere, so fields
-/// of a later format are not kept in here but by the owner ([`Borrowed::take_within`]).
+/// The position of a version among the versions of its key, which is the same at every site.
+///
+/// Orders are compared often, so unknown fields are kept by the enclosing type instead ([`Borrowed::take_within`]).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Order {
-    /// When it was born.
+    /// When the version was created.
     pub hlc: Hlc,
-    /// Where it was born.
+    /// The site that created the version.
     pub origin: Origin,
-    /// Its id.
+    /// The version's ID.
     pub version_id: VersionId,
 }
 
 impl Order {
-    /// The order as fields.
+    /// Encodes the order as tagged fields.
     pub fn to_fields(&self) -> Fields {
         let mut f = Fields::default();
         self.put(&mut f);
@@ -156,7 +157,7 @@ impl Order {
         f.put(2, &self.origin.as_str());
         f.put_bytes(3, self.version_id.as_bytes());
     }
-    /// An order from its fields.
+    /// Decodes an order from tagged fields.
     ///
     /// # Errors
     /// [`wire::Error`] when a field is missing or of another type.
@@ -180,14 +181,14 @@ pub(crate) fn version_id(f: &mut Fields, key: u32) -> Result<VersionId, wire::Er
     Ok(VersionId::from_bytes(bytes))
 }
 
-/// When and where one component of a version was last set.
+/// When and where a mutable part of a version, such as its tags, was last set.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Stamp {
-    /// When.
+    /// The HLC timestamp of the change.
     pub hlc: Hlc,
-    /// Where.
+    /// The site that made the change.
     pub origin: Origin,
-    /// Fields of a later format.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
@@ -195,7 +196,7 @@ pub struct Stamp {
 const REMOVES_MARKER: u32 = 3;
 
 impl Stamp {
-    /// A stamp of this format.
+    /// Creates a stamp for a change at `hlc` by `origin`.
     pub fn new(hlc: Hlc, origin: Origin) -> Self {
         Stamp { hlc, origin, unknown: Fields::default() }
     }
@@ -222,14 +223,14 @@ impl Stamp {
             }
         }
     }
-    /// The stamp as fields.
+    /// Encodes the stamp as tagged fields.
     pub fn to_fields(&self) -> Fields {
         let mut f = self.unknown.clone();
         f.put(1, &self.hlc.bits());
         f.put(2, &self.origin.as_str());
         f
     }
-    /// A stamp from its fields.
+    /// Decodes a stamp from tagged fields.
     ///
     /// # Errors
     /// [`wire::Error`] when a field is missing or of another type.

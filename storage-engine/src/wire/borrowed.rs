@@ -7,7 +7,7 @@ use minicbor::bytes::ByteSlice;
 /// Fields with numbers below this can be taken; the others are unknown.
 const KNOWN: usize = 14;
 
-/// One map of fields. Its methods do what those of [`Fields`] do, with the same errors.
+/// A map of tagged fields that borrows its input. Its methods behave like those of [`Fields`].
 pub struct Borrowed<'a> {
     bytes: &'a [u8],
     /// By number, where each value begins and ends.
@@ -57,13 +57,13 @@ impl<'a> Borrowed<'a> {
         self.remove(key).map(|raw| byte_string(key, raw)).transpose()
     }
 
-    /// An id of 16 bytes that must be there.
+    /// Removes and returns a required 16-byte ID.
     pub fn need_id(&mut self, key: u32) -> Result<[u8; 16], Error> {
         let bytes = self.take_bytes(key)?.ok_or(Error::Missing(key))?;
         bytes.try_into().map_err(|_| Error::Malformed(format!("field {key} is not a 16-byte ID")))
     }
 
-    /// A list of byte strings that must be there, each read by `read`.
+    /// Removes a required list of byte strings, and decodes each with `read`.
     pub fn need_list<T>(&mut self, key: u32, read: fn(&[u8]) -> Result<T, Error>) -> Result<Vec<T>, Error> {
         let mut decoder = minicbor::Decoder::new(self.remove(key).ok_or(Error::Missing(key))?);
         let mut list = Vec::with_capacity(1);
@@ -77,7 +77,8 @@ impl<'a> Borrowed<'a> {
         self.take_bytes(key)?.map(Fields::parse).transpose()
     }
 
-    /// Takes the fields that `take` knows out of nested fields. The others stay under `key` for [`Fields::put_within`].
+    /// Lets `take` remove the fields that it knows from the nested map at `key`. The others stay there for
+    /// [`Fields::put_within`].
     pub fn take_within<T>(
         &mut self,
         key: u32,
@@ -92,7 +93,7 @@ impl<'a> Borrowed<'a> {
         Ok(Some(taken))
     }
 
-    /// Takes all that is left.
+    /// Removes and returns all remaining fields.
     pub fn rest(&mut self) -> Fields {
         while self.left != 0 {
             let key = self.left.trailing_zeros();

@@ -1,7 +1,7 @@
 //! Untagged binary encoding, for formats where size matters most. Integers are unsigned LEB128 varints: seven bits per
 //! byte, least significant first.
 
-/// Appends a number.
+/// Appends an integer as an unsigned LEB128 varint.
 #[inline]
 pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
@@ -11,14 +11,14 @@ pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
-/// Appends a length and that many bytes.
+/// Appends a varint length followed by the bytes.
 #[inline]
 pub fn put_sized(out: &mut Vec<u8>, bytes: &[u8]) {
     put_number(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
-/// The bytes that are not read yet. Each method returns `None` if they do not begin with what it reads.
+/// A reader over the remaining input. Each method returns `None` if the input is truncated or malformed.
 #[derive(Clone, Copy)]
 pub struct Plain<'a>(pub &'a [u8]);
 
@@ -47,7 +47,7 @@ impl<'a> Plain<'a> {
         None
     }
 
-    /// A number that fits into `T`.
+    /// Reads a varint that must fit into `T`.
     #[inline(always)]
     pub fn narrow<T: TryFrom<u64>>(&mut self) -> Option<T> {
         T::try_from(self.number()?).ok()
@@ -63,14 +63,14 @@ impl<'a> Plain<'a> {
         self.take(N)?.try_into().ok()
     }
 
-    /// What [`put_sized`] wrote.
+    /// Reads a length-prefixed byte string, as written by [`put_sized`].
     #[inline(always)]
     pub fn sized(&mut self) -> Option<&'a [u8]> {
         let len = self.narrow()?;
         self.take(len)
     }
 
-    /// The same, if it is UTF-8.
+    /// Reads a length-prefixed UTF-8 string.
     pub fn text(&mut self) -> Option<&'a str> {
         str::from_utf8(self.sized()?).ok()
     }

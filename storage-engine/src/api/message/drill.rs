@@ -4,18 +4,18 @@ use crate::version::VersionId;
 use crate::wire::{self, Fields};
 use bytes::Bytes;
 
-/// One step of a drill on a bucket.
+/// One step of a failover drill on a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DrillRequest {
-    /// Makes a drill bucket, with versioning.
+    /// Creates a temporary drill bucket with versioning enabled.
     Make,
-    /// Removes a drill bucket with every version. Safe to repeat; a missing bucket is no error.
+    /// Deletes a drill bucket with all its versions. It succeeds if the bucket does not exist.
     Remove,
     Put {
         key: String,
         bytes: Bytes,
     },
-    /// Deletes the key by a delete marker.
+    /// Deletes the key by adding a delete marker.
     Delete {
         key: String,
     },
@@ -23,14 +23,16 @@ pub enum DrillRequest {
     Read {
         key: String,
     },
-    /// Removes every version under the prefix of a drill; a version kept by retention or legal hold is hidden by a
-    /// delete marker. Safe to repeat; a missing bucket is no error.
+    /// Deletes every version under a drill's prefix. A version under retention or legal hold is hidden with a delete
+    /// marker instead. It succeeds if the bucket does not exist.
     Clear {
         prefix: String,
     },
-    /// Turns clients of the bucket away at the S3 front door for at most `ttl_millis`: those that write, with
-    /// `shuts_reads` all. 0 lifts the fence of this drill. Returns once earlier writes are answered; with
-    /// `shuts_reads` at once, because a lost site would not wait either.
+    /// Rejects S3 writes to the bucket for at most `ttl_millis`, and reads too if `shuts_reads` is set. A TTL of 0
+    /// lifts this drill's fence.
+    ///
+    /// The call waits for in-flight writes to finish. With `shuts_reads` it returns immediately, to simulate the sudden
+    /// loss of a site.
     Fence {
         drill: String,
         shuts_reads: bool,
@@ -38,11 +40,11 @@ pub enum DrillRequest {
     },
 }
 
-/// The result of such a step.
+/// The result of a drill step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DrillReply {
     Nothing,
-    /// The version that was made.
+    /// The ID of the version that was created.
     Made(VersionId),
     Read(Bytes),
 }

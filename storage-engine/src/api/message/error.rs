@@ -4,7 +4,7 @@ use crate::object::Error;
 use crate::seal::KeyError;
 use crate::wire::Fields;
 
-/// The bytes of an error. Errors that only concern S3 requests become [`Error::Invalid`] with their text.
+/// Encodes an error. Errors that only apply to S3 requests are sent as [`Error::Invalid`] with their message.
 pub fn error_to_bytes(error: &Error) -> Vec<u8> {
     let mut f = Fields::default();
     let (kind, text): (u32, String) = match error {
@@ -31,8 +31,7 @@ pub fn error_to_bytes(error: &Error) -> Vec<u8> {
     f.to_bytes()
 }
 
-/// An error from its bytes. An error of a later version that this build does not know becomes [`Error::Unavailable`]:
-/// asking again does no harm.
+/// Decodes an error. An unknown error from a newer release becomes [`Error::Unavailable`], because retrying is safe.
 pub fn error_from_bytes(bytes: &[u8]) -> Error {
     let read = Fields::parse(bytes).and_then(|mut f| Ok((f.need::<u32>(tag::KIND)?, f.need::<String>(tag::TEXT)?)));
     let (kind, text) = match read {
@@ -59,7 +58,7 @@ pub fn error_from_bytes(bytes: &[u8]) -> Error {
     }
 }
 
-/// The HTTP status of an error, for people and metrics; its fields say more.
+/// Returns the HTTP status of an error, for logs and metrics. Clients decode the response body instead.
 pub fn status_of(error: &Error) -> u16 {
     match error {
         Error::NoSuchBucket(_) | Error::NoSuchKey | Error::NoSuchVersion => 404,

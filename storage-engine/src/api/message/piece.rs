@@ -7,16 +7,16 @@ use crate::version::order::version_id;
 use crate::version::{Version, VersionId};
 use crate::wire::{self, Fields};
 
-/// An operation on the pieces of one large version.
+/// An operation on the transfer chunks of one large version.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PieceRequest {
-    /// Stores one piece, whose bytes follow the request; it is durable when the reply is sent.
+    /// Stores one chunk, whose data follows the request. The chunk is durable when the reply is sent.
     Put { id: VersionId, layout: PieceLayout, number: u32, crc64nvme: u64 },
-    /// Asks which pieces are durable.
+    /// Lists the chunks that are stored durably.
     Held { id: VersionId, layout: PieceLayout },
-    /// Assembles the version from its pieces.
+    /// Assembles the version from its chunks and commits it.
     Apply { version: Box<Version>, layout: PieceLayout, traceparent: Option<String> },
-    /// Deletes the pieces of versions that never arrived, where the youngest piece is older than this time (Unix ms).
+    /// Deletes the chunks of abandoned transfers whose newest chunk is older than this time (Unix ms).
     Forget { before_millis: u64 },
 }
 

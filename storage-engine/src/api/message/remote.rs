@@ -6,30 +6,30 @@ use crate::version::{Version, VersionId};
 use crate::wire::{self, Fields};
 use std::ops::Range;
 
-/// A read that another site may answer.
+/// A read that the store asks its replicator to proxy to another site.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteRead {
     pub number: u64,
     pub bucket: String,
     pub key: String,
-    /// `None`: the latest.
+    /// The version to read, or `None` for the latest.
     pub version: Option<VersionId>,
-    /// The bytes to read; `None`: find the version, without its bytes.
+    /// The byte range to read, or `None` to look up only the version's metadata.
     pub range: Option<Range<u64>>,
 }
 
-/// The answer of the replicator.
+/// The replicator's answer to a proxied read.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RemoteAnswer {
     Nothing,
-    /// The version may exist, but not everybody who may hold it can be asked. Older builds read it as `Nothing`.
+    /// The version may exist, but some site that may have it is unreachable. Older releases decode this as `Nothing`.
     Incomplete,
-    /// The version, and where it is, in words for the client.
+    /// The version was found. The answer also names its location, for display to the client.
     Version {
         place: String,
         version: Box<Version>,
     },
-    /// The bytes follow.
+    /// The requested object data follows.
     Bytes,
 }
 

@@ -23,7 +23,7 @@ type UsageRow = (String, u64, u64, Option<u64>, Option<u64>);
 type ConsumerRow = (String, String, u64, u64, Option<u64>, u64, bool);
 
 impl ApiReply {
-    /// The reply as bytes.
+    /// Encodes the reply.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut f = self.unknown.clone();
         let kind: u32 = match &self.answer {
@@ -169,10 +169,10 @@ impl ApiReply {
         f.to_bytes()
     }
 
-    /// An answer from its bytes.
+    /// Decodes a reply.
     ///
     /// # Errors
-    /// [`wire::Error`] when this build does not know the answer.
+    /// [`wire::Error`] if the reply is malformed or its type is unknown.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
         let mut f = Fields::parse(bytes)?;
         let answer = match f.need::<u32>(tag::KIND)? {
@@ -274,7 +274,7 @@ fn consumer(row: ConsumerRow) -> ConsumerUsage {
     ConsumerUsage { bucket, name, waits, moved_millis, keeps_versioning }
 }
 
-/// One of the events that follow [`ApiAnswer::Changes`].
+/// Encodes one of the change feed events that follow [`ApiAnswer::Changes`].
 pub fn event_to_bytes(event: &FeedEvent) -> Vec<u8> {
     let mut f = Fields::default();
     f.put_bytes(tag::VERSION, &event.version.to_bytes());
@@ -283,10 +283,10 @@ pub fn event_to_bytes(event: &FeedEvent) -> Vec<u8> {
     f.to_bytes()
 }
 
-/// An event from its bytes; unknown fields are dropped.
+/// Decodes a change feed event, dropping unknown fields.
 ///
 /// # Errors
-/// [`wire::Error`] when they are not an event.
+/// [`wire::Error`] if the bytes are malformed.
 pub fn event_from_bytes(bytes: &[u8]) -> Result<FeedEvent, wire::Error> {
     let mut f = Fields::parse(bytes)?;
     Ok(FeedEvent {

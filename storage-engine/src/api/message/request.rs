@@ -6,7 +6,7 @@ use crate::version::{Hlc, Origin};
 use crate::wire::{self, Fields};
 
 impl ApiRequest {
-    /// The fields of the request; the name of the operation is in the path.
+    /// Encodes the request's fields. The operation name is sent separately, in the URL path.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut f = self.unknown.clone();
         match &self.call {
@@ -120,10 +120,10 @@ impl ApiRequest {
         f.to_bytes()
     }
 
-    /// The request with this operation and these fields; `None`: there is no such operation.
+    /// Decodes a request for `operation`. Returns `None` if the operation is unknown.
     ///
     /// # Errors
-    /// [`wire::Error`] when the fields are not those of the operation.
+    /// [`wire::Error`] if the fields are invalid for the operation.
     pub fn from_bytes(operation: &str, bytes: &[u8]) -> Result<Option<Self>, wire::Error> {
         let mut f = Fields::parse(bytes)?;
         let call = match operation {

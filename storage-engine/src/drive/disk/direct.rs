@@ -6,8 +6,10 @@ use rustix::io::Errno;
 use std::io::{self, IoSlice};
 use std::path::Path;
 
-/// Writes the parts, one after another, into a file that exists. `None`: write them in the usual way. The file system has no
-/// direct writes or larger sectors, or the process has no descriptor left.
+/// Writes the buffers consecutively to an existing file, with direct I/O.
+///
+/// Returns `None` if the caller should use buffered I/O instead: the file system lacks direct I/O or has larger
+/// sectors, or the process has run out of file descriptors.
 pub fn write(path: &Path, mut offset: u64, parts: &[Bytes]) -> Option<io::Result<()>> {
     let file = rustix::fs::open(path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()).ok()?;
     let runs = aligned(parts);

@@ -6,21 +6,21 @@ use crate::quorum::participant::KeyView;
 use crate::record::Record;
 use crate::version::Ballot;
 
-/// Keys in order, each with its newest versions.
+/// A sorted page of keys, each with its newest versions in encoded form.
 #[derive(Clone, Debug, Default)]
 pub struct Heads {
     /// The name and the attempts of each key, one after another.
     bytes: Vec<u8>,
     /// Where the name of each key ends, and where its attempts do.
     ends: Vec<(usize, usize)>,
-    /// Attempts at or below this ballot may have been deleted.
+    /// The drive's GC floor. Attempts at or below this ballot may have been garbage-collected.
     pub gc_floor: Ballot,
 }
 
-/// One key of a page. Equal ones say the same, whichever drives they are from.
+/// The encoded head entry of one key. Equal entries describe the same state, even if they come from different drives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head<'a> {
-    /// The name of its row; names sort as their keys do.
+    /// The entry's row key. Row keys sort in the same order as object keys.
     pub name: &'a [u8],
     attempts: &'a [u8],
 }
@@ -55,15 +55,16 @@ impl Heads {
 }
 
 impl Head<'_> {
-    /// Its key; `None`: it is damaged.
+    /// Decodes the object key. Returns `None` if the entry is corrupt.
     pub fn key(&self) -> Option<String> {
         rows::key_of(self.name)
     }
-    /// What is held of it; of a key with many versions the newest one and the null version. `None`: it is damaged.
+    /// Decodes the key's state, which for a key with many versions has only the newest and the null version. Returns
+    /// `None` if the entry is corrupt.
     pub fn view(&self) -> Option<KeyView> {
         key::read_view(self.attempts)
     }
-    /// Its record, if the drive holds one and nothing else.
+    /// Returns the key's record, if the drive stores exactly one record and nothing else for it.
     pub fn only_record(&self) -> Option<Record> {
         key::read_only_record(self.attempts)
     }

@@ -13,21 +13,23 @@ use crate::version::{Ballot, Hlc, VersionId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most attempts in a head, aborted ones included; with more the key is spread over several rows.
+/// The maximum number of write attempts in a head entry, including aborted ones. A key with more is spread over several
+/// rows.
 pub const HEAD_ATTEMPTS: usize = 4;
-/// Most bytes of records in a head, which is rewritten with every change of the key.
+/// The maximum size of the records in a head entry, which is rewritten on every change of the key.
 pub const HEAD_BYTES: usize = 4 << 10;
 
-/// Everything held of one key, and the places of its versions in the feed.
+/// The state of one key on a drive, and the change feed positions of its versions.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct IndexedKey {
     /// The state that the commit protocol works on.
     pub view: KeyView,
-    /// By version, its lsn in the feed.
+    /// The change feed LSN of each version.
     pub feed: BTreeMap<VersionId, Lsn>,
-    /// Records have rows of their own. A key never goes back to a single row. `view` has the versions read so far.
+    /// Whether the key's records are stored in separate rows. If so, `view` has only the versions loaded so far. This
+    /// never reverts.
     pub is_spread: bool,
-    /// Of a spread key, the versions read so far, also those of which nothing is held.
+    /// The versions of a spread key that have been looked up so far, including those that were not found.
     pub read: BTreeSet<VersionId>,
     /// The encoded records of a head, without the acked flag; empty once the key is spread.
     pub encoded: Vec<RecordBytes>,
@@ -47,8 +49,8 @@ impl IndexedKey {
         self.encoded.iter().find(|k| k.ballot == ballot && k.id == id)
     }
 
-    /// Applies a change and adds the row changes under `prefix` that follow from it. `place`: the lsn of the version in
-    /// the feed afterwards, if it has one.
+    /// Applies a change and adds the resulting row changes under `prefix` to `out`. `place` is the version's new change
+    /// feed LSN, if it has one.
     pub fn change(&mut self, prefix: &[u8], id: VersionId, entry: &LogEntry, place: Option<Lsn>, out: &mut RowChanges) {
         let before = self.is_spread.then(|| AttemptsBefore::of(&self.view, id));
         self.view.apply(&entry.effect);
@@ -94,7 +96,7 @@ impl IndexedKey {
         }
     }
 
-    /// Adds a version of a spread key.
+    /// Adds a loaded version to a key whose versions are stored in separate rows.
     pub fn add(&mut self, state: VersionState) {
         let (id, place) = (state.id, state.place);
         self.view.apply(&Effect::Restate { state, shards: Vec::new() });
@@ -134,7 +136,7 @@ impl IndexedKey {
         self.is_spread = true;
     }
 
-    /// A spread key from all of its versions.
+    /// Builds the state of a key with many versions from all of its versions.
     pub fn gather(versions: Vec<VersionState>) -> IndexedKey {
         let mut held = IndexedKey { is_spread: true, ..IndexedKey::default() };
         for VersionState { id, records, aborts, place } in versions {
@@ -147,8 +149,8 @@ impl IndexedKey {
     }
 }
 
-/// Reads versions of a spread key from their rows, which stand in the order of their names: version by version, and flags
-/// before records. `None`: a row is damaged.
+/// Decodes versions from their separate rows, which must be in key order: grouped by version, with flags before
+/// records. Returns `None` if a row is corrupt.
 pub fn read_versions<'a>(
     found: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     recent: &Recent,
@@ -253,7 +255,7 @@ const WHOLE: u8 = 1;
 /// that is held of its newest version and of its null version.
 const SPREAD: u8 = 2;
 
-/// The value of a key's head.
+/// Encodes the head entry of a key.
 pub fn write_head(held: &IndexedKey) -> Vec<u8> {
     if held.is_spread {
         let shown = held.view.narrowed(VersionId::NULL);
@@ -301,7 +303,8 @@ fn write_attempts<'a>(
     }
 }
 
-/// Reads a head; `None`: it is damaged. Of a spread key it has the newest version and the null version.
+/// Decodes a head entry, or returns `None` if it is corrupt. For a key with many versions, it has only the newest and
+/// the null version.
 pub fn read_head(mut value: &[u8], recent: &Recent) -> Option<IndexedKey> {
     let mut held = read_attempts(&mut value, |bytes, acked| recent.read(bytes, acked).ok())?;
     for _ in 0..count(&mut value)? {
@@ -311,12 +314,12 @@ pub fn read_head(mut value: &[u8], recent: &Recent) -> Option<IndexedKey> {
     value.is_empty().then_some(held)
 }
 
-/// Whether the records of this head's key have rows of their own.
+/// Whether the key of this head entry stores its records in separate rows.
 pub fn is_spread(head: &[u8]) -> bool {
     head.first() == Some(&SPREAD)
 }
 
-/// Reads one version from the head of a key that is not spread; `None`: it is damaged.
+/// Decodes one version from a head entry that holds all versions of its key. Returns `None` if the entry is corrupt.
 pub fn read_version(head: &[u8], id: VersionId) -> Option<VersionState> {
     let (rest, mut state) = (&mut head.strip_prefix(&[WHOLE])?, VersionState::empty(id));
     for _ in 0..count(rest)? {
@@ -335,7 +338,8 @@ pub fn read_version(head: &[u8], id: VersionId) -> Option<VersionState> {
     rest.is_empty().then_some(state)
 }
 
-/// A head without the places in the feed, which are others on every drive; `None`: it is damaged.
+/// Strips the change feed positions, which differ between drives, from a head entry. Returns `None` if the entry is
+/// corrupt.
 pub fn without_feed(value: &[u8]) -> Option<&[u8]> {
     let mut rest = value;
     highest(&mut rest)?;
@@ -348,12 +352,12 @@ pub fn without_feed(value: &[u8]) -> Option<&[u8]> {
     Some(&value[..value.len() - rest.len()])
 }
 
-/// Reads what [`without_feed`] leaves.
+/// Decodes the output of [`without_feed`].
 pub fn read_view(mut value: &[u8]) -> Option<KeyView> {
     Some(read_attempts(&mut value, |bytes, acked| Decoded::new(bytes, acked).ok())?.view)
 }
 
-/// The record of a key that has one attempt and no other.
+/// Decodes the record of a key that has exactly one write attempt.
 pub fn read_only_record(mut value: &[u8]) -> Option<Record> {
     if highest(&mut value)?.is_some() || count(&mut value)? != 1 {
         return None;

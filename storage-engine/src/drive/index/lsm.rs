@@ -34,7 +34,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use writer::IndexWriter;
 
-/// How large the parts of an index become.
+/// The target sizes of memtables and SSTables.
 #[derive(Clone, Copy)]
 pub struct Sizes {
     pub layer_bytes: usize,
@@ -51,7 +51,7 @@ const OVERFULL: usize = 8;
 /// How soon the writer looks again whether there is room, or the last reader of a replaced file is done.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// Rows in memory over rows in files.
+/// A size-tiered LSM tree: memtables on top of sorted runs of SSTables.
 pub struct LsmTree {
     shared: Arc<SharedRows>,
     /// How it reads.
@@ -87,16 +87,16 @@ struct RowState {
 }
 
 impl LsmTree {
-    /// Opens or creates the index of a drive. All drives of a set take rows at the same rate; `slot` shifts the time at which
-    /// each writes its memtables, so that they do not all write and merge together.
+    /// Opens or creates the index of a drive. All drives receive rows at the same rate, so `slot` staggers their
+    /// flushes and compactions.
     ///
     /// # Errors
-    /// The files are not an index; delete [`FOLDER`], and the index is rebuilt from the log.
+    /// Fails if the files are not a valid index. Delete [`FOLDER`] to have the index rebuilt from the log.
     pub fn open(disk: Arc<dyn Disk>, slot: usize) -> Result<Self, Error> {
         LsmTree::with_sizes(disk, SIZES, slot)
     }
 
-    /// The same with other sizes, for simulations.
+    /// Like [`open`](Self::open), but with custom sizes, for simulations.
     pub fn with_sizes(disk: Arc<dyn Disk>, sizes: Sizes, slot: usize) -> Result<Self, Error> {
         let files = SsTables::new(disk);
         let (manifest, runs) = manifest::load(&files)?;

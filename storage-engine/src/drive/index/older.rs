@@ -13,18 +13,19 @@ const ROWS_AT_FIRST: usize = 16;
 /// Most rows that are read at a time.
 const PAGE_ROWS: usize = 256;
 
-/// Versions of a key, from some time back.
+/// A page of a key's versions, going back from a given time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OlderVersions {
-    /// All that is held of them. `rest` is set if it leaves out others.
+    /// The full state of the versions in this page. Its `rest` is set if other versions were omitted.
     pub view: KeyView,
-    /// It has every version that may be live and was born at this time or later; `None`: every older one as well.
+    /// The page has every possibly live version created at or after this time. `None` means that no older versions
+    /// remain.
     pub through: Option<Hlc>,
 }
 
 impl Index {
-    /// Versions of a key that were born at this time or before and may be live, the newest first, about `limit` of them, each
-    /// with all that is held of it. Of a key that is not spread, everything.
+    /// Loads about `limit` possibly live versions of a key that were created at or before the given time, newest first.
+    /// For a key with few versions it loads all of them.
     pub fn load_older(
         &self,
         bucket: BucketId,

@@ -23,23 +23,23 @@ use uuid::Uuid;
 /// Where a shard is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Locator {
-    /// A file of its own under data/.
+    /// In a separate file under `data/`.
     File,
-    /// In the log.
+    /// Inline in a segment of the commit log.
     Log { segment: u64, offset: u64, len: u32 },
 }
 
-/// The row of the applied lsn.
+/// The key of the row that holds the last applied LSN.
 pub const APPLIED: &[u8] = b"a";
 /// First byte of the applied row. An index with another layout is deleted and rebuilt.
 const LAYOUT: u8 = 4;
 
-/// The value of the applied row.
+/// Encodes the last applied LSN.
 pub fn write_applied(lsn: Lsn) -> Vec<u8> {
     [&[LAYOUT][..], &lsn.to_be_bytes()].concat()
 }
 
-/// The applied lsn; `None` for rows of another layout.
+/// Decodes the last applied LSN. Returns `None` if the index has a different layout version.
 pub fn read_applied(value: &[u8]) -> Option<Lsn> {
     match value.split_first()? {
         (&LAYOUT, lsn) => number(lsn),
@@ -47,23 +47,23 @@ pub fn read_applied(value: &[u8]) -> Option<Lsn> {
     }
 }
 
-/// One kind of row under a key, next to its head.
+/// The kinds of row that a key with many versions has in addition to its head entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IndexRow {
     /// The bytes of a record, without the acked flag.
     Record(VersionId, Ballot),
-    /// That record is flagged acked.
+    /// Marks a record as stored by a write quorum.
     Ack(VersionId, Ballot),
-    /// The attempt is aborted.
+    /// Marks a write attempt as aborted.
     Abort(VersionId, Ballot),
-    /// The version's place in the feed.
+    /// The version's position in the change feed.
     Feed(VersionId),
-    /// The version was born at this time and may be live. These rows are sorted by time, the newest first.
+    /// Lists a possibly live version by its creation time. These rows are sorted newest first.
     Born(Hlc, VersionId),
 }
 
 impl IndexRow {
-    /// Reads the part of a name after the prefix of its key.
+    /// Decodes the part of a row key that follows the object key's prefix.
     pub fn read(rest: &[u8]) -> Option<IndexRow> {
         let (kind, rest) = rest.split_first()?;
         let id = |bytes: &[u8]| Some(VersionId::from_bytes(bytes.try_into().ok()?));
@@ -87,7 +87,7 @@ impl IndexRow {
     }
 }
 
-/// The name of a row under a key's prefix.
+/// Returns the row key of `row` under an object key's prefix.
 pub fn name(prefix: &[u8], row: IndexRow) -> Vec<u8> {
     let (kind, version, ballot) = match row {
         IndexRow::Record(version, ballot) => (b'r', version, Some(ballot)),
@@ -104,7 +104,8 @@ pub fn name(prefix: &[u8], row: IndexRow) -> Vec<u8> {
     name
 }
 
-/// The common prefix of the rows of a key besides its head. They stand elsewhere, so that a list of keys reads heads only.
+/// Returns the common prefix of an object key's rows other than its head entry. They are in a separate key range, so
+/// that listings only read head entries.
 pub fn below(prefix: &[u8]) -> Vec<u8> {
     let mut name = Vec::with_capacity(prefix.len() + 26);
     name.push(b'v');
@@ -117,34 +118,34 @@ pub fn version(prefix: &[u8], version: VersionId) -> Vec<u8> {
     [&below(prefix)[..], b"v", version.as_bytes()].concat()
 }
 
-/// The common prefix of the rows that say when versions were born.
+/// Returns the common prefix of the rows that list an object key's versions by creation time.
 pub fn births(prefix: &[u8]) -> Vec<u8> {
     [&below(prefix)[..], b"t"].concat()
 }
 
-/// The first of these rows with a version that was born at this time or before.
+/// Returns the row key at which to start scanning for versions created at or before `at`.
 pub fn births_from(prefix: &[u8], at: Hlc) -> Vec<u8> {
     [&births(prefix)[..], &(!at.bits()).to_be_bytes()].concat()
 }
 
-/// The version that a row belongs to, from the part of its name after the prefix of its key.
+/// Returns the version that a row belongs to, given the part of its row key after the object key's prefix.
 pub fn version_of(rest: &[u8]) -> Option<VersionId> {
     Some(VersionId::from_bytes(rest.strip_prefix(b"v")?.get(..16)?.try_into().ok()?))
 }
 
-/// The common prefix of the rows with the records of a version; the greatest ballot comes last.
+/// Returns the common prefix of a version's record rows, which are sorted by ascending ballot.
 pub fn records_of(prefix: &[u8], version: VersionId) -> Vec<u8> {
     [&self::version(prefix, version)[..], b"r"].concat()
 }
 
-/// The name of a key's head. The names of its other rows end like this, see [`below`].
+/// Returns the row key of an object key's head entry. Its other rows have a similar prefix; see [`below`].
 pub fn key_prefix(bucket: BucketId, key: &str) -> Vec<u8> {
     let mut name = prefix_of_keys(bucket, key);
     name.extend_from_slice(&[0, 1]);
     name
 }
 
-/// The common prefix of the heads of all keys that begin with `prefix`.
+/// Returns the common prefix of the head entries of all object keys that begin with `prefix`.
 pub fn prefix_of_keys(bucket: BucketId, prefix: &str) -> Vec<u8> {
     let mut name = Vec::with_capacity(prefix.len() + 48);
     name.push(b'k');
@@ -158,7 +159,7 @@ pub fn prefix_of_keys(bucket: BucketId, prefix: &str) -> Vec<u8> {
     name
 }
 
-/// The lowest name above all names that begin with `prefix`.
+/// Returns the lowest row key that sorts after all row keys beginning with `prefix`.
 pub fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while end.pop_if(|b| *b == 0xff).is_some() {}
@@ -167,7 +168,7 @@ pub fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     end
 }
 
-/// The beginning of a name by which filters know its row. `None`: such rows are only read in order, or seldom.
+/// Returns the prefix of a row key that Bloom filters hash. `None` for rows that are only scanned or rarely looked up.
 pub fn stem(name: &[u8]) -> Option<&[u8]> {
     match name.first()? {
         b'f' | b'd' => None,
@@ -176,7 +177,7 @@ pub fn stem(name: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// The stem of all rows in `from..to`, if they have the same.
+/// Returns the Bloom filter prefix that all rows in `from..to` share, if there is one.
 pub fn stem_of_range<'a>(from: &'a [u8], to: &[u8]) -> Option<&'a [u8]> {
     shared_stem(from).filter(|stem| to.starts_with(stem) || to == after_prefix(stem))
 }
@@ -193,7 +194,7 @@ fn shared_stem(name: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// The key of a head, from its name.
+/// Decodes the object key from the row key of a head entry.
 pub fn key_of(name: &[u8]) -> Option<String> {
     let body = name.get(17..)?.strip_suffix(&[0, 1])?;
     if !body.contains(&0) {
@@ -208,33 +209,33 @@ pub fn key_of(name: &[u8]) -> Option<String> {
     String::from_utf8(key).ok()
 }
 
-/// The feed row at an lsn.
+/// Returns the row key of a bucket's change feed entry at `lsn`.
 pub fn feed(bucket: BucketId, lsn: Lsn) -> Vec<u8> {
     [&b"f"[..], bucket.0.as_bytes(), &lsn.to_be_bytes()].concat()
 }
 
-/// A name above every feed row of the bucket.
+/// Returns a row key that sorts after all change feed entries of the bucket.
 pub fn feed_end(bucket: BucketId) -> Vec<u8> {
     after_prefix(&[&b"f"[..], bucket.0.as_bytes()].concat())
 }
 
-/// The value of a feed row.
+/// Encodes the value of a change feed entry.
 pub fn feed_value(key: &str, version: VersionId) -> Vec<u8> {
     [&version.as_bytes()[..], key.as_bytes()].concat()
 }
 
-/// A feed row: its lsn, key and version.
+/// Decodes a change feed entry into its LSN, object key and version ID.
 pub fn feed_entry(name: &[u8], value: &[u8]) -> Option<(Lsn, String, VersionId)> {
     let (version, key) = value.split_at_checked(16)?;
     let version = VersionId::from_bytes(version.try_into().ok()?);
     Some((number(name.get(17..)?)?, String::from_utf8(key.to_vec()).ok()?, version))
 }
 
-/// What one row says of a blob.
+/// The information in one index row about a blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlobRow {
     Shard(Locator),
-    /// A version needs it.
+    /// A version references the blob.
     Owner,
 }
 
@@ -244,53 +245,55 @@ impl BlobRow {
     }
 }
 
-/// The row with the location of a shard in the log. The other rows of the blob begin with its name.
+/// Returns the key of the row that locates an inline shard. It is a prefix of the blob's other row keys.
 pub fn shard(blob: Uuid) -> Vec<u8> {
     [&b"s"[..], blob.as_bytes()].concat()
 }
 
-/// The row that marks a blob as a file named by a record.
+/// Returns the key of the row which records that a blob's shard file is referenced.
 pub fn shard_file(blob: Uuid) -> Vec<u8> {
     [&b"s"[..], blob.as_bytes(), b"b"].concat()
 }
 
-/// The row that says that a version needs the blob. `prefix`: its key's, see [`key_prefix`].
+/// Returns the key of the row which records that a version references a blob. `prefix` is the object key's
+/// [`key_prefix`].
 pub fn owner(blob: Uuid, prefix: &[u8], version: VersionId) -> Vec<u8> {
     let owner = crc_fast::checksum(Crc64Nvme, &[prefix, version.as_bytes()].concat());
     [&b"s"[..], blob.as_bytes(), b"o", &owner.to_be_bytes()].concat()
 }
-/// The common prefix of the rows of all versions that need the blob.
+/// Returns the common prefix of all reference rows of a blob.
 pub fn owners(blob: Uuid) -> Vec<u8> {
     [&b"s"[..], blob.as_bytes(), b"o"].concat()
 }
-/// The row of a blob that a version stopped to need at this lsn; its value is the bucket.
+/// Returns the key of the row which records that a version stopped referencing a blob at `lsn`. Its value is the
+/// bucket.
 pub fn dropped(lsn: Lsn, blob: Uuid) -> Vec<u8> {
     [&b"d"[..], &lsn.to_be_bytes(), blob.as_bytes()].concat()
 }
-/// The first of these rows from this lsn on.
+/// Returns the row key at which to start scanning for blobs that were dropped at or after `lsn`.
 pub fn dropped_from(lsn: Lsn) -> Vec<u8> {
     [&b"d"[..], &lsn.to_be_bytes()].concat()
 }
-/// A blob that a version stopped to need.
+/// Decodes a row about a blob that a version stopped referencing.
 pub fn dropped_entry(name: &[u8], value: &[u8]) -> Option<DroppedBlob> {
     let (lsn, blob) = name.get(1..)?.split_at_checked(8)?;
     let (blob, bucket) = (Uuid::from_slice(blob).ok()?, BucketId(Uuid::from_slice(value).ok()?));
     Some(DroppedBlob { lsn: number(lsn)?, blob, bucket })
 }
-/// The row with the dead bytes of a segment.
+/// Returns the key of the row that holds a log segment's dead bytes.
 pub fn dead_bytes(segment: u64) -> Vec<u8> {
     [&b"g"[..], &segment.to_be_bytes()].concat()
 }
 
-/// The row with the count of a bucket.
+/// Returns the key of the row that holds a bucket's usage.
 pub fn count(bucket: BucketId) -> Vec<u8> {
     [&b"u"[..], bucket.0.as_bytes()].concat()
 }
-/// The value of such a row.
+/// Encodes a bucket's usage.
 pub fn write_count(count: Count) -> Vec<u8> {
     [count.versions.to_be_bytes(), count.bytes.to_be_bytes()].concat()
 }
-/// A bucket and its count.
+/// Decodes a bucket's ID and usage from its row.
 pub fn count_entry(name: &[u8], value: &[u8]) -> Option<(BucketId, Count)> {
     let (versions, bytes) = value.split_at_checked(8)?;
     let number = |bytes: &[u8]| Some(i64::from_be_bytes(bytes.try_into().ok()?));
@@ -298,17 +301,17 @@ pub fn count_entry(name: &[u8], value: &[u8]) -> Option<(BucketId, Count)> {
     Some((BucketId(Uuid::from_slice(name.get(1..)?).ok()?), count))
 }
 
-/// A blob that a version stopped to need. Others may need it still.
+/// A blob that a version has stopped referencing. Other versions may still reference it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DroppedBlob {
-    /// When: the place in the log.
+    /// The LSN at which the reference was dropped.
     pub lsn: Lsn,
     pub blob: Uuid,
-    /// The bucket of that version.
+    /// The bucket of the version that referenced the blob.
     pub bucket: BucketId,
 }
 
-/// The value of a shard's row.
+/// Encodes the location of a shard.
 pub fn write_locator(locator: &Locator) -> Vec<u8> {
     match locator {
         Locator::File => vec![0],
@@ -320,7 +323,7 @@ pub fn write_locator(locator: &Locator) -> Vec<u8> {
     }
 }
 
-/// A shard's row read back.
+/// Decodes the location of a shard.
 pub fn read_locator(value: &[u8]) -> Option<Locator> {
     let mut rest = Plain(value);
     let locator = match rest.number()? {
@@ -331,7 +334,7 @@ pub fn read_locator(value: &[u8]) -> Option<Locator> {
     rest.0.is_empty().then_some(locator)
 }
 
-/// A number as rows hold it.
+/// Decodes an integer from a row.
 pub fn number(bytes: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(bytes.try_into().ok()?))
 }

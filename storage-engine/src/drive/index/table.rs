@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// Why the index gave no answer.
+/// An error from a drive's index.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The table failed.
+    /// The underlying table failed.
     #[error("index: {0}")]
     Table(String),
-    /// Nothing could be saved. The table still works.
+    /// There was not enough free space to save the index. It remains usable.
     #[error("not enough free space to write the index")]
     Full,
-    /// A table that never waits would have to.
+    /// A non-blocking read would have had to wait for the disk.
     #[error("the index entry is not cached in memory")]
     Uncached,
-    /// A row is damaged; delete the folder, and the index is rebuilt from the log.
+    /// The index is corrupt. Delete its directory to have it rebuilt from the log.
     #[error("the index is corrupt: cannot read {0}")]
     Damaged(String),
 }
@@ -28,51 +28,51 @@ impl From<std::io::Error> for Error {
     }
 }
 
-/// The row changes of one batch: name, and value or `None` to delete. The last change of a name counts.
+/// A write batch: row keys with their new values, or `None` to delete a row. The last change of a key wins.
 pub type RowChanges = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
-/// Name and value of a row.
+/// The key and value of a row.
 pub type RowValue = (Vec<u8>, Vec<u8>);
 
-/// Looks at the name and the value of a row.
+/// A callback that receives the key and value of each row.
 pub type SeeRow<'a> = &'a mut dyn FnMut(&[u8], &[u8]);
 
-/// An ordered map of bytes. What was not saved may be lost; its owner can rebuild it.
+/// An ordered key-value map. Unsaved rows may be lost in a crash, so the owner must be able to rebuild them.
 pub trait RowTable: Send + Sync + 'static {
-    /// One value.
+    /// Returns the value of a row.
     fn get(&self, name: &[u8]) -> Result<Option<Vec<u8>>, Error>;
-    /// Shows the first `most` rows in `from..to` to `see`, in order; fewer only at the end. `see` must not use the table.
+    /// Calls `see` for the first `most` rows in `from..to`, in order. `see` must not access the table.
     fn visit(&self, from: &[u8], to: &[u8], most: usize, see: SeeRow<'_>) -> Result<(), Error>;
-    /// Copies of the same rows.
+    /// Returns copies of the first `most` rows in `from..to`.
     fn range(&self, from: &[u8], to: &[u8], most: usize) -> Result<Vec<RowValue>, Error> {
         let mut found = Vec::new();
         self.visit(from, to, most, &mut |name, value| found.push((name.to_vec(), value.to_vec())))?;
         Ok(found)
     }
-    /// The same table for async threads: its reads fail with [`Error::Uncached`] rather than wait for a disk. `None`: this one
-    /// never waits.
+    /// Returns a view for async threads, whose reads fail with [`Error::Uncached`] instead of blocking on the disk.
+    /// `None` if this table never blocks.
     fn cached(&self) -> Option<Arc<dyn RowTable>> {
         None
     }
-    /// All of the rows or none.
+    /// Applies a batch of changes atomically.
     fn commit(&self, rows: RowChanges) -> Result<(), Error>;
-    /// One value as the next open would find it.
+    /// Returns the value of a row as of the last save, which is what a restart would find.
     fn get_saved(&self, name: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         self.get(name)
     }
-    /// On return the next open finds all that was committed. A table that always opens empty has nothing to do.
+    /// Makes all committed rows durable. An in-memory table does nothing.
     fn save(&self) -> Result<(), Error> {
         Ok(())
     }
-    /// The same without waiting. `false`: not at the moment, since it is still saving earlier rows.
+    /// Starts a save in the background. Returns `false` if the previous save is still running.
     fn save_soon(&self) -> bool {
         true
     }
-    /// On return it changes no file any more, so that another table may open them.
+    /// Closes the table. Afterwards it modifies no files, so another table may open them.
     fn close(&self) {}
 }
 
-/// Rows in memory.
+/// A [`RowTable`] that is kept entirely in memory.
 #[derive(Default)]
 pub struct MemoryTable(RwLock<BTreeMap<Vec<u8>, Vec<u8>>>);
 

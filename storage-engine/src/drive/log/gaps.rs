@@ -12,22 +12,22 @@ const MAGIC: [u8; 8] = *b"ISTHMGAP";
 /// Magic number, incarnation, first lsn, lsn after it, first segment, segment after it, checksum.
 const GAP_BYTES: usize = 60;
 
-/// Freed segments that followed each other.
+/// A range of consecutive log segments that compaction has freed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
     pub records: Range<Lsn>,
     pub segments: Range<u64>,
 }
 
-/// The gaps of one log.
+/// All ranges of a commit log that compaction has freed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gaps(Vec<Gap>);
 
 impl Gaps {
-    /// Reads them. Remains of freed segments and of smaller gaps are removed.
+    /// Loads the gap files, and deletes leftover freed segments and superseded gap files.
     ///
     /// # Errors
-    /// The disk's.
+    /// Any I/O error of the disk.
     pub fn load(disk: &dyn Disk, incarnation: Uuid) -> Result<Self, Error> {
         let gaps = Gaps::read(disk, incarnation)?;
         for name in disk.list("log")?.iter().map(|name| format!("log/{name}")) {
@@ -40,10 +40,10 @@ impl Gaps {
         Ok(gaps)
     }
 
-    /// Reads them and changes nothing.
+    /// Reads the gap files without modifying anything.
     ///
     /// # Errors
-    /// The disk's.
+    /// Any I/O error of the disk.
     pub fn read(disk: &dyn Disk, incarnation: Uuid) -> Result<Self, Error> {
         let mut gaps = Vec::new();
         for name in disk.list("log")?.iter().filter(|name| name.ends_with(".gap")) {
@@ -60,12 +60,12 @@ impl Gaps {
         self.0.iter().any(|gap| gap.segments.contains(&segment))
     }
 
-    /// The last record that is in a gap; 0: there is none.
+    /// Returns the highest LSN in any gap, or 0 if there are no gaps.
     pub fn last_record(&self) -> Lsn {
         self.0.iter().map(|gap| gap.records.end.saturating_sub(1)).max().unwrap_or(0)
     }
 
-    /// The first record at or after `lsn` that is in no gap.
+    /// Returns the first LSN at or after `lsn` that is not in a gap.
     pub fn skip(&self, mut lsn: Lsn) -> Lsn {
         while let Some(gap) = self.0.iter().find(|gap| gap.records.contains(&lsn)) {
             lsn = gap.records.end;
@@ -73,15 +73,16 @@ impl Gaps {
         lsn
     }
 
-    /// Where the records that begin at `first` end, if the next segment begins at `end`.
+    /// Returns the end of a segment's LSN range, given its first LSN and the first LSN of the next existing segment. A
+    /// gap in between is excluded.
     pub fn cut(&self, first: Lsn, end: Lsn) -> Lsn {
         self.0.iter().map(|gap| gap.records.start).filter(|start| *start >= first).fold(end, Lsn::min)
     }
 
-    /// Notes durably that a segment with these records is free. Its file is left to the caller, or to the next open.
+    /// Durably records that a segment with these LSNs is freed. The caller, or the next startup, deletes its file.
     ///
     /// # Errors
-    /// The disk's; the segment may count still.
+    /// Any I/O error of the disk. The segment must then be kept.
     pub fn free(&mut self, disk: &dyn Disk, incarnation: Uuid, segment: u64, records: Range<Lsn>) -> Result<(), Error> {
         let mut gap = Gap { records, segments: segment..segment + 1 };
         let (neighbours, others) = self.0.drain(..).partition(|other| gap.touches(other));

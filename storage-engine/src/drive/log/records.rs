@@ -1,10 +1,10 @@
 //! [`Records`]: a buffer of encoded records that are about to be appended to the commit log.
 use bytes::Bytes;
 
-/// A shard of this size is worth a write of its own, which spares its copy.
+/// Shards of at least this size are written from their own buffer instead of being copied.
 pub const LARGE_SHARD_BYTES: usize = 64 << 10;
 
-/// Bytes in parts. Large shards stay where they are; all else is copied.
+/// Encoded log records as a list of buffers. Large shards are referenced, and everything else is copied.
 #[derive(Default)]
 pub struct Records {
     pub(super) copied: Vec<u8>,
@@ -14,12 +14,12 @@ pub struct Records {
 }
 
 impl Records {
-    /// With room for so many copied bytes.
+    /// Creates an empty batch with capacity for `bytes` of copied data.
     pub fn with_capacity(bytes: usize) -> Self {
         Records { copied: Vec::with_capacity(bytes), ..Records::default() }
     }
 
-    /// How many bytes there are.
+    /// Returns the total size in bytes.
     pub fn size(&self) -> usize {
         self.copied.len() + self.large_bytes
     }
@@ -32,7 +32,7 @@ impl Records {
         self.large_bytes += shard.len();
     }
 
-    /// All bytes in order.
+    /// Returns the buffers in the order in which they must be written.
     pub fn parts(&self) -> Vec<&[u8]> {
         let (mut parts, mut from) = (Vec::new(), 0);
         for (before, shard) in &self.large {

@@ -20,7 +20,7 @@ pub enum Error {
     /// Synced bytes are missing or changed: the drive must be rebuilt from the others.
     #[error("log segment {segment} is corrupt at byte {offset}: record {lsn} had been synced but is unreadable")]
     Fault { segment: String, offset: u64, lsn: Lsn },
-    /// An intact record that this version cannot read.
+    /// A record is intact, but this release cannot decode it.
     #[error("cannot decode the record at byte {offset} of log segment {segment}: {source}")]
     Unknown { segment: String, offset: u64, source: crate::wire::Error },
     /// The log could not be written or extended.
@@ -31,15 +31,15 @@ pub enum Error {
     Io(#[from] io::Error),
 }
 
-/// One record read back.
+/// A record that was read back from the commit log.
 pub struct ReplayedRecord {
-    /// Its place in the log.
+    /// The record's position in the log.
     pub lsn: Lsn,
-    /// What it changes.
+    /// The change that the record describes.
     pub entry: LogEntry,
-    /// The segment that contains it.
+    /// The segment that contains the record.
     pub segment: u64,
-    /// Offset of its payload in the segment; `placed` is relative to it.
+    /// The offset of the payload in the segment. `placed` is relative to it.
     pub offset: u64,
     /// Where the shards are in the payload.
     pub placed: ShardPlaces,
@@ -47,10 +47,10 @@ pub struct ReplayedRecord {
     pub bytes: u64,
 }
 
-/// Reads every record after `after` in order, cuts off a torn end, and opens the log for appending.
+/// Replays every record after `after` in order, truncates a torn tail, and opens the log for appending.
 ///
-/// Segments that end at or before `after` are not read. A log that ends before record `synced` has lost something:
-/// that is a fault, and nothing is cut off.
+/// Segments that end at or before `after` are skipped. If the log ends before LSN `synced`, it has lost data: recovery
+/// fails and nothing is truncated.
 pub fn recover<E: From<Error>>(
     disk: &Arc<dyn Disk>,
     layout: LogLayout,
@@ -100,7 +100,7 @@ pub fn recover<E: From<Error>>(
     Ok(CommitLog { disk, layout, gaps, usage, segment, offset, reserved: offset, step: RESERVE_STEP, next, synced })
 }
 
-/// A segment that is read part by part.
+/// Reads the records of one log segment in batches.
 pub struct SegmentReader {
     segment: u64,
     offset: u64,
@@ -109,17 +109,17 @@ pub struct SegmentReader {
 }
 
 impl SegmentReader {
-    /// `records`: those of the segment.
+    /// Creates a reader for `segment`, which contains the LSNs in `records`.
     pub fn new(segment: u64, records: Range<Lsn>) -> Self {
         SegmentReader { segment, offset: SEGMENT_HEADER, records }
     }
 
-    /// Whether all its records were read.
+    /// Whether all records of the segment have been read.
     pub fn is_at_end(&self) -> bool {
         self.records.is_empty()
     }
 
-    /// The next records, of about `bytes` together; none: the end is reached.
+    /// Reads the next records, about `bytes` in total. Returns none at the end of the segment.
     ///
     /// # Errors
     /// [`Error::Fault`]: a record is damaged.
@@ -143,11 +143,11 @@ impl SegmentReader {
 /// Checks of a segment that compaction may disturb before it is left to the next pass.
 const CHECKS_MAX: usize = 8;
 
-/// Checks the segment with record `after + 1`, if it ends at or before record `through`. Returns its last record.
-/// Another thread may append to the log meanwhile, and free segments.
+/// Verifies the segment that contains LSN `after + 1`, if it ends at or before `through`, and returns its last LSN.
+/// Another thread may append records and free segments concurrently.
 ///
 /// # Errors
-/// [`Error::Fault`], or the disk's.
+/// [`Error::Fault`] if the segment is corrupt, or an I/O error.
 pub fn check(disk: &dyn Disk, incarnation: Uuid, after: Lsn, through: Lsn) -> Result<Option<Lsn>, Error> {
     let look = || check_one(disk, incarnation, after, through);
     for _ in 0..CHECKS_MAX {

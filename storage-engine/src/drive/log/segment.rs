@@ -11,9 +11,9 @@ use crc_fast::CrcAlgorithm::Crc32Iscsi;
 use minicbor::bytes::ByteVec;
 use uuid::Uuid;
 
-/// Bytes of a record's header.
+/// The size of a log record's header.
 pub const HEADER: usize = 28;
-/// Bytes of a segment's header. It has a sector of its own, so that a torn first record cannot damage it.
+/// The size of a segment's header. It fills a whole sector, so a torn first record cannot damage it.
 pub const SEGMENT_HEADER: u64 = 512;
 /// First bytes of a record, "IREC".
 pub const MAGIC: [u8; 4] = *b"IREC";
@@ -22,18 +22,18 @@ const SEGMENT_VERSION: u32 = 1;
 /// Longest payload that a reader accepts; a record with 10,000 parts and all inline shards is smaller.
 pub const PAYLOAD_MAX: usize = 48 << 20;
 
-/// One change as the log holds it.
+/// A change to one key, as stored in the commit log.
 #[derive(Clone, Debug)]
 pub struct LogEntry {
     /// Bucket of the key.
     pub bucket: BucketId,
-    /// The key it changes.
+    /// The object key that is changed.
     pub key: String,
-    /// What changes.
+    /// The change to apply.
     pub effect: Effect,
 }
 
-/// Where the shards of an encoded entry are, relative to the buffer it was written into.
+/// The locations of an encoded entry's inline shards, relative to the buffer that it was written to.
 #[derive(Clone, Debug, Default)]
 pub struct ShardPlaces {
     /// Each inline shard: blob, offset, length.
@@ -55,7 +55,7 @@ pub struct RecordHeader {
     pub length: usize,
     /// The position of the record in the log.
     pub lsn: Lsn,
-    /// How many records right before it were not yet synced when it was written.
+    /// The number of directly preceding records that were not yet synced when this one was written.
     pub unsynced: u32,
     /// Kind of the payload.
     pub kind: u8,
@@ -63,7 +63,7 @@ pub struct RecordHeader {
 }
 
 impl RecordHeader {
-    /// Reads a header; `None`: the bytes are not one.
+    /// Decodes a record header. Returns `None` if the bytes are not a valid header.
     pub fn read(bytes: &[u8]) -> Option<RecordHeader> {
         if bytes.len() < HEADER || bytes[..4] != MAGIC || bytes[21..24] != [0; 3] {
             return None;
@@ -108,7 +108,8 @@ pub fn segment_header(incarnation: Uuid, first: Lsn) -> Vec<u8> {
     bytes
 }
 
-/// Reads a segment header: its first lsn. `None`: it is damaged or of another incarnation.
+/// Decodes a segment header and returns its first LSN. Returns `None` if it is corrupt or belongs to another drive
+/// incarnation.
 pub fn read_segment_header(bytes: &[u8], incarnation: Uuid) -> Option<Lsn> {
     let crc = u32_at(bytes.get(..40)?, 36);
     let whole = bytes[..8] == SEGMENT_MAGIC
@@ -178,10 +179,10 @@ pub fn encode(records: &mut Records, incarnation: Uuid, lsn: Lsn, unsynced: u32,
     placed
 }
 
-/// Reads a payload. The offsets in the result are relative to its start.
+/// Decodes a record's payload. The offsets in the result are relative to its start.
 ///
 /// # Errors
-/// [`wire::Error`] when it is not an entry, or one of a later format.
+/// [`wire::Error`] if the payload is malformed or has a newer format.
 pub fn decode(kind: u8, payload: &[u8]) -> Result<(LogEntry, ShardPlaces), wire::Error> {
     let short = || wire::Error::Malformed("the log record is truncated".into());
     if kind == SHORT_PUT || kind == SHORT_RESTATE {

@@ -23,7 +23,7 @@ struct Segments {
 }
 
 impl SegmentUsage {
-    /// With the dead bytes that the index knows.
+    /// Creates a tracker from the dead bytes stored in the index.
     pub fn new(dead: BTreeMap<u64, u64>) -> Self {
         SegmentUsage(Arc::new(Mutex::new(Segments { dead, ..Segments::default() })))
     }
@@ -32,38 +32,38 @@ impl SegmentUsage {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A segment has these records.
+    /// Sets the range of LSNs that a segment contains.
     pub fn set(&self, segment: u64, records: Range<Lsn>) {
         let mut segments = self.lock();
         segments.beginning.insert(records.start, segment);
         segments.records.insert(segment, records);
     }
 
-    /// Whether no earlier segment is left.
+    /// Whether this is the oldest segment that still exists.
     pub fn is_oldest(&self, segment: u64) -> bool {
         self.lock().records.keys().next().is_none_or(|oldest| *oldest >= segment)
     }
 
-    /// The segment of this record has so many more dead bytes.
+    /// Adds dead bytes to the segment that contains `lsn`.
     pub fn add_at(&self, lsn: Lsn, bytes: u64) {
         let segment = self.lock().beginning.range(..=lsn).next_back().map(|(_, segment)| *segment);
         segment.into_iter().for_each(|segment| self.add(segment, bytes));
     }
 
-    /// The records of a segment.
+    /// Returns the range of LSNs that a segment contains.
     pub fn records(&self, segment: u64) -> Option<Range<Lsn>> {
         self.lock().records.get(&segment).cloned()
     }
 
-    /// Bytes of a segment are dead.
+    /// Adds dead bytes to a segment.
     pub fn add(&self, segment: u64, bytes: u64) {
         let mut segments = self.lock();
         *segments.dead.entry(segment).or_default() += bytes;
         segments.news.insert(segment);
     }
 
-    /// Counts what an entry in `segment` makes dead: the one that it replaces, which is taken to be as long, and itself
-    /// if it only sets a flag. `bytes`: its length without shards.
+    /// Accounts for the bytes that a new entry in `segment` makes dead: the entry that it replaces, which is assumed to
+    /// have the same size, and the new entry itself if it only sets a flag. `bytes` is its size without shards.
     pub fn count(&self, segment: u64, entry: &LogEntry, bytes: u64, replaced: Option<Lsn>) {
         let only_flags = match &entry.effect {
             Effect::Ack { .. } => true,
@@ -85,7 +85,8 @@ impl SegmentUsage {
         news.into_iter().filter_map(|segment| Some((segment, *segments.dead.get(&segment)?))).collect()
     }
 
-    /// The segment with the most dead bytes, and these, if they are at least `least`. The newest is still being written.
+    /// Returns the segment with the most dead bytes and their number, if there are at least `least`. The active segment
+    /// is excluded.
     pub fn most_dead(&self, least: u64) -> Option<(u64, u64)> {
         let segments = self.lock();
         let newest = segments.records.keys().next_back().copied();
@@ -104,7 +105,7 @@ impl SegmentUsage {
         segments.dead.iter().filter(|(segment, _)| segments.records.contains_key(segment)).map(|(_, bytes)| bytes).sum()
     }
 
-    /// A segment was freed.
+    /// Stops tracking a segment that has been freed.
     pub fn remove(&self, segment: u64) {
         let mut segments = self.lock();
         segments.records.remove(&segment);

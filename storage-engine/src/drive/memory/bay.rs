@@ -14,7 +14,7 @@ use uuid::Uuid;
 /// Segments of simulated logs are small, so that there are many.
 const SEGMENT_BYTES: u64 = 64 << 10;
 
-/// One bay of a simulated machine.
+/// A drive bay of a simulated machine, whose disk a test can swap.
 pub struct MemoryBay {
     slot: usize,
     layout: SetLayout,
@@ -29,7 +29,7 @@ struct Plugged {
 }
 
 impl MemoryBay {
-    /// The disks of a new store.
+    /// Formats the disks of a new store.
     pub fn format(drives: u8, parity: u8) -> Vec<Arc<MemoryDisk>> {
         let store = entropy::id();
         let disks = (0..drives).map(|slot| {
@@ -41,7 +41,7 @@ impl MemoryBay {
         disks.collect()
     }
 
-    /// Starts a process over these disks, one of which at least must be whole.
+    /// Starts the drives on these disks, at least one of which must be intact.
     pub fn start(disks: &[Arc<MemoryDisk>]) -> Vec<(Arc<MemoryBay>, Arc<DriveSlot>)> {
         let blocks: Vec<Superblock> =
             disks.iter().filter_map(|disk| Superblock::load(&**disk).ok().flatten()).collect();
@@ -58,12 +58,12 @@ impl MemoryBay {
         slots.collect()
     }
 
-    /// The disk that is there.
+    /// Returns the disk that is currently in the bay.
     pub fn disk(&self) -> Arc<MemoryDisk> {
         self.plugged().disk.clone()
     }
 
-    /// Pulls the disk and plugs in another one. The process loses the drive at once.
+    /// Replaces the disk in the bay. The running drive goes offline immediately.
     pub fn replace(&self, disk: MemoryDisk) {
         let mut plugged = self.plugged();
         plugged.disk = Arc::new(disk);

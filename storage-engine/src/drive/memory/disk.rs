@@ -16,20 +16,20 @@ pub enum DiskStep {
     Length { name: String, len: u64 },
     /// Makes the content of the file durable.
     Sync { name: String },
-    /// Makes the names in this folder durable.
+    /// Makes the entries of this directory durable.
     SyncFolder { folder: String },
     /// Removes the file.
     Remove { name: String },
 }
 
-/// What a power cut does to what was not synced.
+/// What happens to unsynced data in a simulated power loss.
 #[derive(Clone, Copy, Debug)]
 pub enum Loss {
-    /// All of it is lost.
+    /// All unsynced data is lost.
     All,
-    /// All of it is kept.
+    /// All unsynced data survives.
     None,
-    /// Each sector of this size is lost or kept, depending on the seed: tearing and reordering.
+    /// Each sector is lost or kept depending on the seed, which simulates torn and reordered writes.
     Torn { sector_bytes: usize, seed: u64 },
 }
 
@@ -53,7 +53,7 @@ struct MemoryFiles {
     is_cold: bool,
 }
 
-/// Files in memory.
+/// An in-memory [`Disk`] with fault injection.
 #[derive(Default)]
 pub struct MemoryDisk(Mutex<MemoryFiles>);
 
@@ -65,7 +65,7 @@ impl MemoryDisk {
     pub fn recording() -> Self {
         MemoryDisk(Mutex::new(MemoryFiles { steps: Some(Vec::new()), ..MemoryFiles::default() }))
     }
-    /// The disk after these steps and a power cut.
+    /// Returns the disk as it would be after `steps` and a power loss.
     pub fn after(steps: &[DiskStep], loss: Loss) -> Self {
         let disk = MemoryDisk::default();
         for step in steps {
@@ -73,11 +73,11 @@ impl MemoryDisk {
         }
         disk.power_cut(loss)
     }
-    /// The steps so far.
+    /// Returns the operations recorded so far.
     pub fn steps(&self) -> Vec<DiskStep> {
         self.files().steps.clone().unwrap_or_default()
     }
-    /// The disk after a power cut at this moment.
+    /// Returns a copy of the disk as it would be after a power loss now.
     pub fn power_cut(&self, loss: Loss) -> Self {
         let before = self.files();
         let files = before.files.iter().filter(|(_, f)| f.named || matches!(loss, Loss::None)).map(|(name, file)| {
@@ -87,23 +87,23 @@ impl MemoryDisk {
         });
         MemoryDisk(Mutex::new(MemoryFiles { files: files.collect(), ..MemoryFiles::default() }))
     }
-    /// Every write, allocation and sync fails with this error from now on; `None`: no more.
+    /// Makes every write, allocation and sync fail with this error. `None` clears the fault.
     pub fn set_fault(&self, fault: Option<io::ErrorKind>) {
         self.files().fault = fault;
     }
-    /// Every sync takes this long.
+    /// Sets the duration of every sync.
     pub fn set_delay(&self, delay: Duration) {
         self.files().delay = delay;
     }
-    /// Bytes free from now on, reduced by every write; `None`: plenty.
+    /// Sets the free space, which later writes reduce. `None` means unlimited.
     pub fn set_free(&self, free: Option<u64>) {
         self.files().free = free;
     }
-    /// While `true` nothing is in the kernel's cache, so every read would wait.
+    /// While `true`, simulates an empty page cache, so that every read would block.
     pub fn set_cold(&self, is_cold: bool) {
         self.files().is_cold = is_cold;
     }
-    /// Bytes that its files have.
+    /// Returns the total size of all files.
     pub fn used(&self) -> u64 {
         self.files().files.values().map(|file| file.now.len() as u64).sum()
     }

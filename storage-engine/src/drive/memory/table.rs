@@ -9,12 +9,12 @@ use std::sync::Arc;
 /// Small, so that a few dozen objects make checkpoints and merges.
 const SIZES: Sizes = Sizes { layer_bytes: 32 << 10, file_bytes: 8 << 10 };
 
-/// A real drive starts in both ways, and each must give the same.
+/// Where a simulated drive stores its index. Real drives recover in both ways, and the results must be identical.
 #[derive(Clone, Copy, Debug)]
 pub enum SimulatedTable {
-    /// Every start rebuilds the index from the log.
+    /// In memory, so that every start rebuilds the index from the log.
     InMemory,
-    /// Every start goes on from a checkpoint.
+    /// On the simulated disk, so that every start resumes from a checkpoint.
     OnDisk,
 }
 

@@ -9,13 +9,13 @@ use crate::record::BucketId;
 use crate::version::{Hlc, Order, Origin, Stamp};
 use std::collections::BTreeMap;
 
-/// Most bytes of one document; a lifecycle with 1,000 rules is smaller.
+/// The maximum size of one bucket configuration. A lifecycle configuration with 1,000 rules fits.
 pub const TEXT_BYTES_MAX: usize = 512 << 10;
 
 /// Makes the new text of a document from the old one; `None`: there is no document.
 pub(crate) type EditText<'a> = &'a (dyn Fn(Option<&str>) -> Option<String> + Sync);
 
-/// The kinds of documents.
+/// The types of bucket configuration, such as CORS, lifecycle and policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DocumentKind {
     Tags,
@@ -31,7 +31,7 @@ pub enum DocumentKind {
 }
 
 impl DocumentKind {
-    /// Every kind.
+    /// All types of bucket configuration.
     pub const ALL: [DocumentKind; 10] = [
         DocumentKind::Tags,
         DocumentKind::Cors,
@@ -45,7 +45,7 @@ impl DocumentKind {
         DocumentKind::RequestMetrics,
     ];
 
-    /// Its name, in keys and on the wire.
+    /// Returns the type's name, as used in system object keys and on the wire.
     pub fn name(self) -> &'static str {
         match self {
             DocumentKind::Tags => "tags",
@@ -60,23 +60,23 @@ impl DocumentKind {
             DocumentKind::RequestMetrics => "request-metrics",
         }
     }
-    /// The kind of this name.
+    /// Looks up a configuration type by its name.
     pub fn named(name: &str) -> Option<DocumentKind> {
         DocumentKind::ALL.into_iter().find(|kind| kind.name() == name)
     }
-    /// Whether it may be sent to another site. What decides about access never is: otherwise a peer with access to one
-    /// prefix could rewrite it. Receivers of events belong to one site.
+    /// Whether this configuration may be replicated to another site. Access settings never are, because a peer with
+    /// access to one prefix could otherwise rewrite them. Notification targets are specific to a site.
     pub fn is_replicated(self) -> bool {
         matches!(self, DocumentKind::Tags | DocumentKind::Cors | DocumentKind::Lifecycle)
     }
 }
 
-/// A document as it was last written.
+/// The last written value of a bucket configuration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BucketDocument {
     pub kind: DocumentKind,
     pub stamp: Stamp,
-    /// `None`: removed.
+    /// The configuration's text, or `None` if it was deleted.
     pub text: Option<String>,
 }
 
@@ -98,7 +98,7 @@ fn key(bucket: BucketId, kind: DocumentKind) -> String {
 }
 
 impl Objects {
-    /// The text of a document; `None`: there is none.
+    /// Returns the text of a bucket configuration, or `None` if it is not set.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -107,7 +107,7 @@ impl Objects {
         Ok(self.0.stored_document(&bucket, kind).await?.and_then(|(document, _)| document.text))
     }
 
-    /// All documents of a bucket that other sites may get and that were ever written, including removed ones.
+    /// Returns all replicated configurations of a bucket that were ever set, including deleted ones.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -120,7 +120,7 @@ impl Objects {
         Ok(all)
     }
 
-    /// Sets a document, or removes it (`None`).
+    /// Sets a bucket configuration, or deletes it if the text is `None`.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`]; [`Error::Invalid`] above [`TEXT_BYTES_MAX`]; [`Error::Unavailable`],
@@ -152,7 +152,8 @@ impl Objects {
         self.0.change_document(bucket, kind, &write).await.map(|_| ())
     }
 
-    /// Joins a document that was written on another site. Returns whether it is now in effect.
+    /// Merges a bucket configuration from another site, where the last writer wins. Returns whether it is now in
+    /// effect.
     ///
     /// # Errors
     /// As [`Objects::set_bucket_document`].

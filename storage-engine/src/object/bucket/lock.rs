@@ -16,31 +16,31 @@ pub(super) const YEARS_MAX: u32 = 100;
 const DAYS_A_YEAR: u64 = 366;
 const MILLIS_A_DAY: u64 = 86_400_000;
 
-/// The settings of object lock, where it is on.
+/// The Object Lock configuration of a bucket that has it enabled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BucketLock {
-    /// Retention of versions whose writer asks for none.
+    /// The retention for new versions that do not specify one.
     pub default_retention: Option<DefaultRetention>,
 }
 
-/// Retention from the birth of a version on.
+/// A bucket's default retention, counted from the creation of each version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DefaultRetention {
     pub mode: RetentionMode,
     pub period: Period,
 }
 
-/// A period in the unit it was given in, as S3 shows it again.
+/// A retention period in days or years. The unit is preserved, because S3 returns it as it was set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Period {
     Days(u32),
     Years(u32),
 }
 
-/// The guards a writer asks for.
+/// The retention and legal hold that a write requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Protection {
-    /// `None`: the default of the bucket.
+    /// The requested retention, or `None` to use the bucket's default.
     pub retention: Option<Retention>,
     pub legal_hold: bool,
 }

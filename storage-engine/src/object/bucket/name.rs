@@ -7,7 +7,7 @@ use crate::object::Error;
 const PREFIXES: [&str; 3] = ["xn--", "sthree-", "amzn-s3-demo-"];
 const SUFFIXES: [&str; 5] = ["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
 
-/// Checks a bucket's name.
+/// Validates a bucket name.
 ///
 /// # Errors
 /// [`Error::InvalidBucketName`] says which rule it breaks.

@@ -14,34 +14,34 @@ pub enum Versioning {
     Suspended,
 }
 
-/// A bucket.
+/// The metadata of a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bucket {
     pub id: BucketId,
     pub name: String,
     pub versioning: Versioning,
-    /// Object lock, if it is on; versioning is on then too.
+    /// The Object Lock configuration, if it is enabled. Versioning is then enabled too.
     pub lock: Option<BucketLock>,
     pub quota: Quota,
-    /// How new versions are encrypted whose writer does not say.
+    /// The default encryption for new versions.
     pub encryption: Option<DefaultEncryption>,
-    /// The user who made it; `None`: nobody noted it.
+    /// The user who created the bucket, or `None` if that was not recorded.
     pub owner: Option<String>,
     pub created_millis: u64,
-    /// None of its versions was ever at another site: it had no consumer, and nothing was applied to it. Only then may the
-    /// tombstones of its versions go without being packed.
+    /// Whether the bucket has never been replicated: it has had no change feed consumer and has received no replica.
+    /// Only then can its tombstones be dropped without archiving them in packs.
     pub is_only_here: bool,
-    /// Bytes of some of its versions may be in a tier, so readers must look.
+    /// Whether some versions' data may be in a storage tier, so that reads must check for that.
     pub uses_tiers: bool,
-    /// No packed tombstone is later than this; `None`: there is none.
+    /// An upper bound on the timestamps of the bucket's packed tombstones, or `None` if it has none.
     pub packed_through: Option<Hlc>,
 }
 
-/// The encryption of new versions in a bucket.
+/// A bucket's default encryption for new versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DefaultEncryption {
     pub encryption: Encryption,
-    /// As its writer said it. Only a KMS would make a difference of it.
+    /// The `BucketKeyEnabled` value that the client set. It is stored and returned, but has no effect.
     pub uses_bucket_key: bool,
 }
 

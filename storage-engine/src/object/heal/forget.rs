@@ -80,22 +80,22 @@ impl Forgetting {
 }
 
 impl Healer {
-    /// Lets replicated buckets with object lock free what was purged so long ago. A guard that arrives from another site
-    /// after that finds no bytes here.
+    /// Lets replicated buckets with Object Lock free the data of versions that were permanently deleted at least `time`
+    /// ago. A lock that arrives from another site after that finds no data here.
     pub fn free_locked_after(&self, time: Duration) {
         self.forgetting.state().locked_for = Some(time);
     }
 
-    /// Takes the next step, and forgets what can be forgotten. To be called after [`heal`](Healer::heal). Returns how many
-    /// versions one of the drives forgot.
+    /// Runs the next step of tombstone garbage collection. Call it after [`heal`](Healer::heal). Returns how many
+    /// versions one of the drives dropped.
     ///
     /// # Errors
-    /// [`Error::Unavailable`]: some drive does not answer. What was forgotten by then is gone, the rest stays.
+    /// [`Error::Unavailable`] if a drive does not answer. Tombstones that were already dropped stay dropped.
     pub async fn forget(&self) -> Result<usize, Error> {
         self.forget_after(RAISE_EVERY, AGAIN_EVERY).await
     }
 
-    /// The same with other times.
+    /// Like [`Healer::forget`], but with custom intervals.
     ///
     /// # Errors
     /// As [`Healer::forget`].

@@ -65,8 +65,8 @@ impl Healer {
         drive.stand(Membership { scrub, ..drive.standing() }).await.is_ok()
     }
 
-    /// Checks what the log of a drive has after record `after` up to record `through`, and mends it. `false`: something
-    /// does not answer, or the drive is filled anew.
+    /// Verifies and repairs the data of a drive's log records after LSN `after` up to `through`. Returns `false` if a
+    /// drive is unreachable, or if this drive must be rebuilt.
     pub async fn scrub(&self, slot: &Arc<DriveSlot>, after: Lsn, through: Lsn) -> bool {
         let Occupant::Voting { drive, .. } = slot.occupant() else { return false };
         match self.read_again(&*drive, after, through).await {

@@ -9,84 +9,84 @@ use serde::{Deserialize, Serialize};
 /// Keys that are named as examples of what a rule takes.
 const EXAMPLES: usize = 3;
 
-/// What a rule takes until the next midnight.
+/// What one lifecycle rule would remove or move by the next midnight.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ForecastRow {
     pub id: String,
     pub prefix: String,
-    /// Objects that expire.
+    /// The number of objects that would expire.
     pub expires: u64,
-    /// Versions below the latest one, and markers with nothing below them, that are deleted for good.
+    /// The number of noncurrent versions and expired delete markers that would be permanently deleted.
     pub purges: u64,
-    /// Uploads that are aborted.
+    /// The number of incomplete multipart uploads that would be aborted.
     pub uploads: u64,
-    /// Bytes of those versions.
+    /// The total size of the affected versions.
     pub bytes: u64,
-    /// Of all those, what waits because of a retention or a legal hold.
+    /// How many of the affected versions are blocked by a retention period or legal hold.
     pub guarded: u64,
-    /// Versions whose bytes go to a tier.
+    /// The number of versions that would move to a storage tier.
     #[serde(skip_serializing_if = "super::pass::is_zero")]
     pub moves: u64,
-    /// Objects under its prefix.
+    /// The number of objects under the rule's prefix.
     pub objects: u64,
-    /// Some of the keys.
+    /// A sample of the affected keys.
     pub examples: Vec<String>,
 }
 
-/// A part of the forecast for a bucket.
+/// One page of a lifecycle dry run for a bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Forecast {
-    /// Unix milliseconds: it counts what is due by then.
+    /// The dry run counts everything that is due by this time, in Unix milliseconds.
     pub until_millis: u64,
-    /// The enabled rules in order.
+    /// The results for the enabled rules, in order.
     pub rules: Vec<ForecastRow>,
-    /// Where the next part begins; `None`: there is none.
+    /// Where the next page begins, or `None` if this is the last.
     pub next: Option<Place>,
 }
 
-/// How far the lifecycle of a bucket is carried out.
+/// The progress of a bucket's lifecycle processing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LifecycleState {
-    /// The present or the last pass.
+    /// The current scan, or the last one if none is running.
     pub pass: LifecyclePass,
-    /// When the next one begins, in Unix milliseconds; `None`: this one is under way, or there are no rules.
+    /// When the next scan starts, in Unix milliseconds. `None` if a scan is running or the bucket has no rules.
     pub next_millis: Option<u64>,
 }
 
-/// What a person asks about the lifecycle of a bucket.
+/// A request for a bucket's lifecycle progress and a dry run, which can also set new rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LifecycleQuestion {
     pub bucket: String,
-    /// Rules that are not set yet, as the XML that S3 takes; absent: those of the bucket.
+    /// Proposed rules as S3 lifecycle XML, or `None` to use the bucket's current rules.
     #[serde(default)]
     pub rules: Option<String>,
-    /// Where the forecast goes on; absent: at the first key.
+    /// Where to resume the dry run, or `None` to start at the first key.
     #[serde(default)]
     pub place: Option<Place>,
-    /// These rules replace those of the bucket.
+    /// Whether the proposed rules should replace the bucket's rules.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sets: bool,
 }
 
-/// The answer.
+/// The response to a [`LifecycleQuestion`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LifecycleAnswer {
     pub state: LifecycleState,
     pub forecast: Forecast,
-    /// The rules were set. An earlier version of the store ignores that wish.
+    /// Whether the proposed rules were set. Older stores ignore the request to set them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_set: bool,
 }
 
 impl Objects {
-    /// Says how far the lifecycle of a bucket is carried out, and a part of what it takes next.
+    /// Returns the progress of a bucket's lifecycle processing, and one page of a dry run.
     ///
     /// # Errors
-    /// As [`Objects::lifecycle_state`]; [`Error::Invalid`]: the rules asked about cannot be read.
+    /// As [`Objects::lifecycle_state`], and [`Error::Invalid`] if the proposed rules cannot be parsed.
     pub async fn lifecycle(&self, question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error> {
         let rules = question.rules.as_deref().map(Lifecycle::parse).transpose().map_err(Error::Invalid)?;
         rules.iter().try_for_each(|rules| self.check_tiers(rules))?;
@@ -102,7 +102,7 @@ impl Objects {
         })
     }
 
-    /// How far the lifecycle of a bucket is carried out, at most some seconds ago.
+    /// Returns the progress of a bucket's lifecycle processing. It may be a few seconds out of date.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`]; [`Error::Corrupt`]: its rules cannot be read.
@@ -119,8 +119,8 @@ impl Objects {
         Ok(LifecycleState { next_millis, pass })
     }
 
-    /// Counts what `rules` (`None`: those of the bucket) would take until the next midnight, among some keys from `place` on.
-    /// The first part counts uploads as well.
+    /// Counts what `rules`, or the bucket's own rules for `None`, would remove by the next midnight. It covers one page
+    /// of keys from `place` on. The first page also counts incomplete uploads.
     ///
     /// # Errors
     /// As [`Objects::lifecycle_state`].

@@ -35,8 +35,8 @@ impl KnownLifecycles {
 }
 
 impl Objects {
-    /// When the latest version of a key expires, in Unix milliseconds, and the id of the rule; `None`: never, or it is not
-    /// known now.
+    /// Returns when the latest version of a key expires, in Unix milliseconds, and the ID of the rule. Returns `None`
+    /// if it never expires or the rules are unavailable.
     pub async fn expiry(&self, bucket: &str, version: &Version) -> Option<(u64, String)> {
         let rules = self.known_lifecycle(bucket).await.ok()?;
         let (at, rule) = rules.expiry(version)?;

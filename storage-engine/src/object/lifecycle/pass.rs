@@ -10,7 +10,7 @@ use crate::version::{Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One walk over a bucket.
+/// The progress and results of one lifecycle scan of a bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LifecyclePass {
@@ -19,33 +19,35 @@ pub struct LifecyclePass {
     /// When the rules were set that it carries out.
     #[serde(skip)]
     pub(super) rules_set: Hlc,
-    /// Unix milliseconds. What was due by then goes. Zero: there was none yet.
+    /// The start of the scan in Unix milliseconds, or 0 if none has run. The scan handles everything that was due by
+    /// then.
     pub begun_millis: u64,
-    /// `None`: it is under way.
+    /// The end of the scan in Unix milliseconds, or `None` while it is running.
     pub ended_millis: Option<u64>,
-    /// Where it goes on; `None`: at its beginning or its end.
+    /// Where the scan resumes, or `None` at its start or end.
     pub place: Option<Place>,
-    /// Keys looked at.
+    /// The number of keys examined.
     pub keys: u64,
-    /// Objects that expired: hidden by a marker or, without versioning, deleted.
+    /// The number of objects that expired: they got a delete marker or, without versioning, were deleted.
     pub expired: u64,
-    /// Versions below the latest one, and markers with nothing below them, that were deleted for good.
+    /// The number of noncurrent versions and expired delete markers that were permanently deleted.
     pub purged: u64,
-    /// Uploads that were aborted.
+    /// The number of incomplete multipart uploads that were aborted.
     pub uploads: u64,
-    /// Bytes of all those versions.
+    /// The total size of the affected versions.
     pub bytes: u64,
-    /// Versions whose bytes went to a tier.
+    /// The number of versions that were moved to a storage tier.
     #[serde(skip_serializing_if = "is_zero")]
     pub moved: u64,
-    /// What is due but must not be deleted yet, because of a retention or a legal hold.
+    /// The number of due versions that a retention period or legal hold blocked.
     pub guarded: u64,
-    /// By consumer of the bucket, what is due but not yet at its end.
+    /// The number of due versions that were skipped because a change feed consumer has not received them, by consumer.
     pub lacking: BTreeMap<String, u64>,
     /// When the next pass may begin, if the rules are new to this store; Unix milliseconds.
     #[serde(skip)]
     pub(super) starts_millis: u64,
-    /// What could not be removed because too few drives answered, or because one key had too much of it.
+    /// The number of removals that were postponed because too few drives answered, or one key had too many due
+    /// versions.
     pub postponed: u64,
 }
 

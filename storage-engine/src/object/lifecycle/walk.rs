@@ -13,12 +13,12 @@ const VERSIONS: usize = 1_000;
 /// Most versions of one key that one page has: some 50 MB.
 const DUE_OF_KEY_MAX: usize = 50_000;
 
-/// Where a walk goes on.
+/// The position at which a lifecycle scan resumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
-    /// The prefix that is walked.
+    /// The rule prefix that is being scanned.
     pub prefix: String,
-    /// The last key that was read under it.
+    /// The last key that was read under that prefix.
     pub after: Option<String>,
 }
 

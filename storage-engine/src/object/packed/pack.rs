@@ -9,25 +9,25 @@ use std::io::{self, Read, Write};
 /// A pack of more than twice this size, before compression, is split into packs of this size. A split that was cut off is
 /// repeated and must give the same packs, so this is part of the format.
 const SPLIT_BYTES: usize = 48 << 10;
-/// The place behind all others.
+/// A sort key that follows those of all tombstones.
 pub const END: &str = "z";
 
-/// A text that sorts as the key does, before the places of its versions.
+/// Returns a sort key that directly precedes those of all versions of `key`.
 pub fn before_key(key: &str) -> String {
     format!("k{}", key.replace('\0', "\0\x7f"))
 }
 
-/// The same behind the places of its versions.
+/// Returns a sort key that directly follows those of all versions of `key`.
 pub fn behind_key(key: &str) -> String {
     before_key(key) + "\0\x01"
 }
 
-/// Where the tombstone of a version stands.
+/// Returns the sort key of a version's tombstone.
 pub fn place(key: &str, id: VersionId) -> String {
     format!("{}\0\0{id}", before_key(key))
 }
 
-/// Tombstones by their places.
+/// The tombstones of one pack, by sort key.
 #[derive(Debug, Default, PartialEq)]
 pub struct Pack(pub BTreeMap<String, Version>);
 
@@ -37,7 +37,7 @@ impl Pack {
         held.and_modify(|held| _ = merge::join(held, &version)).or_insert(version);
     }
 
-    /// The places at which it must be split, ascending; none if it is small enough.
+    /// Returns the sort keys at which the pack must be split, in ascending order. Empty if it is small enough.
     pub fn cuts(&self) -> Vec<String> {
         let (mut cuts, mut bytes) = (Vec::new(), 0);
         for (place, version) in &self.0 {
@@ -52,7 +52,7 @@ impl Pack {
         cuts
     }
 
-    /// Takes out the tombstones before this place.
+    /// Removes and returns the tombstones that sort before `place`.
     pub fn take_before(&mut self, place: &str) -> Pack {
         let rest = self.0.split_off(place);
         Pack(std::mem::replace(&mut self.0, rest))
@@ -67,7 +67,7 @@ impl Pack {
         out.finish()
     }
 
-    /// `None`: the bytes are no pack.
+    /// Decodes a pack. Returns `None` if the bytes are malformed.
     pub fn from_bytes(bytes: &[u8]) -> Option<Pack> {
         let (mut plain, mut pack) = (Vec::new(), Pack::default());
         DeflateDecoder::new(bytes).read_to_end(&mut plain).ok()?;

@@ -12,7 +12,7 @@ const BLOCK_BYTES: u64 = 64 << 10;
 const CHUNK_BYTES: u64 = 8 << 20;
 const CHECKSUM_BYTES: u64 = 8;
 
-/// Whole blocks of one chunk.
+/// A range of whole blocks within one chunk of a tiered version.
 pub struct Chunk {
     id: ColdId,
     /// The bytes of the version that these blocks hold.
@@ -31,19 +31,19 @@ pub fn chunks(id: ColdId, size: u64, range: Range<u64>) -> impl Iterator<Item = 
 }
 
 impl Chunk {
-    /// The name of its object.
+    /// Returns the name of the chunk's object in the tier.
     pub fn name(&self) -> String {
         format!("{}/{}", self.id, self.bytes.start / CHUNK_BYTES)
     }
 
-    /// Where the blocks are in that object.
+    /// Returns the blocks' byte range within the chunk's object.
     pub fn stored(&self) -> Range<u64> {
         let begin = self.bytes.start / CHUNK_BYTES * CHUNK_BYTES;
         let place = |at: u64| (at - begin) + (at - begin).div_ceil(BLOCK_BYTES) * CHECKSUM_BYTES;
         place(self.bytes.start)..place(self.bytes.end)
     }
 
-    /// Adds the checksums to its bytes.
+    /// Encodes the data for storage in the tier, by adding a checksum to each block.
     pub fn frame(&self, bytes: &[u8]) -> Bytes {
         let mut stored = Vec::with_capacity(self.stored_bytes());
         for (at, block) in self.block_starts().zip(bytes.chunks(BLOCK_BYTES as usize)) {
@@ -53,7 +53,7 @@ impl Chunk {
         stored.into()
     }
 
-    /// The wanted bytes out of what the tier returned; `None`: that is not what was written.
+    /// Verifies the bytes that the tier returned and extracts the requested range. Returns `None` if they are corrupt.
     pub fn verify(&self, mut stored: Bytes) -> Option<Vec<Bytes>> {
         if stored.len() != self.stored_bytes() {
             return None;

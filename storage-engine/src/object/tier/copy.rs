@@ -32,10 +32,10 @@ impl fmt::Display for ColdId {
     }
 }
 
-/// The bytes of a version in a tier.
+/// Describes a version's data in a storage tier.
 #[derive(Clone, Debug)]
 pub struct ColdCopy {
-    /// The tier.
+    /// The storage class that names the tier.
     pub class: String,
     pub(super) id: ColdId,
     pub(super) bucket: BucketId,
@@ -55,11 +55,11 @@ pub struct ColdCopy {
     pub(super) seen: Option<Order>,
 }
 
-/// How far a restore is.
+/// The status of a restore from a storage tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restore {
     Ongoing,
-    /// The drives have a copy until then, in Unix milliseconds.
+    /// A restored copy is on the drives until this time, in Unix milliseconds.
     Until(u64),
 }
 
@@ -80,7 +80,7 @@ impl ColdCopy {
         }
     }
 
-    /// `None`: nobody asked for a restore, or its days are over.
+    /// Returns the restore status, or `None` if no restore was requested or it has expired.
     pub fn restore(&self) -> Option<Restore> {
         let until = self.restore_until?;
         Some(if self.restored.blobs.is_empty() { Restore::Ongoing } else { Restore::Until(until) })

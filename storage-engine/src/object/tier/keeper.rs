@@ -21,7 +21,7 @@ const AGAIN: Duration = Duration::from_secs(30);
 const GRACE_MILLIS: u64 = 12 * 3_600_000;
 const RESTORES_AT_ONCE: usize = 4;
 
-/// Looks after the tiers of one store.
+/// The background task that maintains the storage tiers of one store.
 pub struct TierKeeper {
     objects: Objects,
     /// The object by which it checks a tier. Several stores may share one.
@@ -33,7 +33,7 @@ impl TierKeeper {
         TierKeeper { objects, canary: format!("canary-{}", entropy::id().as_simple()) }
     }
 
-    /// Works until `stop` is cancelled. It may be dropped at any time.
+    /// Maintains the tiers until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
         let tiers = &self.objects.0.tiers;
         let checks = async {
@@ -76,7 +76,7 @@ impl TierKeeper {
         }
     }
 
-    /// Carries out the restores that wait. `false`: some failed, and wait again.
+    /// Runs the pending restores. Returns `false` if any failed; those stay queued.
     pub async fn restore(&self) -> bool {
         let queue = &self.objects.0.tiers.restores;
         let fetch = async |id| (id, self.objects.fetch(id).await);
@@ -92,8 +92,8 @@ impl TierKeeper {
         is_done
     }
 
-    /// Looks at every cold copy: deletes those of deleted versions, ends restores whose days are over, and repeats what a
-    /// restart or an absent drive left undone.
+    /// Checks every tiered version: deletes the data of deleted versions, removes expired restores, and finishes work
+    /// that a restart or an offline drive interrupted.
     ///
     /// # Errors
     /// [`Error::Unavailable`]: they cannot be listed.

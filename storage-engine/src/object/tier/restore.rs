@@ -28,7 +28,8 @@ impl RestoreQueue {
 }
 
 impl Objects {
-    /// Asks for a copy on the drives until the midnight after so many days. One that is there gets this new end.
+    /// Requests a restored copy on the drives until the midnight after `days` days. An existing copy gets the new
+    /// expiry.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Full`]: it may still take effect.

@@ -16,7 +16,7 @@ use std::fmt::Write;
 const ROW_BYTES: usize = 384;
 const DATES: DateTimePrinter = DateTimePrinter::new().precision(Some(3));
 
-/// The rows of one page.
+/// The entries of one listing page, rendered as XML.
 #[derive(Clone)]
 pub struct ListRows(String);
 
@@ -46,7 +46,8 @@ impl ListRows {
         response
     }
 
-    /// The document with the rows before its common prefixes, or at its end. What stands in names cannot look like a tag.
+    /// Inserts the entries into the response XML, before its common prefixes or at its end. Keys are escaped, so they
+    /// cannot be mistaken for tags.
     pub fn put_into(&self, document: &str) -> String {
         let (before, after) =
             document.split_at(document.find("<CommonPrefixes>").or(document.rfind("</")).unwrap_or(0));

@@ -12,7 +12,7 @@ pub struct BucketSettings {
     pub id: String,
     pub versioned: bool,
     pub object_lock: bool,
-    /// `None`: the store is too old to report its owner, or any setting below.
+    /// The bucket's owner. `None` if the store is too old to report it or any of the following settings.
     pub owner: Option<BucketOwner>,
     pub default_retention: Option<RetentionSetting>,
     pub default_encryption: Option<EncryptionSetting>,
@@ -31,7 +31,7 @@ pub struct BucketOwner {
     pub name: String,
     /// False if the bucket has no recorded owner; `name` is then the first configured user.
     pub is_recorded: bool,
-    /// Whether it is the first configured user, whose name may differ between stores.
+    /// Whether the owner is the first configured user, whose name may differ between stores.
     pub is_first_user: bool,
     /// Whether the store has a user of this name.
     pub is_user: bool,
@@ -75,10 +75,10 @@ pub enum Copyable {
 }
 
 impl Copyable {
-    /// Every such setting.
+    /// All settings that can be copied.
     pub const ALL: [Copyable; 4] = [Copyable::Policy, Copyable::Lifecycle, Copyable::Cors, Copyable::Tags];
 
-    /// Its name in [`BucketSettings::digests`].
+    /// Returns the setting's name in [`BucketSettings::digests`].
     pub fn name(self) -> &'static str {
         match self {
             Copyable::Policy => "policy",
@@ -96,13 +96,13 @@ pub struct BucketChange {
     pub bucket: String,
     /// The id of the existing bucket to change. `None` creates one with the owner, Object Lock and encryption of `source`.
     pub existing_id: Option<String>,
-    /// The bucket to copy from. All of its `texts` are set.
+    /// The settings of the source bucket. All of its `texts` are applied.
     pub source: BucketSettings,
     /// Only validates the change.
     pub is_dry_run: bool,
 }
 
-/// What a [`Fingerprint`] stands for.
+/// The type of item that a [`Fingerprint`] represents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FingerprintKind {
@@ -118,7 +118,7 @@ pub enum FingerprintKind {
 pub struct Fingerprint {
     pub kind: FingerprintKind,
     pub name: String,
-    /// A salted digest of its definition; `None`: it is disabled or has expired.
+    /// A salted digest of the item's definition, or `None` if it is disabled or has expired.
     pub digest: Option<String>,
 }
 
@@ -140,7 +140,7 @@ pub enum ProvisionRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProvisionAnswer {
-    /// `None`: the bucket does not exist.
+    /// The bucket's settings, or `None` if it does not exist.
     pub settings: Option<BucketSettings>,
     /// The names of all buckets.
     pub buckets: Vec<String>,

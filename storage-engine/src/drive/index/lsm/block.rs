@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Makes one block after another.
+/// Builds the data blocks of an SSTable, one after another.
 #[derive(Default)]
 pub struct BlockWriter {
     bytes: Vec<u8>,
@@ -17,7 +17,7 @@ pub struct BlockWriter {
 }
 
 impl BlockWriter {
-    /// Adds a row whose name is above all before. Without a value it says that the row was removed.
+    /// Adds a row, whose key must sort after all previous keys. A value of `None` marks a deleted row.
     pub fn add(&mut self, name: &[u8], value: Option<&[u8]>) {
         let is_first = self.bytes.is_empty();
         let shared = if is_first { 0 } else { common(&self.last_name, name) };
@@ -38,7 +38,7 @@ impl BlockWriter {
         &self.bytes
     }
 
-    /// The name of the last row that was added, also to an earlier block.
+    /// Returns the key of the last row added, even if it was in an earlier block.
     pub fn last_name(&self) -> &[u8] {
         &self.last_name
     }
@@ -50,14 +50,14 @@ impl BlockWriter {
     }
 }
 
-/// How many bytes both begin with.
+/// Returns the length of the common prefix of `a` and `b`.
 pub fn common(a: &[u8], b: &[u8]) -> usize {
     let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
     let at = 8 * words.take_while(|(a, b)| a == b).count();
     at + a[at..].iter().zip(&b[at..]).take_while(|(a, b)| a == b).count()
 }
 
-/// The bytes are no block.
+/// The error for bytes that are not a valid block.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Malformed;
 
@@ -79,7 +79,7 @@ impl<'a> StoredRow<'a> {
     }
 }
 
-/// Stands on one row of a block, or on none at first.
+/// A cursor over the rows of a block. It must be positioned with `seek` first.
 #[derive(Default)]
 pub struct BlockReader {
     block: Arc<Vec<u8>>,
@@ -92,7 +92,7 @@ pub struct BlockReader {
 }
 
 impl BlockReader {
-    /// Goes to the first row of `block` whose name is not below `from`. `false`: there is none.
+    /// Moves to the first row of `block` whose key is at least `from`. Returns `false` if there is none.
     pub fn seek(&mut self, block: Arc<Vec<u8>>, from: &[u8]) -> Result<bool, Malformed> {
         let mut rest = Plain(&block);
         let first = StoredRow::read(&mut rest).ok_or(Malformed)?;
@@ -123,7 +123,7 @@ impl BlockReader {
         self.advance()
     }
 
-    /// Goes to the next row. `false`: there is none.
+    /// Moves to the next row. Returns `false` at the end of the block.
     pub fn advance(&mut self) -> Result<bool, Malformed> {
         let mut rest = Plain(&self.block[self.next..]);
         if rest.0.is_empty() {
@@ -150,7 +150,7 @@ impl BlockReader {
         &self.name
     }
 
-    /// `None`: the row was removed.
+    /// Returns the current row's value, or `None` for a deleted row.
     pub fn value(&self) -> Option<&[u8]> {
         (!self.is_removed).then_some(&self.value)
     }

@@ -2,7 +2,7 @@
 //! needed.
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The number of a file, and of a piece in it.
+/// A cache key: the number of an SSTable, and of a block or page in it.
 pub type PieceId = (u64, u64);
 
 pub struct Cache<T> {
@@ -20,8 +20,10 @@ impl<T> Cache<T> {
         Cache { slots: (0..slots).map(|_| Mutex::new(Slot { held: None, passed: None })).collect() }
     }
 
-    /// The piece; `read` gets it if it is not here. It pushes another one out only if it is read twice in a row. So scans and
-    /// scattered reads leave hot pieces alone, and use the same few buffers again, which the processor has at hand.
+    /// Returns the cached entry, or loads it with `read`.
+    ///
+    /// An entry only evicts another after two consecutive misses for its slot. Scans and random reads therefore leave
+    /// hot entries alone, and keep reusing a few buffers that stay in the CPU cache.
     pub fn get<E>(&self, id: PieceId, read: impl FnOnce() -> Result<T, E>) -> Result<Arc<T>, E> {
         let mut slot = self.slot(id);
         if let Some((_, piece)) = slot.held.as_ref().filter(|(held, _)| *held == id) {

@@ -4,15 +4,17 @@ use super::block::common;
 use crate::wire::plain::{Plain, put_number, put_sized};
 use std::cmp::Ordering;
 
-/// Where a piece stands in its file, without the checksum behind it.
+/// The offset and length of a section in an SSTable, excluding its trailing checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     pub offset: u32,
     pub len: u32,
 }
 
-/// At least one piece. Every read searches two of these in each run, and its time goes to waiting for memory. So a search looks
-/// at 8 bytes of each name, which stand side by side, and at whole names only where those are equal.
+/// A non-empty index of blocks or pages.
+///
+/// Every lookup searches two of these per run, and the cost is dominated by CPU cache misses. A search therefore
+/// compares a dense array of 8 bytes per key, and only compares full keys on a tie.
 pub struct Contents {
     /// How many bytes all names begin with.
     shared: usize,
@@ -24,13 +26,13 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Appends a piece to contents that are being written.
+    /// Appends an entry to an index that is being encoded.
     pub fn put(out: &mut Vec<u8>, last_name: &[u8], place: Place) {
         put_sized(out, last_name);
         [place.offset, place.len].into_iter().for_each(|number| put_number(out, number.into()));
     }
 
-    /// `None`: the bytes are no contents.
+    /// Decodes an index. Returns `None` if the bytes are malformed.
     pub fn read(mut rest: Plain<'_>) -> Option<Contents> {
         let mut found = Vec::with_capacity(rest.0.len() / 32);
         while !rest.0.is_empty() {
@@ -61,7 +63,8 @@ impl Contents {
         [&self.names[..self.shared], self.end_of_name(self.pieces.len() - 1)].concat()
     }
 
-    /// The number of the first piece with a name that is not below `from`; beyond the last if there is none.
+    /// Returns the position of the first entry whose last key is at least `from`, or the number of entries if there is
+    /// none.
     pub fn find(&self, from: &[u8]) -> usize {
         let (start, end) = from.split_at(self.shared.min(from.len()));
         match start.cmp(&self.names[..self.shared]) {

@@ -4,7 +4,8 @@
 /// With so many bits for each stem, about one absent stem in a hundred passes.
 const STEM_BITS: usize = 12;
 
-/// The hash of a stem. Files keep filters, so it never changes. Stems that collide only cost a search.
+/// The hash of a key prefix (stem), for Bloom filters. Filters are stored on disk, so the hash function must never
+/// change. A collision only costs an extra search.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct StemHash(u64);
 
@@ -27,7 +28,7 @@ impl StemHash {
     }
 }
 
-/// A Bloom filter that keeps all bits of a stem in one word, so that a question touches memory once.
+/// A blocked Bloom filter. All bits for one key prefix are in the same word, so a lookup takes one memory access.
 pub struct Filter(Vec<[u8; 8]>);
 
 impl Filter {
@@ -35,7 +36,7 @@ impl Filter {
         Filter(vec![[0; 8]; (count * STEM_BITS).div_ceil(64).max(1)])
     }
 
-    /// `None`: the bytes are no filter.
+    /// Decodes a filter. Returns `None` if the bytes are malformed.
     pub fn from_bytes(bytes: &[u8]) -> Option<Filter> {
         let (words @ [_, ..], []) = bytes.as_chunks() else { return None };
         Some(Filter(words.to_vec()))

@@ -16,7 +16,7 @@ pub fn name(number: u64) -> String {
     format!("{FOLDER}/{number:08}.runs")
 }
 
-/// Makes these runs, whose files are synced, the durable state.
+/// Durably writes a manifest that lists `runs`. Their files must already be synced.
 pub fn store(files: &SsTables, number: u64, runs: &[Run]) -> io::Result<()> {
     let mut bytes = MAGIC.to_vec();
     for run in runs.iter().filter(|run| !run.files.is_empty()) {
@@ -30,10 +30,11 @@ pub fn store(files: &SsTables, number: u64, runs: &[Run]) -> io::Result<()> {
     written.and_then(|()| files.disk.sync_folder(FOLDER)).inspect_err(|_| drop(files.disk.remove(&name(number))))
 }
 
-/// The number of the manifest that counts, and its runs; zero and none for an empty folder. Removes all other files.
+/// Loads the current manifest and deletes all files that it does not list. Returns its number and runs, or zero and no
+/// runs for an empty directory.
 ///
 /// # Errors
-/// The folder holds something, but no whole index.
+/// Fails if the directory is not empty but has no valid index.
 pub fn load(files: &SsTables) -> Result<(u64, Vec<Run>), Error> {
     let mut left: BTreeSet<String> = files.disk.list(FOLDER)?.iter().map(|file| format!("{FOLDER}/{file}")).collect();
     if left.is_empty() {

@@ -7,11 +7,11 @@ use std::ops::{Bound, Range};
 /// Overhead of a row in the tree, roughly.
 const ROW_BYTES: usize = 128;
 
-/// Rows by name; without a value: removed.
+/// A sorted in-memory map of rows. A value of `None` marks a deleted row.
 pub struct Memtable {
     rows: BTreeMap<Name, Option<Vec<u8>>>,
     stems: Filter,
-    /// The memory that it takes, roughly.
+    /// The approximate memory usage.
     pub bytes: usize,
 }
 
@@ -32,7 +32,7 @@ impl From<Vec<u8>> for Name {
 }
 
 impl Memtable {
-    /// An empty memtable that will take about so many bytes.
+    /// Creates an empty memtable that is sized for about `bytes`.
     pub fn for_bytes(bytes: usize) -> Memtable {
         Memtable { rows: BTreeMap::new(), stems: Filter::for_stems(bytes / ROW_BYTES), bytes: 0 }
     }
@@ -58,25 +58,25 @@ impl Memtable {
         self.rows.get(&Name::from(name.to_vec()))
     }
 
-    /// The rows from this name on.
+    /// Iterates over the rows whose key is at least `from`.
     pub fn rows_from(&self, from: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> + use<'_> {
         let rows = self.rows.range((Bound::Included(Name::from(from.to_vec())), Bound::Unbounded));
         rows.map(|(name, value)| (&name.whole[..], value.as_deref()))
     }
 }
 
-/// Memtable rows in order, copied into one buffer so that the lock on their memtables is soon free again.
+/// A sorted copy of some memtable rows in a single buffer, so that the memtable lock can be released quickly.
 #[derive(Default)]
 pub struct MemtablePage {
     bytes: Vec<u8>,
     /// Where the name and the value of each row are; without a value it was removed.
     rows: Vec<(Range<usize>, Option<Range<usize>>)>,
-    /// The first memtable rows that is not in the page.
+    /// The key of the first memtable row after this page.
     pub next: Option<Vec<u8>>,
 }
 
 impl MemtablePage {
-    /// The first `most` rows in `from..to` of two memtables.
+    /// Copies the first `most` rows in `from..to`, merged from two memtables.
     pub fn copy(
         newer: Option<&Memtable>,
         older: Option<&Memtable>,

@@ -12,11 +12,12 @@ use std::sync::Arc;
 /// About what the smallest rows take in a file.
 const LEAST_ROW_BYTES: usize = 16;
 
-/// The runs that are merged, by their positions from the oldest. The new run stands right after them.
+/// A compaction in progress: the positions of its input runs, counted from the oldest. The output run directly follows
+/// them.
 pub struct Merge(Range<usize>);
 
 impl Merge {
-    /// Begins the merge that is due among the runs from position `first` on, if there is one.
+    /// Starts a compaction if one is due among the runs from position `first` on.
     pub fn begin(runs: &mut Vec<Run>, first: usize) -> Option<Merge> {
         let rows: Vec<u64> = runs.iter().map(Run::rows).collect();
         let merge = Merge(oldest_due(&rows, first)?..runs.len());
@@ -24,13 +25,13 @@ impl Merge {
         Some(merge)
     }
 
-    /// The position of the first run that is newer than all of its own.
+    /// Returns the position of the first run that is newer than this compaction's input and output runs.
     pub fn end(&self) -> usize {
         self.0.end + 1
     }
 
-    /// Moves the next rows to the new run, in a file with this number of about `file_bytes`. `true`: it has all, and the old
-    /// runs are gone. After an error the runs are unchanged.
+    /// Moves the next rows to the output run, in SSTable `number` of about `file_bytes`. Returns `true` once the
+    /// compaction is complete and the input runs are removed. After an error, the runs are unchanged.
     pub fn step(&self, runs: &mut Vec<Run>, files: &SsTables, number: u64, file_bytes: usize) -> Result<bool, Error> {
         // Nothing older is left to hide.
         let drops_removed = self.0.start == 0;

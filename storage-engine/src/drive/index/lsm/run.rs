@@ -4,12 +4,12 @@ use super::sstable::{SsTable, SsTableReader, SsTables};
 use crate::drive::index::Error;
 use std::sync::Arc;
 
-/// Rows of about the same age. A row hides those with its name in older runs.
+/// A sorted run of SSTables with disjoint key ranges. Its rows shadow rows with the same key in older runs.
 #[derive(Clone, Default)]
 pub struct Run {
-    /// In the order of their names.
+    /// The run's SSTables, in key order.
     pub files: Vec<Arc<SsTable>>,
-    /// Rows below this name do not count: a merge has moved them to a newer run.
+    /// Rows below this key are obsolete, because a compaction has moved them to a newer run.
     pub from: Vec<u8>,
 }
 
@@ -23,7 +23,7 @@ impl Run {
         &self.files[self.files.partition_point(|file| *file.last_name < *from)..]
     }
 
-    /// As [`SsTable::get`].
+    /// Looks up a row in the run. The result is as for [`SsTable::get`].
     pub fn get(&self, files: &SsTables, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
         match self.files_from(name).first() {
             Some(file) if *file.first_name <= *name && *self.from <= *name => file.get(files, name, stem),
@@ -31,12 +31,12 @@ impl Run {
         }
     }
 
-    /// Whether it may have rows with this stem.
+    /// Whether the run may contain keys with this prefix, according to its Bloom filters.
     pub fn may_have(&self, files: &SsTables, stem: &[u8], hash: StemHash) -> Result<bool, Error> {
         self.files_from(stem).first().map_or(Ok(false), |file| file.may_have(files, stem, hash))
     }
 
-    /// Gives up the rows below `from`.
+    /// Marks the rows below `from` as obsolete.
     pub fn cut(&mut self, from: &[u8]) {
         self.files = self.files_from(from).to_vec();
         self.from = from.max(&self.from).to_vec();
@@ -58,7 +58,7 @@ impl RunReader<'_> {
     }
 }
 
-/// Stands on the lowest name of several runs, and shows its newest row.
+/// A merging iterator over several runs. It visits keys in order and returns the newest row for each.
 pub struct Merged<'a> {
     files: &'a SsTables,
     /// The runs that have rows left, by the row they stand on.
@@ -67,7 +67,7 @@ pub struct Merged<'a> {
 }
 
 impl<'a> Merged<'a> {
-    /// On the first name that is not below `from`. `runs`: the newest first.
+    /// Creates an iterator at the first key that is at least `from`. `runs` must be ordered newest first.
     pub fn seek(files: &'a SsTables, runs: impl Iterator<Item = &'a Run>, from: &[u8]) -> Result<Self, Error> {
         let mut merged = Merged { files, readers: Vec::new() };
         for (age, run) in runs.enumerate() {
@@ -81,12 +81,12 @@ impl<'a> Merged<'a> {
         Ok(merged)
     }
 
-    /// Name and value of the row; without a value it was removed. `None`: no row is left.
+    /// Returns the current key and value, or `None` at the end. A deleted row has no value.
     pub fn row(&self) -> Option<(&[u8], Option<&[u8]>)> {
         self.readers.first().map(|reader| (reader.file.row.name(), reader.file.row.value()))
     }
 
-    /// Goes to the next name.
+    /// Moves to the next key.
     pub fn advance(&mut self) -> Result<(), Error> {
         while matches!(&self.readers[..], [shown, hidden, ..] if shown.file.row.name() == hidden.file.row.name()) {
             self.advance_reader(1)?;
@@ -94,7 +94,7 @@ impl<'a> Merged<'a> {
         self.advance_reader(0)
     }
 
-    /// The file that begins with the row, if no other run has a name within it.
+    /// Returns the SSTable that starts at the current row, if no other run overlaps its key range.
     pub fn lone_file(&self) -> Option<&'a Arc<SsTable>> {
         let (reader, others) = self.readers.split_first()?;
         let file = &reader.files[0];
@@ -102,7 +102,7 @@ impl<'a> Merged<'a> {
         (reader.file.row.name() == file.first_name && is_alone()).then_some(file)
     }
 
-    /// Goes to the first name after the [`lone_file`](Self::lone_file).
+    /// Moves to the first key after the [`lone_file`](Self::lone_file).
     pub fn skip_file(&mut self) -> Result<(), Error> {
         self.next_file(0)
     }

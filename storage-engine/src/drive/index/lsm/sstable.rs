@@ -19,7 +19,7 @@ use rustix::io::Errno;
 use std::io;
 use std::sync::Arc;
 
-/// The folder of a drive that holds the files.
+/// The drive's subdirectory that contains the index.
 pub const FOLDER: &str = "index";
 /// Pages that a drive keeps in memory: at most 8 MiB, which list the keys and shards of a million objects.
 const CACHED_PAGES: usize = 2_048;
@@ -28,13 +28,14 @@ const CACHED_BLOCKS: usize = 512;
 /// Longer blocks are not kept: one with the record of an upload in thousands of parts has a megabyte.
 const CACHED_BYTES_MAX: u32 = 8 << 10;
 
-/// The files of one index, and what was read from them lately. Clones share that.
+/// Access to the SSTable files of one index, with a block cache that clones share.
 #[derive(Clone)]
 pub struct SsTables {
     pub disk: Arc<dyn Disk>,
     pages: Arc<Cache<Page>>,
     blocks: Arc<Cache<Vec<u8>>>,
-    /// Otherwise what the kernel does not have in memory is [`Error::Uncached`], and so is a long piece.
+    /// Whether reads may block on the disk. If not, a read that is long or misses the page cache fails with
+    /// [`Error::Uncached`].
     pub may_wait: bool,
 }
 
@@ -44,7 +45,7 @@ impl SsTables {
         SsTables { disk, pages, blocks, may_wait: true }
     }
 
-    /// Reads a piece of the file with this number and name, and verifies it.
+    /// Reads a section of an SSTable and verifies its checksum.
     pub fn read(&self, number: u64, name: &str, place: Place) -> Result<Vec<u8>, Error> {
         let len = place.len as usize;
         let mut bytes = match self.may_wait {
@@ -66,7 +67,7 @@ fn unreadable(name: &str, error: io::Error) -> Error {
     if is_bad || error.kind() == io::ErrorKind::NotFound { Error::Damaged(name.to_owned()) } else { error.into() }
 }
 
-/// CRC-32C of a piece, bound to its place so that a piece which lands elsewhere is noticed too.
+/// Computes the CRC-32C of a section, mixed with its file number and offset to detect misdirected writes.
 pub fn checksum(file: u64, offset: u32, piece: &[u8]) -> [u8; 4] {
     (crc_fast::checksum(Crc32Iscsi, piece) as u32 ^ (file as u32).reverse_bits() ^ offset).to_le_bytes()
 }
@@ -88,14 +89,14 @@ impl Page {
     }
 }
 
-/// One file with at least one row.
+/// An immutable file with at least one row, sorted by key.
 pub struct SsTable {
     pub number: u64,
     pub name: String,
-    /// Its last piece.
+    /// The location of the top-level index, which is the last section of the file.
     pub top: Place,
     pub rows: u64,
-    /// How many of the rows only say that they were removed.
+    /// The number of rows that mark a deletion.
     pub removed: u64,
     pub first_name: Vec<u8>,
     pub last_name: Vec<u8>,
@@ -124,12 +125,13 @@ impl SsTable {
         })
     }
 
-    /// Whether it may have rows with this stem. `from`: the first name that is of interest, and not above its last.
+    /// Whether the file may contain keys with this prefix, according to its Bloom filter. `from` is the lowest key of
+    /// interest, and must not exceed the file's last key.
     pub fn may_have(&self, files: &SsTables, from: &[u8], stem: StemHash) -> Result<bool, Error> {
         Ok(self.page(files, self.pages.find(from))?.is_some_and(|page| page.stems.may_have(stem)))
     }
 
-    /// The row with this name: `Some(None)` if it was removed, `None` if this file does not know it.
+    /// Looks up a row. Returns `Some(None)` for a deleted row, and `None` if this file has no row with that key.
     pub fn get(&self, files: &SsTables, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
         let page = self.page(files, self.pages.find(name))?;
         let page = page.filter(|page| stem.is_none_or(|stem| page.stems.may_have(stem)));
@@ -158,7 +160,7 @@ impl SsTable {
     }
 }
 
-/// Stands on one row of a file.
+/// A cursor over the rows of one SSTable.
 pub struct SsTableReader<'a> {
     files: &'a SsTables,
     file: &'a SsTable,
@@ -168,7 +170,7 @@ pub struct SsTableReader<'a> {
 }
 
 impl<'a> SsTableReader<'a> {
-    /// On the first row whose name is not below `from`, which is not above the last name of the file.
+    /// Creates a cursor at the first key that is at least `from`, which must not exceed the file's last key.
     pub fn seek(files: &'a SsTables, file: &'a SsTable, from: &[u8]) -> Result<Self, Error> {
         let number = file.pages.find(from);
         let page = file.page(files, number)?.ok_or_else(|| file.damaged())?;
@@ -186,7 +188,7 @@ impl<'a> SsTableReader<'a> {
         }
     }
 
-    /// Goes to the next row. `false`: there is none.
+    /// Moves to the next row. Returns `false` at the end of the file.
     pub fn advance(&mut self) -> Result<bool, Error> {
         if self.row.advance().map_err(|Malformed| self.file.damaged())? {
             return Ok(true);

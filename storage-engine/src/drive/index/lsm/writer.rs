@@ -52,7 +52,7 @@ impl IndexWriter {
         }
     }
 
-    /// Works until the index is closed or has failed.
+    /// Flushes and compacts until the index is closed or has failed.
     pub fn run(mut self) {
         // If this is refused, it runs with normal priority.
         let _ = rustix::process::nice(NICE);

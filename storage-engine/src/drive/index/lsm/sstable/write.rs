@@ -16,7 +16,7 @@ const PAGE_BLOCKS_MIN: usize = 8;
 /// Bytes that are written to a file at a time.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// A file that is being written. If it is dropped before it is finished, nothing remains.
+/// An SSTable that is being written. Dropping it before it is finished deletes the file.
 pub struct SsTableWriter<'a> {
     out: Pieces<'a>,
     block: BlockWriter,
@@ -37,7 +37,7 @@ impl<'a> SsTableWriter<'a> {
         SsTableWriter { out, block, blocks, block_count: 0, stems, pages, first_name, rows: 0, removed: 0 }
     }
 
-    /// Adds a row whose name is above all before.
+    /// Adds a row, whose key must sort after all previous keys.
     pub fn add(&mut self, name: &[u8], value: Option<&[u8]>) -> io::Result<()> {
         if self.rows == 0 {
             self.first_name = name.to_vec();
@@ -56,7 +56,7 @@ impl<'a> SsTableWriter<'a> {
         Ok(())
     }
 
-    /// Bytes so far, roughly.
+    /// Returns the approximate size of the file so far.
     pub fn bytes(&self) -> usize {
         self.out.written + self.out.waiting.len() + self.block.bytes().len()
     }
@@ -80,7 +80,7 @@ impl<'a> SsTableWriter<'a> {
         Ok(())
     }
 
-    /// Ends the file and syncs it. `None`: it has no rows, so there is no file.
+    /// Completes and syncs the file. Returns `None`, and leaves no file, if no rows were added.
     pub fn finish(mut self) -> io::Result<Option<SsTable>> {
         if self.rows == 0 {
             return Ok(None);
