@@ -94,7 +94,7 @@ impl Bench {
         health.offline.is_none() && health.healing.is_none()
     }
 
-    /// Empties the folder of a drive; returns when that was noticed.
+    /// Empties the directory of a drive; returns when that was noticed.
     async fn wipe(&self, slot: usize) {
         std::fs::remove_dir_all(&self.dirs[slot]).expect("remove the drive");
         std::fs::create_dir(&self.dirs[slot]).expect("make an empty folder");

@@ -81,7 +81,7 @@ pub enum Error {
     #[error("shard {blob} not found on drive {slot}")]
     NoShard { slot: usize, blob: Uuid },
     /// Data on the drive fails its checksum.
-    #[error("drive {slot}: {what} is corrupt")]
+    #[error("drive {slot} has corrupt data: {what}")]
     Corrupt { slot: usize, what: String },
 }
 

@@ -46,7 +46,7 @@ pub fn install(tracer: Box<dyn Tracer>) -> bool {
     TRACER.set(tracer).is_ok()
 }
 
-/// A commit under `parent`, where it is traced.
+/// Starts a span for a commit, if `parent` is being traced.
 pub(crate) fn commit(version: VersionId, parent: Option<&str>) -> Option<Box<dyn TracedWork>> {
     TRACER.get()?.commit(version, parent?)
 }
@@ -58,25 +58,26 @@ pub(crate) struct TracedRequest {
 }
 
 impl TracedRequest {
-    /// Begins it; `client` is the traceparent that came with it.
+    /// Starts tracing a request. `client` is the traceparent that the client sent.
     pub(crate) fn begin(operation: &'static str, bucket: &str, key: &str, client: Option<String>) -> Self {
         let work = TRACER.get().and_then(|t| t.request(operation, bucket, key, client.as_deref()));
         let traceparent = work.as_ref().map(|w| w.traceparent()).or(client);
         TracedRequest { work, traceparent }
     }
 
-    /// Its trace, where it is sampled.
+    /// Returns the request's trace ID, if it is sampled.
     pub(crate) fn trace_id(&self) -> Option<String> {
         self.work.as_ref().map(|work| work.trace_id())
     }
 
-    /// The traceparent that its version carries on: its own, or the client's where it is not traced.
+    /// Returns the traceparent to store with the version: the request's own, or the client's if the request is not
+    /// traced.
     pub(crate) fn traceparent(&self) -> Option<String> {
         self.traceparent.clone()
     }
 
-    /// Runs `work` as this request and ends with it. `version` finds the version that was made or changed in the
-    /// result. Log lines written meanwhile carry the id of the trace.
+    /// Runs `work` within this request's span, and then ends the span. `version` extracts the created or changed
+    /// version from the result. Log lines written meanwhile carry the trace ID.
     pub(crate) async fn follow<T, E: Display>(
         self,
         work: impl Future<Output = Result<T, E>>,

@@ -63,7 +63,7 @@ impl Site {
         site.until_whole(0..DRIVES).await;
         site
     }
-    /// Stops cleanly, changes the folders and starts again.
+    /// Stops cleanly, changes the directories and starts again.
     async fn restart(self, change: impl FnOnce(&Path)) -> Site {
         let dir = self.store.stop().await;
         change(dir.path());
@@ -137,7 +137,7 @@ impl Site {
     }
 }
 
-/// All files in a folder with their bytes, without the index, which is derived.
+/// All files in a directory with their bytes, without the index, which is derived.
 fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let Ok(entries) = fs::read_dir(dir) else { return fs::read(dir).map(|b| (dir.into(), b)).into_iter().collect() };
     let paths = entries.map(|e| e.unwrap().path()).filter(|p| !p.ends_with("index"));
@@ -152,7 +152,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Removes everything in a folder but not the folder, as on a drive that somebody formatted.
+/// Removes everything in a directory but not the directory, as on a drive that somebody formatted.
 fn wipe(dir: &Path) {
     fs::remove_dir_all(dir).unwrap();
     fs::create_dir(dir).unwrap();
@@ -180,7 +180,7 @@ fn both_superblocks(dir: &Path, change: fn(&mut Vec<u8>)) {
     ["superblock.a", "superblock.b"].iter().for_each(|name| change_file(&dir.join(name), change));
 }
 
-/// What is done to the folder of drive 3. The other folders are beside it, and `other` holds another store.
+/// What is done to the directory of drive 3. The other directories are beside it, and `other` holds another store.
 type Spoil = fn(&Path);
 
 const LOG: &str = "log/00000001.seg";
@@ -219,7 +219,7 @@ fn replace(dir: &Path, with: &Path) {
     copy(with, dir);
 }
 
-/// A store that was stopped, and another one in its folder `other`.
+/// A store that was stopped, and another one in its directory `other`.
 async fn stopped_store() -> (TempDir, BTreeMap<String, Vec<u8>>) {
     let other = Site::with_objects().await.store.stop().await;
     let site = Site::with_objects().await;
@@ -254,7 +254,7 @@ async fn a_folder_that_holds_something_else_is_named_and_left_as_it_is() {
             site.put("written/without/it", case.as_bytes()).await;
             site.all_is_there(case).await;
             site.follow(&mut None, &["small", "medium", "large", "changed", "written/without/it"]).await;
-            // The folder is looked at again meanwhile.
+            // The directory is looked at again meanwhile.
             tokio::time::sleep(Duration::from_secs(3)).await;
         }
         let _dir = site.store.stop().await;
@@ -279,7 +279,7 @@ async fn a_drive_that_lost_something_is_filled_from_the_others() {
     futures::future::join_all(cases).await;
 }
 
-/// Takes the folders of these drives away and brings back all others.
+/// Takes the directories of these drives away and brings back all others.
 fn hide(root: &Path, away: &[usize]) {
     for slot in 0..DRIVES {
         let (here, hidden) = (folder(root, slot), root.join(format!("hidden{slot}")));

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 const SECRET_KEY: &str = "a secret of the tests";
 
-/// A folder of clients that `.ci/run` installs.
+/// A directory of clients that `.ci/run` installs.
 fn made_by_ci(what: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../target").join(what)
 }

@@ -54,7 +54,7 @@ struct Known {
     cut_off: BTreeMap<&'static str, BTreeSet<u64>>,
     /// Acked versions that nobody deleted.
     versions: BTreeMap<(&'static str, VersionId), u64>,
-    /// Versions deleted for good.
+    /// Versions permanently deleted.
     purged: BTreeSet<(&'static str, VersionId)>,
     writes: u64,
     /// Values that the change feed has shown, by their sizes and keys.
@@ -469,7 +469,7 @@ impl World {
         }
     }
 
-    /// Whether some drive still holds something of a version that was deleted for good.
+    /// Whether some drive still holds something of a version that was permanently deleted.
     async fn remembers_deleted(&self) -> bool {
         for (key, id) in &self.known.purged {
             let bucket = self.objects.bucket(BUCKET).await.expect("a read quorum").id;

@@ -15,7 +15,7 @@ const VERSIONS: usize = 12_000;
 const AT_ONCE: usize = 64;
 const DRIVES: usize = 4;
 
-/// Size of all files in a folder, in bytes.
+/// Size of all files in a directory, in bytes.
 fn bytes(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).expect("list a folder of the test").map(|e| e.expect("read an entry").path());
     entries.map(|path| if path.is_dir() { bytes(&path) } else { path.metadata().map_or(0, |m| m.len()) }).sum()

@@ -44,7 +44,7 @@ const ACK_FLUSH: Duration = Duration::from_millis(100);
 /// The ceiling is persisted this far above a promise, so that it costs at most one superblock write in this time.
 /// After a crash the clock of the drive starts up to this far ahead.
 const HEADROOM_MILLIS: u64 = 3_000;
-/// How often the committer looks whether the folder still holds the drive, also while nobody asks anything.
+/// How often the committer looks whether the directory still holds the drive, also while nobody asks anything.
 const FOLDER_CHECK: Duration = Duration::from_secs(2);
 /// Records of hot keys that are kept decoded, per generation of the cache; about 2 KiB each.
 const CACHED_RECORDS: usize = 512;
@@ -116,20 +116,20 @@ struct EncodedChange {
     staged: Staged,
 }
 
-/// What a batch will write and answer.
+/// The log records and pending replies of one group commit.
 #[derive(Default)]
 pub(super) struct CommitBatch {
     bytes: Records,
     changes: Vec<EncodedChange>,
     pub(super) rows: RowChanges,
     answers: Vec<(CommitJob, DriveVerdict)>,
-    /// The highest ballot that it promises or holds.
+    /// The highest ballot that the batch promises or stores.
     pub(super) raised: Ballot,
     pub(super) needs_sync: bool,
 }
 
 impl CommitBatch {
-    /// An empty batch that usually takes so many changes with shards of so many bytes without growing.
+    /// Creates an empty batch with capacity for `changes` changes and `shard_bytes` of inline shards.
     pub(super) fn with_room_for(changes: usize, shard_bytes: usize) -> Self {
         CommitBatch {
             bytes: Records::with_capacity(shard_bytes + changes * ENTRY_BYTES),
@@ -139,7 +139,7 @@ impl CommitBatch {
             ..CommitBatch::default()
         }
     }
-    /// How many changes it has.
+    /// Returns the number of changes in the batch.
     pub(super) fn len(&self) -> usize {
         self.changes.len()
     }
@@ -217,12 +217,12 @@ impl Committer {
         drop(answer.send(stored));
     }
 
-    /// Whether the drive is online. Now and then this looks at the folder first.
+    /// Whether the drive is online. Now and then this looks at the directory first.
     fn is_usable(&mut self) -> bool {
         self.state.offline().is_none() && (self.checked_at.elapsed() < FOLDER_CHECK || self.check_folder().is_ok())
     }
 
-    /// Takes the drive offline if its folder holds something else by now.
+    /// Takes the drive offline if its directory holds something else by now.
     fn check_folder(&mut self) -> Result<(), Error> {
         self.checked_at = Instant::now();
         self.superblock.check_is_in_place(&*self.disk).map_err(|what| {
@@ -230,8 +230,8 @@ impl Committer {
         })
     }
 
-    /// Writes the superblock, but only over the one of this drive. A folder that was emptied or replaced would look like
-    /// a whole drive at the next start, and a drive without its records would vote.
+    /// Writes the superblock, after checking that the directory still contains this drive. Otherwise an emptied or
+    /// replaced directory would look like an intact drive at the next start, and would vote without its records.
     pub(super) fn store_superblock(&mut self) -> Result<(), Error> {
         self.state.check_online()?;
         self.check_folder()?;
@@ -414,7 +414,7 @@ impl Committer {
         if is_raised { self.store_superblock() } else { Ok(()) }
     }
 
-    /// Applies rows to the index, which then holds everything that is logged.
+    /// Applies rows to the index, which is then up to date with the log.
     pub(super) fn apply(&self, mut rows: RowChanges) -> Result<(), Error> {
         Index::stage_counts(self.log.usage(), &self.buckets, &mut rows);
         let applied = self.index.commit(rows, self.log.next() - 1);

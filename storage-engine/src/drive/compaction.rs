@@ -72,7 +72,7 @@ enum Step {
 }
 
 impl Compaction {
-    /// `None`: the log has no such segment, or still writes to it.
+    /// Starts compacting `segment`. Returns `None` if it does not exist or is the active segment.
     pub(super) fn of(drive: &LocalDrive, segment: u64) -> Option<Compaction> {
         let records = drive.usage().records(segment).filter(|records| records.end != Lsn::MAX)?;
         let (last, next) = (records.end - 1, Step::Read(SegmentReader::new(segment, records)));
@@ -114,7 +114,8 @@ impl Compaction {
 }
 
 impl LocalDrive {
-    /// Frees the segment with the most dead bytes, if they are at least this part of it. `false`: there is none.
+    /// Compacts the segment with the most dead bytes, if at least the fraction `least_dead` of it is dead. Returns
+    /// `false` if no segment qualifies.
     ///
     /// # Errors
     /// As [`Compaction::step`].

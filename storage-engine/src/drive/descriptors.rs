@@ -9,7 +9,7 @@ pub fn raise_limit() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 
-/// The size of one cache of open files. A drive has two: for its index, and for all else.
+/// Returns the capacity of one cache of open files. A drive has two: one for its index and one for all other files.
 pub(super) fn of_one_cache() -> usize {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     // With 16 drives, half of the limit.

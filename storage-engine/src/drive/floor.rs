@@ -31,7 +31,7 @@ impl LocalDrive {
 }
 
 impl Committer {
-    /// Takes one step, between two batches.
+    /// Runs one step of tombstone garbage collection, between two batches.
     pub(super) fn step(&mut self, message: FloorMessage) {
         // The receivers may be gone.
         match message {

@@ -411,7 +411,7 @@ fn counted(view: &KeyView, id: VersionId) -> Count {
     }
 }
 
-/// The blobs that are needed for a version: those of its records, unless it is deleted for good.
+/// The blobs that are needed for a version: those of its records, unless it is permanently deleted.
 fn needed(view: &KeyView, id: VersionId) -> BTreeSet<Uuid> {
     let records = view.records.iter().filter(|r| r.id() == id);
     let named: BTreeSet<Uuid> = records.flat_map(|r| r.blobs.iter().map(|blob| blob.id)).collect();

@@ -180,7 +180,7 @@ impl LocalDrive {
         self.state().go_offline(why)
     }
 
-    /// Takes the drive offline as if its folder held something else.
+    /// Takes the drive offline as if its directory had been emptied or replaced.
     pub(super) fn lose_folder(&self, why: &str) {
         self.state().lose_folder(why);
     }
@@ -334,7 +334,7 @@ fn remove_orphans(disk: &dyn Disk, index: &Index) -> Result<(), DriveStartError>
     Ok(())
 }
 
-/// The blobs in a folder of shard files that no record names.
+/// The blobs in a directory of shard files that no record names.
 fn orphans(disk: &dyn Disk, index: &Index, folder: &str) -> Result<Vec<Uuid>, DriveStartError> {
     let mut found = Vec::new();
     for file in disk.list(&format!("data/{folder}"))? {

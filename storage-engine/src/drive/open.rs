@@ -221,8 +221,8 @@ fn typical(found: &[Result<FoundDrive, OpenError>]) -> Option<Superblock> {
     blocks().rev().max_by_key(|block| alike(block)).cloned()
 }
 
-/// Which drive is in each slot, and how far its log was synced, as all drives together know it. Of a slot whose drive
-/// was replaced, those know most that were there in the latest epoch.
+/// Combines the superblocks' knowledge of which drive is in each slot and how far its log was synced. For a slot whose
+/// drive was replaced, the superblocks with the latest epoch take precedence.
 pub(super) fn members(blocks: &[&Superblock], store: Uuid) -> LogPlaces {
     let mut blocks: Vec<_> = blocks.iter().filter(|block| block.store == store).collect();
     blocks.sort_by_key(|block| std::cmp::Reverse(block.epoch));

@@ -40,7 +40,7 @@ mod switch {
     pub(crate) fn has(bug: Planted) -> bool {
         PLANTED.get() == Some(bug)
     }
-    /// The same work with the same bug, for another thread.
+    /// Wraps `work` so that the current thread's injected bug also applies on the thread that runs it.
     pub(crate) fn carry<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
         let bug = PLANTED.get();
         move || {

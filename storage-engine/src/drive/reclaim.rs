@@ -27,7 +27,7 @@ pub enum ReclaimMessage {
 }
 
 impl LocalDrive {
-    /// Frees the shards of these blobs, unless a version needs them.
+    /// Frees the shards of these blobs, unless a version references them.
     ///
     /// # Errors
     /// The drive is offline, or its index is damaged.
@@ -38,7 +38,7 @@ impl LocalDrive {
         Ok(())
     }
 
-    /// The bytes of the shard of a blob; 0 if there is none, or some version needs it.
+    /// Returns the size of an unreferenced blob's shard. It is 0 if there is no shard or the blob is still referenced.
     ///
     /// # Errors
     /// The index is damaged.
@@ -53,7 +53,7 @@ impl LocalDrive {
         })
     }
 
-    /// Notes that the version of this record no longer needs its blobs.
+    /// Drops this record's references to its blobs.
     ///
     /// # Errors
     /// The drive is offline, or its index is damaged.
@@ -72,7 +72,7 @@ impl LocalDrive {
 }
 
 impl Committer {
-    /// Does one step, between two batches.
+    /// Runs one step of space reclamation, between two batches.
     pub(super) fn reclaim(&mut self, message: ReclaimMessage) {
         // The receivers may be gone.
         match message {
@@ -122,7 +122,8 @@ impl Committer {
         self.apply(rows).map_err(|e| self.failed(e))
     }
 
-    /// What is on the disk is unknown after an error, unless it was full.
+    /// Takes the drive offline after an error, because the state of the disk is then unknown. A full disk is the
+    /// exception.
     pub(super) fn failed(&self, error: Error) -> Error {
         match error {
             Error::Full { slot } => Error::Full { slot },

@@ -21,7 +21,7 @@ pub struct DriveState {
     /// Index of the drive in its set.
     pub slot: usize,
     offline: OnceLock<String>,
-    /// Its folder holds something else by now, or nothing.
+    /// Its directory holds something else by now, or nothing.
     folder_lost: AtomicBool,
     /// The last lsn that is durable and in the index.
     pub head: watch::Sender<Lsn>,

@@ -9,7 +9,8 @@ use tokio_util::sync::CancellationToken;
 /// How often the files are read again. File events would miss the change of a mounted secret, which swaps a link.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Reloads every [`RELOAD_INTERVAL`] until `stop`; `file` stands for the files in the log. May be dropped at any time.
+/// Calls `reload` every [`RELOAD_INTERVAL`] until `stop` is cancelled. `file` names the certificate in log messages.
+/// The future may be dropped at any time.
 pub(super) async fn keep<F>(file: &Path, reload: impl Fn() -> F, stop: &CancellationToken)
 where
     F: Future<Output = Result<bool, Error>>,

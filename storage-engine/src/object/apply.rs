@@ -22,7 +22,7 @@ pub enum Applied {
     NeedsBody,
 }
 
-/// Where the bytes of a version come from.
+/// The source of an arriving replica's data.
 pub(super) enum BytesSource {
     Nowhere,
     Stream(Body),
@@ -96,7 +96,7 @@ impl Objects {
 }
 
 impl Inner {
-    /// Applies a version that has an ID.
+    /// Merges a replica that is not a null version into the store.
     pub(super) async fn apply_joined(
         &self,
         bucket: &Bucket,
@@ -161,10 +161,11 @@ impl Inner {
         Ok(if superseded && version.purges.is_empty() { Applied::Superseded } else { Applied::AlreadyPresent })
     }
 
-    /// Adds the default retention of the bucket to an arriving object, unless all that is `known` of it has a retention.
+    /// Adds the bucket's default retention to an arriving replica, unless its `known` state already has a retention.
     ///
-    /// The period begins now, as for a local write. It is a later guard of this site, so the birth stays the same everywhere,
-    /// and links that replicate Object Lock pass it on like any other retention.
+    /// The period starts now, as for a local write. It is recorded as a later Object Lock change by this site, so the
+    /// immutable part of the version stays the same everywhere. Links that replicate Object Lock forward it like any
+    /// other retention.
     pub(super) fn with_default_retention(&self, bucket: &Bucket, mut replica: Version, known: &Version) -> Version {
         let has_default = bucket.lock.is_some_and(|lock| lock.default_retention.is_some());
         if has_default && known.is_live() && !known.is_delete_marker() && known.guards().retention().is_none() {
@@ -189,7 +190,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Stores and verifies the bytes of a birth; `None`: there are some, but they did not come along.
+    /// Stores and verifies the data of a new replica. Returns `None` if the version has data that was not sent.
     pub(super) async fn take_bytes(
         &self,
         bucket: &Bucket,

@@ -31,13 +31,13 @@ use std::sync::atomic::Ordering;
 const ATTEMPTS_MAX: u32 = 40;
 const PAUSE_MAX_MILLIS: u64 = 64;
 
-/// A condition for a write, tested on the decided records of the key, greatest order first.
+/// The condition of a conditional write. It is evaluated on the key's committed records, newest first.
 pub(crate) type Test<'a> = &'a (dyn Fn(&[Record]) -> Result<(), Error> + Sync);
 
-/// Makes the version for one attempt from its date, its id, and the order of the newest version.
+/// Builds the version for one write attempt from its timestamp, its ID and the order of the key's newest version.
 pub(crate) type Make<'a> = &'a (dyn Fn(Hlc, VersionId, Option<Order>) -> Version + Sync);
 
-/// The id under which a draft is written.
+/// How the version ID of a new record is chosen.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NewId {
     /// A new id, the same for all attempts.
@@ -60,14 +60,14 @@ pub(crate) struct RecordDraft<'a> {
 }
 
 impl Inner {
-    /// Writes the draft and returns the decided record; a write quorum has synced it.
+    /// Commits a record and returns it once a write quorum has synced it.
     ///
-    /// If the future is dropped the outcome is unknown: the record may still take effect, once.
+    /// If the future is dropped, the outcome is unknown: the record may still be committed, at most once.
     ///
     /// # Errors
-    /// - What `test` returned: nothing was written.
-    /// - [`Error::Unavailable`]: no write quorum, the outcome is unknown.
-    /// - [`Error::Full`]: no room on so many drives that there is no write quorum.
+    /// - The error that `test` returned: nothing was written.
+    /// - [`Error::Unavailable`]: no write quorum was reached, and the outcome is unknown.
+    /// - [`Error::Full`]: too few drives have free space for a write quorum.
     pub(crate) async fn write(&self, draft: RecordDraft<'_>) -> Result<Record, Error> {
         let id = match draft.id {
             NewId::Fresh => VersionId::from_uuid(entropy::id_at(self.clock.now_millis())),
@@ -208,7 +208,7 @@ impl Inner {
         }
     }
 
-    /// Rules 6 and 23: an abort counts once W drives have it.
+    /// Aborts a write attempt. The abort takes effect once a write quorum has stored it (rules 6 and 23).
     pub(crate) async fn abort(
         &self,
         bucket: BucketId,
@@ -327,7 +327,8 @@ impl Inner {
         });
     }
 
-    /// Gives concurrent writers time: no pause before the first attempt, then longer ones, spread by ballot.
+    /// Backs off before a write attempt, to let concurrent writers finish. The first attempt does not wait. Later ones
+    /// wait longer, with jitter derived from the ballot.
     pub(super) async fn pause(&self, attempt: u32, floor: Ballot) {
         if attempt > 0 {
             let longest = (1u64 << attempt.min(6)).min(PAUSE_MAX_MILLIS);
@@ -336,7 +337,8 @@ impl Inner {
         }
     }
 
-    /// Whether the operation met a newer epoch that has begun here too: then it can begin again.
+    /// Whether the operation failed because of a newer epoch that this process has entered too, so that it can be
+    /// restarted.
     pub(super) fn is_overtaken(&self, asked: &Fanout) -> bool {
         asked.tally.is_outdated() && asked.epoch < self.epoch()
     }
@@ -351,7 +353,7 @@ impl Inner {
         self.ask_some(epoch, bucket, key, |_| true, op)
     }
 
-    /// Sends one request to the drives for which `is_asked` holds; the others count as silent.
+    /// Sends a request to the drives that `is_asked` selects. The others are counted as not answering.
     pub(crate) fn ask_some(
         &self,
         epoch: u64,
@@ -404,7 +406,7 @@ enum Prepared {
 
 type DriveCall = BoxFuture<'static, (usize, Result<DriveReply, drive::Error>)>;
 
-/// One request under way to many drives.
+/// A request that is in flight to several drives.
 pub(crate) struct Fanout {
     calls: FuturesUnordered<DriveCall>,
     epoch: u64,
@@ -417,7 +419,8 @@ pub(crate) struct Fanout {
 }
 
 impl Fanout {
-    /// Counts and returns the next reply. `None`: all have answered; `(slot, None)`: this drive gave no answer.
+    /// Waits for the next reply and counts it. Returns `None` once all drives are done, and `(slot, None)` for a drive
+    /// that failed to answer.
     pub(crate) async fn next(&mut self) -> Option<(usize, Option<DriveReply>)> {
         let (slot, answer) = self.calls.next().await?;
         let reply = match answer {
@@ -441,7 +444,7 @@ impl Fanout {
         Some((slot, reply))
     }
 
-    /// Waits for replies until the outcome is known, or cannot become known; not for more.
+    /// Waits only until the replies decide the outcome, or can no longer decide it.
     pub(crate) async fn outcome(&mut self) -> TallyState {
         while self.tally.progress() == TallyState::Open && self.next().await.is_some() {}
         self.tally.progress()

@@ -205,7 +205,7 @@ impl Objects {
 }
 
 impl Inner {
-    /// The bucket by its name, from the cache if possible.
+    /// Looks up a bucket by name, in the cache if possible.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -213,8 +213,8 @@ impl Inner {
         self.stored_bucket(name).await.map(|held| held.bucket)
     }
 
-    /// Confirms that a version just committed to `bucket` may be acked: the bucket still exists, and anybody who is
-    /// deleting it will see the version.
+    /// Confirms that a version just committed to `bucket` may be acknowledged: the bucket still exists, and a
+    /// concurrent DeleteBucket will see the version.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`]: the bucket was deleted in the meantime, and the version with it.
@@ -235,7 +235,7 @@ impl Inner {
         Err(Error::Unavailable(format!("bucket {} is being modified concurrently; retry the request", bucket.name)))
     }
 
-    /// From now on versions of this bucket may be at other sites as well.
+    /// Marks the bucket as replicated, which means that its versions may also exist at other sites from now on.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -243,7 +243,7 @@ impl Inner {
         self.change_bucket_once(bucket, |bucket| !bucket.is_only_here, |bucket| bucket.is_only_here = false).await
     }
 
-    /// Makes a change that many requests may need at the same time, unless it is made.
+    /// Applies a change to a bucket unless it has already been applied. Concurrent requests for it are serialized.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].

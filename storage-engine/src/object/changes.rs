@@ -55,7 +55,7 @@ impl Objects {
         self.read_changes(name, cursor, limit, false).await
     }
 
-    /// The same, and of each key the changes come in the order in which they were made.
+    /// Like [`Objects::changes`], but delivers the changes of each key in commit order.
     ///
     /// # Errors
     /// As [`Objects::changes`].
@@ -192,13 +192,13 @@ impl Inner {
         Ok(position)
     }
 
-    /// The ends of the drives' logs. To be read before their content.
+    /// Returns the last LSN of each drive's log. Call this before reading the logs.
     pub(super) fn heads(&self) -> Vec<Lsn> {
         self.drives.iter().map(|drive| *drive.head().borrow()).collect()
     }
 
-    /// What the drives logged after `position`, up to `heads`. Drives with nothing new are only asked if `asks_all` is
-    /// set.
+    /// Reads the drives' logs from `position` up to `heads`. Drives without new entries are only queried if `asks_all`
+    /// is set.
     pub(super) async fn tails(
         &self,
         bucket: BucketId,
@@ -262,9 +262,11 @@ impl Inner {
         undecided.iter().filter(|u| all || u.begun.millis() + grace < now).cloned().collect()
     }
 
-    /// Resolves undecided changes. The drives that have them must answer: another read quorum may not have the change
-    /// yet, and then it would seem aborted. A change that cannot be resolved now stays undecided, unless nothing else
-    /// could be shown: then the feed stalls with an error.
+    /// Resolves undecided changes with quorum reads.
+    ///
+    /// The drives that have a change must answer, because another read quorum may not have it yet and would consider it
+    /// aborted. A change that cannot be resolved stays undecided. If nothing else can be delivered either, the feed
+    /// stalls with an error.
     pub(super) async fn decide(
         &self,
         bucket: BucketId,

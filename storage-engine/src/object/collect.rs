@@ -41,7 +41,7 @@ pub struct Collector {
     searched: Mutex<Option<Instant>>,
 }
 
-/// Documents that nobody needs any more.
+/// System objects that are no longer needed and are waiting for garbage collection.
 #[derive(Debug)]
 pub(crate) enum Leftover {
     /// Those of an upload that has ended; the key of its own one.
@@ -61,9 +61,9 @@ struct DrivePlace {
     kept: KeptBytes,
     /// When that began with the first one.
     begun: Instant,
-    /// The folder with shard files that is searched next.
+    /// The directory with shard files that is searched next.
     folder: u8,
-    /// By folder, the files found there that no record names.
+    /// By directory, the files found there that no record names.
     strays: BTreeMap<u8, BTreeSet<Uuid>>,
 }
 
@@ -223,7 +223,7 @@ impl Collector {
     }
 
     /// Frees files that no record names: their writer was cut off, or its write was refused. They are found twice, and
-    /// all folders are searched in between.
+    /// all directories are searched in between.
     async fn free_strays(&self, drive: &Arc<dyn Drive>) -> Result<(), crate::drive::Error> {
         let folder = self.place(drive).folder;
         let found = drive.unnamed_blobs(folder).await?;

@@ -28,7 +28,7 @@ impl Conditions {
     }
 }
 
-/// Tests conditions on the decided versions of the key, newest first.
+/// Evaluates write preconditions against the key's committed versions, given newest first.
 ///
 /// # Source
 /// Amazon S3 User Guide, "Add preconditions to S3 operations": If-Match of an absent key is 404.

@@ -104,8 +104,10 @@ impl Objects {
     /// Records how far a consumer has read (`cursor`), and how far it has durably processed the changes (`floor`).
     ///
     /// # Errors
-    /// [`Error::Expired`] when either is not of this store, [`Error::Invalid`] when the consumer is not
-    /// registered, [`Error::NoSuchBucket`], [`Error::Unavailable`]: it may be committed; call again.
+    /// - [`Error::Expired`]: a cursor belongs to another store.
+    /// - [`Error::Invalid`]: the consumer is not registered.
+    /// - [`Error::NoSuchBucket`].
+    /// - [`Error::Unavailable`]: the position may or may not have been committed; retry.
     pub async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
         self.0.check_cursors([cursor, floor])?;
         // A consumer that no longer reports its progress would not withdraw an earlier report either.
@@ -141,8 +143,8 @@ impl Objects {
         self.0.move_consumer(self.bucket(bucket).await?.id, consumer, &change).await
     }
 
-    /// Registers a consumer of this store's own at the end of the feed, unless it is registered. It is no site that could bring
-    /// versions back, so what is deleted can be forgotten once it has read that.
+    /// Registers an internal consumer at the end of the change feed, unless it is already registered. It is not a site
+    /// that could resurrect versions, so tombstones can be dropped once it has read them.
     ///
     /// # Errors
     /// As [`Objects::register`].
@@ -157,7 +159,7 @@ impl Objects {
         self.0.change_consumer(id, consumer, &change).await.map(drop)
     }
 
-    /// A registered consumer; `None`: there is none of this name.
+    /// Returns the registered consumer with this name, if there is one.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -176,7 +178,7 @@ impl Objects {
         Ok(self.0.consumers(bucket).await?.into_iter().map(|consumer| consumer.name).collect())
     }
 
-    /// Records that everything before `cursor` is dealt with, and the note of the consumer.
+    /// Records that the consumer has processed everything before `cursor`, together with its opaque state.
     ///
     /// # Errors
     /// As [`Objects::commit`].
@@ -202,7 +204,7 @@ impl Objects {
     }
 }
 
-/// The floors of the consumers of one bucket, with their names, at one moment. They only rise.
+/// A snapshot of how far each consumer of a bucket has durably processed the change feed. These positions only advance.
 pub(super) struct Floors(Vec<(Option<Position>, String)>);
 
 /// Maps a consumer to its new state; `None`: it is not, or no longer, registered.
@@ -246,11 +248,11 @@ impl Inner {
         Ok(self.consumers(bucket).await?.iter().any(|c| c.keeps_versioning))
     }
 
-    /// By slot: the lsn up to which everything is durable for every consumer of the bucket that may lack some of the
-    /// version `held`. [`Lsn::MAX`]: no consumer lacks any of it.
+    /// Returns, for each slot, the LSN up to which all consumers that may lack part of `held` have durably processed
+    /// the log. It is [`Lsn::MAX`] if no consumer lacks any of it.
     ///
-    /// A slow drive may log a change after the floor although the consumer has it. So a consumer whose floor is past
-    /// any place where exactly this state was shown has it, wherever else it is logged.
+    /// A slow drive may log a change after a consumer's position although the consumer already has it. A consumer
+    /// therefore has a state if it has passed any position at which exactly that state was delivered.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -270,7 +272,7 @@ impl Inner {
         Ok(passed)
     }
 
-    /// Up to where each consumer of the bucket has everything on its side.
+    /// Returns how far each consumer of the bucket has durably processed the change feed.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -280,9 +282,9 @@ impl Inner {
         Ok(Floors(self.consumers(bucket).await?.into_iter().map(|c| (floor(&c), c.name)).collect()))
     }
 
-    /// The first consumer that may lack some of this version, as it is now; `None`: every one has all of it.
+    /// Returns the first consumer that may lack the current state of this version, or `None` if all have it.
     ///
-    /// A consumer has it whose floor is past a place where a drive has logged exactly this state.
+    /// A consumer has it once it has durably passed a position at which some drive logged exactly this state.
     pub(super) async fn lacking(&self, floors: &Floors, bucket: BucketId, version: &Version) -> Option<String> {
         if floors.0.is_empty() {
             return None;
@@ -298,7 +300,8 @@ impl Inner {
         lacks.map(|(_, name)| name.clone())
     }
 
-    /// Up to which place of the log of a drive every consumer of the bucket has read; [`Lsn::MAX`]: it has none.
+    /// Returns the LSN up to which all consumers of the bucket have read a drive's log, or [`Lsn::MAX`] if there are
+    /// none.
     ///
     /// # Errors
     /// [`Error::Unavailable`].

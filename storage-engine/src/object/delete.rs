@@ -39,9 +39,9 @@ impl Objects {
     /// retention.
     ///
     /// # Errors
-    /// - [`Error::Guarded`]: retention or legal hold forbids it; nothing was done.
-    /// - [`Error::PreconditionFailed`], [`Error::NoSuchKey`] (If-Match of an absent key): nothing was done.
-    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives; it may still take effect.
+    /// - [`Error::Guarded`]: a retention period or legal hold forbids it. Nothing was changed.
+    /// - [`Error::PreconditionFailed`], [`Error::NoSuchKey`] (If-Match on a missing key): nothing was changed.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available. The delete may still take effect.
     ///
     /// # Source
     /// Amazon S3 User Guide, "Deleting object versions".
@@ -131,7 +131,7 @@ impl Inner {
         }
     }
 
-    /// Counts and logs a purge that a guard made void.
+    /// Counts and logs a permanent delete that a retention or legal hold has cancelled.
     pub(super) fn report_void_purge(&self, version: &Version) {
         self.metrics.purge_voided();
         tracing::warn!(

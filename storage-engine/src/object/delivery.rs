@@ -24,7 +24,7 @@ const FIELD: &str = "list";
 /// How long a request waits for drives to say where they logged a version. A hung drive must not hold up a read.
 const LOCATE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The destinations and the progress that this process knows.
+/// A cache of replication destinations and consumer progress.
 #[derive(Default)]
 pub(super) struct DeliveryCache {
     /// By bucket name; `None`: not read yet.
@@ -45,7 +45,7 @@ struct BucketProgress {
 }
 
 impl DeliveryCache {
-    /// Records the newest report of a consumer. A report is true whether or not it becomes durable.
+    /// Caches a consumer's latest progress report, which is valid whether or not it becomes durable.
     pub(super) fn set_progress(&self, bucket: BucketId, consumer: &str, progress: Option<Arc<Progress>>) {
         self.with_bucket(bucket, |known| known.consumers.insert(consumer.to_owned(), progress));
     }

@@ -15,38 +15,39 @@ use std::collections::BTreeMap;
 /// Documents read at a time from a prefix; a page of part records is about 1 MiB.
 const SCAN_KEYS: usize = 1_000;
 
-/// How often a change is tried again because somebody else changed the document in between.
+/// How often a compare-and-set is retried after a concurrent change of the system object.
 pub(crate) const RACES_MAX: usize = 16;
 
-/// The content of a document.
+/// The content of a system object.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct DocumentContent {
-    /// The document itself.
+    /// The system object's metadata, as named values.
     pub(crate) fields: BTreeMap<String, String>,
-    /// Properties of the bytes it keeps, as in a [`Birth`].
+    /// The size of the data that the system object holds, as in a [`Birth`].
     pub(crate) size_bytes: u64,
     pub(crate) etag: String,
     pub(crate) crc64nvme: u64,
     pub(crate) checksums: BTreeMap<String, String>,
     pub(crate) parts: Vec<Part>,
-    /// What it asks for of the objects that it is about. With it, earlier programs refuse the drives: they would ignore it.
+    /// The encryption that it requires for the objects it describes. Setting it makes older releases refuse the drives,
+    /// because they would ignore it.
     pub(crate) encryption: Option<Encryption>,
-    /// The bytes it keeps.
+    /// The blobs with the system object's data.
     pub(crate) data: BlobSet,
 }
 
-/// A document as it was read.
+/// A system object as it was read from the drives.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct SystemDocument {
     /// Key in [`BucketId::SYSTEM`].
     pub(crate) key: String,
-    /// Identifies this state of the document for compare-and-set.
+    /// Identifies this state of the system object, for compare-and-set.
     pub(crate) order: Order,
     pub(crate) content: DocumentContent,
 }
 
 impl SystemDocument {
-    /// Finds the document among the records of its key, newest first; `None`: it does not exist.
+    /// Extracts the system object from the records of its key, given newest first. Returns `None` if it does not exist.
     pub(super) fn of(records: &[Record]) -> Option<SystemDocument> {
         let record = records.iter().find(|r| r.version.is_live())?;
         let birth = record.version.birth.as_ref().filter(|b| b.kind == VersionKind::Object)?;
@@ -67,19 +68,19 @@ impl SystemDocument {
     }
 }
 
-/// Whether compare-and-set failed because somebody else was first.
+/// Whether an error means that compare-and-set lost against a concurrent change.
 pub(crate) fn is_race(err: &Error) -> bool {
     matches!(err, Error::PreconditionFailed(RACE))
 }
 const RACE: &str = "system object unchanged since it was read";
 
 impl Inner {
-    /// The document under `key`, decided by a read quorum.
+    /// Reads the system object at `key` from a read quorum.
     pub(crate) async fn document(&self, key: &str) -> Result<Option<SystemDocument>, Error> {
         Ok(SystemDocument::of(&self.read_key(BucketId::SYSTEM, key).await?))
     }
 
-    /// A page of the documents under `prefix` after a key, keys ascending, and the start of the next page.
+    /// Returns a page of the system objects under `prefix` after a key, in key order, and the start of the next page.
     pub(crate) async fn documents_after(
         &self,
         prefix: &str,
@@ -89,7 +90,8 @@ impl Inner {
         Ok((scan.keys.iter().filter_map(|key| SystemDocument::of(&key.records)).collect(), scan.through))
     }
 
-    /// All documents under `prefix`, keys ascending. The prefix must bound their number.
+    /// Returns all system objects under `prefix`, in key order. Only use it for prefixes with a bounded number of
+    /// objects.
     pub(crate) async fn documents(&self, prefix: &str) -> Result<Vec<SystemDocument>, Error> {
         let (mut found, mut after) = (Vec::new(), None);
         loop {
@@ -102,15 +104,16 @@ impl Inner {
         }
     }
 
-    /// Writes a document, whatever is there; the last writer wins.
+    /// Writes a system object unconditionally. The last writer wins.
     pub(crate) async fn put_document(&self, key: &str, content: &DocumentContent) -> Result<Order, Error> {
         self.write_document(key, Some(content), None).await
     }
 
-    /// Writes a document (`None`: deletes it) if its state is still `seen` (`None`: it did not exist).
+    /// Compare-and-set: writes a system object, or deletes it for `None`, if its state is still `seen`. A `seen` of
+    /// `None` requires that it does not exist.
     ///
     /// # Errors
-    /// See [`is_race`]: somebody else was first, read again.
+    /// If [`is_race`] is true for the error, a concurrent change won and the caller should read again.
     pub(crate) async fn swap_document(
         &self,
         key: &str,

@@ -79,7 +79,7 @@ pub enum Error {
     Guarded(#[from] guard::GuardRefusal),
 }
 
-/// For work that needs this very drive, and is tried again later.
+/// Converts a drive error to [`Error::Unavailable`], for work that needs that specific drive and is retried later.
 pub(super) fn unavailable(error: crate::drive::Error) -> Error {
     Error::Unavailable(error.to_string())
 }

@@ -8,11 +8,12 @@ use crate::version::Ballot;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The records by ballot, as a process never uses one twice; cheap to clone.
+/// The committed records whose `acked` flags are in flight, keyed by ballot, which is unique within a process. Cheap to
+/// clone.
 #[derive(Clone, Default)]
 pub(super) struct PendingFlags(Arc<Mutex<BTreeMap<Ballot, EncodedRecord>>>);
 
-/// Keeps one attempt known while it exists.
+/// A guard that keeps one record in [`PendingFlags`] until it is dropped.
 pub(super) struct PendingFlag {
     all: PendingFlags,
     ballot: Ballot,
@@ -23,13 +24,13 @@ impl PendingFlags {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A write quorum holds this record.
+    /// Registers a record that a write quorum has stored.
     pub(super) fn add(&self, record: &EncodedRecord) -> PendingFlag {
         self.lock().insert(record.ballot, record.clone());
         PendingFlag { all: self.clone(), ballot: record.ballot }
     }
 
-    /// Flags the records of a view as its drive is about to.
+    /// Sets the `acked` flag on the records of a view whose flags are still in flight.
     pub(super) fn set_in(&self, view: &mut KeyView) {
         for record in view.records.iter_mut().filter(|record| !record.acked) {
             let committed = self.lock().get(&record.ballot).filter(|committed| *committed == record).cloned();

@@ -156,7 +156,8 @@ impl Objects {
     /// Opens a version by ID for replication. A delete marker opens like an empty object.
     ///
     /// # Errors
-    /// [`Error::NoSuchVersion`]: it has no birth yet or is purged. [`Error::Unavailable`]: too few drives to know.
+    /// [`Error::NoSuchVersion`] if the version has not arrived or is permanently deleted. [`Error::Unavailable`] if too
+    /// few drives answered.
     pub async fn read_version(&self, bucket: &str, key: &str, version: VersionId) -> Result<OpenedVersion, Error> {
         let bucket = self.0.bucket_by_name(bucket).await?;
         let found = self.0.read_one(bucket.id, key, version).await?;
@@ -266,7 +267,7 @@ impl OpenedVersion {
         }
     }
 
-    /// The bytes as they are sent to other sites.
+    /// Streams the data as it is replicated to other sites.
     pub(super) fn read_sent(&self, range: Range<u64>) -> Body {
         match &self.elsewhere {
             Some(elsewhere) => (elsewhere.read)(range),

@@ -151,7 +151,7 @@ impl Healer {
         self.forgetting.end_heal(begun);
     }
 
-    /// Puts what its folder has into a slot that has no drive, or whose drive is closed.
+    /// Puts what its directory has into a slot that has no drive, or whose drive is closed.
     async fn occupy(&self, slot: &Arc<DriveSlot>) {
         self.vacant_above(slot.slot());
         let opened = with_source(slot, |source| source.open()).await;

@@ -10,9 +10,11 @@ use crate::trace;
 use crate::version::{Version, merge};
 
 impl Inner {
-    /// Joins the components of `version`, without its birth, into a version that was read as `held`. The components of
-    /// `held` are sent along, so that the flag set afterwards covers everything that joined it. On return a write
-    /// quorum has synced them. Not for null versions, which are rewritten as a whole.
+    /// Merges the later changes in `version` into a version that was read as `held`, and returns once a write quorum
+    /// has synced them.
+    ///
+    /// The changes in `held` are sent along, so that the settled flag covers all of them. This is not for null
+    /// versions, which are rewritten as a whole.
     ///
     /// # Errors
     /// [`Error::Unavailable`] or [`Error::Full`]: no write quorum; it may still take effect.
@@ -40,8 +42,8 @@ impl Inner {
         joined.map(drop)
     }
 
-    /// Joins exactly these components. `passed`: by slot, the lsn up to which everything is durable at every consumer.
-    /// Afterwards the drives are told that a write quorum has the components, so that R drives are enough to read
+    /// Merges exactly these changes into a version. `passed` is the LSN per slot that all consumers have durably
+    /// processed. The drives are then told that a write quorum has the changes, so that a read quorum suffices to read
     /// them.
     pub(crate) async fn join_components(
         &self,

@@ -2,12 +2,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// One sentence for each thing that fails, by its name.
+/// The last error message of each failing background task, by name.
 #[derive(Default)]
 pub(crate) struct LastErrors(Mutex<BTreeMap<String, String>>);
 
 impl LastErrors {
-    /// Notes why something fails, or that it works (`None`). Logs when that changes.
+    /// Records a task's error, or its success for `None`. It logs when a task starts or stops failing.
     pub(crate) fn note(&self, name: &str, why: Option<String>) {
         let before = match &why {
             Some(why) => self.lock().insert(name.to_owned(), why.clone()),

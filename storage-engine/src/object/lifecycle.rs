@@ -55,7 +55,7 @@ pub struct Expirer {
     passes: Mutex<BTreeMap<String, LifecyclePass>>,
 }
 
-/// The rules of a bucket, and who wrote them when.
+/// A bucket's lifecycle rules, with the time and origin of their last change.
 pub(super) struct SetRules {
     pub(super) rules: Lifecycle,
     pub(super) stamp: Stamp,
@@ -247,10 +247,10 @@ impl Expirer {
 }
 
 impl Inner {
-    /// The rules of a bucket; `None`: it has none.
+    /// Reads a bucket's lifecycle rules, or returns `None` if it has none.
     ///
     /// # Errors
-    /// [`Error::Unavailable`]; [`Error::Corrupt`]: they cannot be read, and none is carried out.
+    /// [`Error::Unavailable`], or [`Error::Corrupt`] if the rules cannot be parsed, in which case none is applied.
     pub(super) async fn lifecycle_of(&self, bucket: &Bucket) -> Result<Option<SetRules>, Error> {
         let document = self.bucket_document_of(bucket, DocumentKind::Lifecycle).await?;
         let Some((text, stamp)) = document.and_then(|document| Some((document.text?, document.stamp))) else {

@@ -72,8 +72,7 @@ impl Objects {
     /// It reflects every write that was acknowledged before the call. `next` is set if and only if more entries follow.
     ///
     /// # Errors
-    /// - [`Error::NoSuchBucket`].
-    /// - [`Error::Unavailable`]: too few drives answer; a list is never shortened instead.
+    /// [`Error::NoSuchBucket`], or [`Error::Unavailable`] if too few drives answer. A partial page is never returned.
     ///
     /// # Source
     /// Amazon S3 API Reference, ListObjectsV2 and ListObjectVersions.
@@ -91,7 +90,7 @@ impl Objects {
     /// Lists up to `limit` visible versions after the given one, sorted by key and then newest first.
     ///
     /// # Errors
-    /// [`Error::NoSuchBucket`], [`Error::Unavailable`]; a list is never shortened instead.
+    /// [`Error::NoSuchBucket`] or [`Error::Unavailable`]. A partial list is never returned.
     pub async fn versions_after(
         &self,
         bucket: &str,
@@ -105,7 +104,7 @@ impl Objects {
 }
 
 impl Inner {
-    /// One page of the list of a bucket by its id.
+    /// Returns one page of a listing, for a bucket given by its ID.
     pub(crate) async fn list_versions(&self, bucket: BucketId, list: ListQuery) -> Result<ListPage, Error> {
         let mut after = list.after.as_ref().map(|m| m.key.clone());
         let resumed = list.after.clone().filter(|m| list.versions && m.version.is_some());

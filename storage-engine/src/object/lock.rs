@@ -15,10 +15,11 @@ impl Objects {
     /// `version: None` selects the latest version. `bypass` allows shortening or removing governance retention.
     ///
     /// # Errors
-    /// - [`Error::Guarded`]: it would weaken the current retention; nothing was changed.
-    /// - [`Error::Invalid`]: its end is in the past. [`Error::LockMissing`]: object lock is off.
-    /// - [`Error::NoSuchKey`], [`Error::NoSuchVersion`], [`Error::DeleteMarker`]: nothing to retain.
-    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives; it may still take effect.
+    /// - [`Error::Guarded`]: the change would weaken the current retention. Nothing was changed.
+    /// - [`Error::Invalid`]: the retention ends in the past.
+    /// - [`Error::LockMissing`]: the bucket does not have Object Lock.
+    /// - [`Error::NoSuchKey`], [`Error::NoSuchVersion`], [`Error::DeleteMarker`]: there is no such object.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available. The change may still take effect.
     pub async fn set_retention(
         &self,
         bucket: &str,

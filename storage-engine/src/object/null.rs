@@ -112,8 +112,8 @@ impl Inner {
         Ok(self.rewrite_null(bucket, held, &join, traceparent).await?.then_some(Applied::Applied))
     }
 
-    /// Applies the tags, access list and guards of `change` to the null version, if its ID is the one derived from that
-    /// version. `None`: it is not.
+    /// Applies the tags, ACL and Object Lock state of `change` to the null version, if `change` has the ID derived from
+    /// that null version. Returns `None` otherwise.
     pub(super) async fn apply_to_null(
         &self,
         bucket: &Bucket,
@@ -144,8 +144,8 @@ impl Inner {
         Box::pin(self.replace_null(bucket, draft, self.origin.clone())).await
     }
 
-    /// Writes a null version, and then the tombstone of the one before it in the name of `by`. The other order could delete
-    /// the old content although the new one is never written.
+    /// Writes a null version, and then a tombstone for its predecessor with the origin `by`. In the opposite order, a
+    /// crash could delete the old content without storing the new.
     pub(super) async fn replace_null(
         &self,
         bucket: &Bucket,

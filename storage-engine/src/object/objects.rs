@@ -33,7 +33,7 @@ use tokio::time::timeout;
 #[derive(Clone)]
 pub struct Objects(pub(crate) Arc<Inner>);
 
-/// What all operations share.
+/// The state that all operations of the object layer share.
 pub(crate) struct Inner {
     /// The drives of the set, by slot.
     pub(crate) drives: Vec<Arc<dyn Drive>>,
@@ -41,42 +41,42 @@ pub(crate) struct Inner {
     /// The erasure code of new blobs.
     pub(super) code: Result<Arc<Code>, code::Error>,
     pub(crate) clock: HlcClock,
-    /// Name of this store in every version born in it.
+    /// The origin that this store records in the versions that it creates.
     pub(crate) origin: Origin,
     /// Map epoch that new operations carry. It rises when a new drive joins.
     epoch: AtomicU64,
-    /// Changes the feed showed lately; without them readers would only get more duplicates.
+    /// Recently delivered changes, used to suppress duplicates in the change feed.
     pub(crate) sightings: Mutex<Sightings>,
-    /// Stretches of the logs in which nothing waits for a reader.
+    /// Log ranges that are known to contain no backlog for a reader.
     pub(crate) quiet: Mutex<QuietSpans>,
     pub(crate) metrics: Arc<Metrics>,
-    /// Reads and writes of clients since the start. Healing makes room for them.
+    /// The number of client reads and writes since startup. Healing uses it to yield to clients.
     pub(super) requests: AtomicU64,
-    /// The writes under way.
+    /// The tracker of in-flight writes and of the drives that miss them.
     pub(super) misses: Misses,
-    /// Writes that are committed, which not all drives know yet.
+    /// Committed writes whose `acked` flags have not reached all drives yet.
     pub(super) pending_flags: PendingFlags,
     /// Blobs that are being read or written.
     pub(super) pins: Pins,
     /// Whether new shard files are worth caching.
     pub(super) unread: UnreadBytes,
-    /// Holds writes back while the collector makes room for them.
+    /// Delays writes while garbage collection frees space.
     pub(super) backpressure: Backpressure,
-    /// What uploads and transfers that ended left behind.
+    /// System objects of finished uploads and transfers that are waiting to be deleted.
     pub(super) leftovers: Mutex<Vec<Leftover>>,
-    /// For changes that the first request of a kind makes to a document.
+    /// Serializes concurrent requests that need the same change to a system object.
     pub(super) turns: Turns,
-    /// Buckets already read.
+    /// The cache of bucket metadata.
     pub(crate) buckets: BucketCache,
-    /// Their lifecycles, for what clients are told.
+    /// The cache of lifecycle rules, for the expiration dates that clients see.
     pub(super) lifecycles: KnownLifecycles,
-    /// Where buckets are replicated to, and how far that has come.
+    /// The cache of replication destinations and consumer progress.
     pub(super) deliveries: DeliveryCache,
-    /// The master keys that seal what is encrypted.
+    /// The master keys for server-side encryption.
     pub(crate) keys: Keyring,
-    /// Where the bytes of old versions may go.
+    /// The configured storage tiers.
     pub(crate) tiers: Tiers,
-    /// Why inventories cannot be written.
+    /// The last error of each inventory report that cannot be written.
     pub(crate) inventory_troubles: LastErrors,
     /// Bounds the bytes kept for slow drives, in KiB.
     stragglers: Arc<Semaphore>,
@@ -85,7 +85,7 @@ pub(crate) struct Inner {
     accounts_trouble: Mutex<Option<String>>,
     /// Why receivers refuse the events of buckets, by receiver and bucket.
     event_troubles: Mutex<BTreeMap<(String, String), String>>,
-    /// Reads versions that are not here yet.
+    /// The proxy for reading versions that have not been replicated here yet.
     pub(crate) neighbour: OnceLock<Arc<dyn Neighbour>>,
 }
 
@@ -211,7 +211,8 @@ impl Objects {
         };
         of_receivers.into_iter().map(said).collect()
     }
-    /// Notes whether a receiver refuses events of a bucket (`why`), and logs when that begins and ends for a receiver.
+    /// Records whether a notification target rejects a bucket's events (`why`), and logs when the target fails or
+    /// recovers.
     pub(crate) fn note_event_trouble(&self, receiver: &str, bucket: &str, why: Option<&str>) {
         let mut held = self.0.event_troubles.lock().unwrap_or_else(PoisonError::into_inner);
         let refuses = |held: &BTreeMap<(String, String), String>| held.keys().any(|(name, _)| name == receiver);
@@ -236,7 +237,7 @@ impl Objects {
         self.0.metrics.receiver_refuses(receiver, refuses(&held));
     }
 
-    /// A reading of the clock by which everything that is written here is dated.
+    /// Returns a reading of the hybrid logical clock that timestamps this store's writes.
     pub(crate) fn clock_reading(&self) -> Hlc {
         self.0.clock.present()
     }
@@ -252,23 +253,26 @@ impl Inner {
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Acquire)
     }
-    /// Operations that begin from now on are of this epoch.
+    /// Makes new operations use this epoch.
     pub(super) fn enter_epoch(&self, epoch: u64) {
         self.epoch.fetch_max(epoch, Ordering::AcqRel);
     }
 
-    /// The collector will delete this.
+    /// Queues leftover system objects for the garbage collector.
     pub(super) fn leave(&self, leftover: Leftover) {
         self.leftovers.lock().unwrap_or_else(PoisonError::into_inner).push(leftover);
     }
 
-    /// A stamp of this store.
+    /// Creates a stamp with this store's origin.
     pub(super) fn stamp(&self, hlc: Hlc) -> Stamp {
         Stamp::new(hlc, self.origin.clone())
     }
 
-    /// Runs `work` after the request is answered: slow drives, lazy flags. `bytes` is what it keeps in memory.
-    /// Nothing may depend on its end: a kill cuts it off like a lost message, and a stop waits only for a while.
+    /// Runs `work` in the background after the response, such as writes to slow drives or `acked` flags. `bytes` is the
+    /// memory that it holds.
+    ///
+    /// Correctness must not depend on its completion: a crash drops it like a lost message, and a shutdown only waits
+    /// briefly.
     pub(crate) fn background(&self, bytes: usize, work: impl Future<Output = ()> + Send + 'static) {
         let kib = u32::try_from(STRAGGLER_KIB + bytes / 1024).unwrap_or(u32::MAX);
         let Ok(permit) = self.stragglers.clone().try_acquire_many_owned(kib) else { return };

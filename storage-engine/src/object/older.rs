@@ -14,11 +14,11 @@ use crate::version::{Hlc, Version, VersionId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Some versions of a key.
+/// One page of the versions of a key.
 pub(crate) struct VersionsPage {
-    /// Decided, greatest order first; some may be purged.
+    /// The committed records, newest first. Some may be tombstones.
     pub(crate) records: Vec<Record>,
-    /// The next page is read from here; `None`: there is none.
+    /// Where the next page begins, or `None` if this is the last.
     pub(crate) next: Option<Hlc>,
 }
 
@@ -43,7 +43,7 @@ impl Objects {
 }
 
 impl Inner {
-    /// About `limit` versions of a key that were born at `from` or before.
+    /// Returns about `limit` versions of a key that were created at or before `from`.
     ///
     /// # Errors
     /// [`Error::Unavailable`] when fewer than a read quorum of drives answer.

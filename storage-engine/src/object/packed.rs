@@ -35,7 +35,7 @@ fn documents_of(bucket: BucketId) -> String {
     format!("{PACKS}{}/", bucket.0.as_simple())
 }
 
-/// What the record of a version and its packed tombstone say together.
+/// Merges the stored record of a version with its packed tombstone.
 pub(super) fn joined(held: Option<Version>, packed: Option<Version>) -> Option<Version> {
     match (held, packed) {
         (Some(held), Some(mut packed)) if held.birth.is_none() => {
@@ -51,7 +51,8 @@ pub(super) fn joined(held: Option<Version>, packed: Option<Version>) -> Option<V
 }
 
 impl Inner {
-    /// Packs tombstones of which nothing is later than `floor`. On return they are durable, and their records may go.
+    /// Archives tombstones that are no newer than `floor` in packs. On return they are durable, and their records may
+    /// be dropped.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Full`]; it is safe to repeat.
@@ -140,7 +141,8 @@ impl Inner {
         }
     }
 
-    /// The packed tombstone of a version. `born`: its date, if that is known; a new version needs no search.
+    /// Looks up the packed tombstone of a version. `born` is its creation time, if known, which lets recent versions
+    /// skip the search.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::NoSuchBucket`].
@@ -159,7 +161,8 @@ impl Inner {
         Ok(Box::pin(self.pack_at(bucket.id, &place)).await?.pack.0.remove(&place))
     }
 
-    /// Adds the packed tombstones to a stretch that began behind `after`. It ends earlier if they are more than `limit`.
+    /// Adds the packed tombstones to a key range that was read after `after`. The range is cut short if there are more
+    /// than `limit`.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::NoSuchBucket`].

@@ -26,7 +26,8 @@ impl Objects {
     /// Durably stores one chunk of a large version. It is idempotent. `crc64nvme` is the checksum of the chunk's data.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: there is no such piece. [`Error::BadDigest`], [`Error::Body`]: nothing was written.
+    /// [`Error::Invalid`] if the chunk number is out of range. After [`Error::BadDigest`] or [`Error::Body`], nothing
+    /// was written.
     pub async fn put_piece(
         &self,
         bucket: &str,
@@ -123,7 +124,7 @@ fn is_applied(document: &SystemDocument) -> bool {
 }
 
 impl Inner {
-    /// Deletes the pieces of versions that were applied, and of buckets that are not among `buckets`.
+    /// Deletes the transfer chunks of versions that were committed, and of buckets that are not in `buckets`.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -136,7 +137,7 @@ impl Inner {
         self.forget_where(PREFIX, &is_over).await.map(drop)
     }
 
-    /// Deletes the pieces of a version that was applied.
+    /// Deletes the transfer chunks of a version that was committed.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -203,7 +204,8 @@ impl Inner {
         Ok(held)
     }
 
-    /// Assembles the bytes of a birth from its pieces; `None`: some are missing. `encryption`: how it is stored here.
+    /// Assembles a version's data from its transfer chunks, or returns `None` if some are missing. `encryption` is how
+    /// this store encrypts it.
     pub(super) async fn gather_pieces(
         &self,
         bucket: &Bucket,

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use uuid::Uuid;
 
-/// How many readers and writers each blob has; cheap to clone.
+/// The number of active readers and writers of each blob. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pins(Arc<Mutex<BTreeMap<Uuid, usize>>>);
 
-/// Keeps some blobs while it exists.
+/// A guard that protects blobs from garbage collection until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Pin {
     pins: Pins,
@@ -20,11 +20,11 @@ impl Pins {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps one blob.
+    /// Pins one blob.
     pub(crate) fn keep(&self, blob: Uuid) -> Pin {
         self.keep_ids(vec![blob])
     }
-    /// Keeps these blobs.
+    /// Pins all of these blobs.
     pub(crate) fn keep_all(&self, blobs: &[Blob]) -> Pin {
         self.keep_ids(blobs.iter().map(|blob| blob.id).collect())
     }
@@ -34,7 +34,7 @@ impl Pins {
         Pin { pins: self.clone(), blobs }
     }
 
-    /// Whether somebody reads or writes it.
+    /// Whether the blob is being read or written.
     pub(crate) fn has(&self, blob: Uuid) -> bool {
         self.lock().contains_key(&blob)
     }

@@ -48,12 +48,12 @@ impl Objects {
     /// If the future is dropped, or fails with [`Error::Unavailable`], the version may still appear, once.
     ///
     /// # Errors
-    /// - [`Error::BadDigest`], [`Error::Body`]: nothing was written.
-    /// - [`Error::LockMissing`], [`Error::Invalid`]: the bucket does not take the protection asked for.
-    /// - [`Error::PreconditionFailed`], [`Error::NoSuchKey`] (If-Match of an absent key), [`Error::QuotaReached`]: nothing
-    ///   was written.
-    /// - [`Error::Keys`]: it cannot be encrypted; nothing was written.
-    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives; try again.
+    /// - [`Error::BadDigest`], [`Error::Body`]: the body is invalid. Nothing was written.
+    /// - [`Error::LockMissing`], [`Error::Invalid`]: the bucket does not allow the requested retention or legal hold.
+    /// - [`Error::PreconditionFailed`], [`Error::NoSuchKey`] (If-Match on a missing key), [`Error::QuotaReached`]:
+    ///   nothing was written.
+    /// - [`Error::Keys`]: the object cannot be encrypted. Nothing was written.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available; retry.
     ///
     /// # Source
     /// ETag and conditions: Amazon S3 API Reference, `PutObject`.
@@ -138,10 +138,11 @@ impl Objects {
 }
 
 impl Inner {
-    /// How the store seals bytes that must be encrypted like this; `None`: it does not, or only a client has the key.
+    /// Returns how the store encrypts data with this encryption setting. It is `None` for unencrypted data and for
+    /// SSE-C.
     ///
     /// # Errors
-    /// [`Error::Keys`]; [`Error::Invalid`] for a method that only later versions know.
+    /// [`Error::Keys`], or [`Error::Invalid`] for a method that only newer releases support.
     pub(super) async fn sealing<'a>(
         &self,
         encryption: Option<&Encryption>,
@@ -164,7 +165,7 @@ impl Inner {
     }
 }
 
-/// The encryption of a version that this key of a client seals.
+/// Returns the encryption setting of a version that is encrypted with this customer-provided key.
 pub(super) fn encryption_of(key: &CustomerKey) -> Encryption {
     Encryption::by_customer(key.check(entropy::secret()))
 }
@@ -177,7 +178,7 @@ pub(super) fn new_id(versioning: Versioning) -> NewId {
     }
 }
 
-/// A version without bytes: a delete marker, and the birth of a purge of null.
+/// Creates a version without data: a delete marker, or the record that deletes a null version.
 pub(super) fn marker(key: &str, order: Order, base: Option<Order>) -> Version {
     let mut version = Version::blank(key, order.version_id);
     version.birth = Some(Birth { base, ..Birth::blank(order, VersionKind::DeleteMarker) });

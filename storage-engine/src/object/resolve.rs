@@ -27,12 +27,12 @@ const ROUNDS_MAX: usize = 32;
 /// to finish, and a fence would make it start again.
 const WRITER_TIMEOUT_MILLIS: u64 = 100;
 
-/// The newest version that S3 may show, delete markers included.
+/// Returns the newest version that is visible in S3, which may be a delete marker.
 pub(crate) fn newest(records: &[Record]) -> Option<&Record> {
     records.iter().find(|r| r.version.is_live())
 }
 
-/// Whether these views left out nothing that could be newer than what was decided from them.
+/// Whether these partial views omit nothing that could be newer than the records resolved from them.
 pub(crate) fn cover(views: &[(usize, KeyView)], decided: &[Record]) -> bool {
     let order = newest(decided).and_then(|r| r.version.birth.as_ref()).map(|birth| &birth.order);
     views.iter().all(|(_, view)| view.covers(order))
@@ -44,8 +44,8 @@ fn versions_in(views: &[(usize, KeyView)]) -> BTreeSet<VersionId> {
 }
 
 impl Inner {
-    /// The decided records of the key with all components, greatest order first; purged versions and those without a
-    /// birth included.
+    /// Reads all committed records of a key with their later changes, newest first. It includes tombstones, and
+    /// versions of which only later changes have arrived.
     ///
     /// # Errors
     /// [`Error::Unavailable`]: fewer than R drives answered, or an attempt cannot be decided now.
@@ -53,7 +53,7 @@ impl Inner {
         Ok(self.read_for(ReadScope::All, bucket, key).await?.into_iter().map(EncodedRecord::into_record).collect())
     }
 
-    /// The newest version that S3 may show, delete markers included; `None`: there is none.
+    /// Reads the newest version that is visible in S3, which may be a delete marker. Returns `None` if there is none.
     ///
     /// # Errors
     /// As [`Inner::read_key`], but older attempts that cannot be decided do not matter.
@@ -62,7 +62,8 @@ impl Inner {
         Ok(records.into_iter().find(|r| r.version.is_live()))
     }
 
-    /// One version, even if it is purged or has no birth yet, and whether it is the newest live one.
+    /// Reads one version, even if it is a tombstone or only its later changes have arrived, and tells whether it is the
+    /// latest.
     ///
     /// # Errors
     /// As [`Inner::read_key`], but other versions that cannot be decided do not matter.
@@ -77,7 +78,8 @@ impl Inner {
         Ok(records.into_iter().find(|r| r.id() == id).map(|r| (r, latest)))
     }
 
-    /// One version, from all drives that answer, so that what the drives in `slots` hold of it is decided too.
+    /// Reads one version from all drives that answer, so that any undecided state on the drives in `slots` is resolved
+    /// too.
     ///
     /// # Errors
     /// As [`Inner::read_one`]; also where one of those drives does not answer.
@@ -135,8 +137,8 @@ impl Inner {
         self.decide_newest(scope, bucket, key, views).await
     }
 
-    /// As [`Inner::decide_views_for`], from views that may leave out older versions. Everything is read if one of those
-    /// may be the newest that counts.
+    /// Like [`Inner::decide_views_for`], but for views that may omit older versions. It reads all versions if an
+    /// omitted one could be the latest.
     pub(crate) async fn decide_newest(
         &self,
         scope: ReadScope,
@@ -153,7 +155,8 @@ impl Inner {
         self.decide_views_for(scope, bucket, key, views).await
     }
 
-    /// The decided records of a key, from the replies of R drives (one view per drive), deciding only what is wanted.
+    /// Resolves the committed records of a key from a read quorum of views, one per drive. Only the requested versions
+    /// are resolved.
     ///
     /// # Errors
     /// As [`Inner::read_key`].
@@ -230,7 +233,7 @@ impl Inner {
         }
     }
 
-    /// The views of `wanted` drives; for each drive that fails another one is asked.
+    /// Reads a key from `wanted` drives, falling back to another drive for each one that fails.
     pub(super) async fn views(
         &self,
         bucket: BucketId,
@@ -248,7 +251,7 @@ impl Inner {
         self.drives[start..].iter().chain(&self.drives[..start])
     }
 
-    /// Rules 22 and 23: decides one attempt, whoever wrote it.
+    /// Commits or aborts one undecided write attempt, whoever started it (rules 22 and 23).
     ///
     /// # Errors
     /// [`Error::Unavailable`]: too few drives to know.
@@ -389,7 +392,7 @@ impl Inner {
     }
 }
 
-/// The answers of `wanted` drives; for each drive that fails the next one is asked.
+/// Collects answers from `wanted` drives, falling back to the next drive for each one that fails.
 ///
 /// # Errors
 /// [`Error::Unavailable`]: fewer answered.
@@ -422,7 +425,7 @@ where
     Ok(answers)
 }
 
-/// How much of a key is read.
+/// Which versions of a key are read.
 #[derive(Clone, Debug)]
 pub(super) enum Extent {
     All,

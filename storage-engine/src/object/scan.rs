@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// Keys decided at the same time: enough to hide the latency of the few that need more requests.
 const SETTLES_AT_ONCE: usize = 16;
 
-/// How much is read of each key.
+/// Which versions of each key a scan reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
     /// Every version.
@@ -26,20 +26,21 @@ pub(crate) enum Depth {
     Few,
 }
 
-/// A key with its decided records, newest first; purged versions and those without a birth included.
+/// A key with its committed records, newest first. It includes tombstones, and versions of which only later changes
+/// have arrived.
 #[derive(Default)]
 pub(crate) struct ScannedKey {
     pub(crate) key: String,
     pub(crate) records: Vec<Record>,
-    /// There may be older versions.
+    /// Whether the key may have older versions than those returned.
     pub(crate) has_more: bool,
 }
 
 /// A range of keys with their records.
 pub(crate) struct Scan {
-    /// Keys ascending.
+    /// The keys in ascending order.
     pub(crate) keys: Vec<ScannedKey>,
-    /// Complete up to this key; `None`: up to the end.
+    /// The last key that the scan covers, or `None` if it reaches the end.
     pub(crate) through: Option<String>,
 }
 
@@ -57,7 +58,7 @@ impl Objects {
     /// split between results.
     ///
     /// # Errors
-    /// [`Error::NoSuchBucket`], [`Error::Unavailable`]; the range is never shortened instead.
+    /// [`Error::NoSuchBucket`] or [`Error::Unavailable`]. A partial range is never returned.
     pub async fn stretch(
         &self,
         bucket: &str,
@@ -74,8 +75,8 @@ impl Objects {
 }
 
 impl Inner {
-    /// Keys with `prefix` after `after`, about `limit` of them: fewer where drives differ, but never none while there
-    /// are more.
+    /// Scans about `limit` keys that begin with `prefix` and sort after `after`. It returns fewer if the drives differ,
+    /// but at least one while any remain.
     ///
     /// # Errors
     /// [`Error::Unavailable`] when fewer than a read quorum of drives answer.

@@ -13,8 +13,8 @@ impl Objects {
     /// Replaces the tags of a version (`None`: the latest) and returns the id of the version.
     ///
     /// # Errors
-    /// - [`Error::NoSuchKey`], [`Error::NoSuchVersion`], [`Error::DeleteMarker`]: nothing to tag.
-    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives; it may still take effect.
+    /// - [`Error::NoSuchKey`], [`Error::NoSuchVersion`], [`Error::DeleteMarker`]: there is no such object.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available. The change may still take effect.
     pub async fn set_tags(
         &self,
         bucket: &str,
@@ -98,9 +98,10 @@ impl Objects {
 }
 
 impl Inner {
-    /// Writes the null version again with the same order and bytes but a changed component, if it still is `seen`;
-    /// else returns `false`. The components of a null version do not join on their own: they belong to one write of
-    /// it.
+    /// Rewrites the null version with the same order and data but changed tags, ACL or locks. Returns `false` if it is
+    /// no longer `seen`.
+    ///
+    /// Changes to a null version cannot be merged separately, because they belong to one specific write of it.
     pub(super) async fn rewrite_null(
         &self,
         bucket: &Bucket,

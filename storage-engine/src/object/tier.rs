@@ -88,10 +88,10 @@ impl Objects {
         let _ = self.0.tiers.by_class.set(tiers);
     }
 
-    /// Checks that each transition of these rules names a tier.
+    /// Checks that every transition in these rules names a configured tier.
     ///
     /// # Errors
-    /// [`Error::Invalid`], with the tiers that there are.
+    /// [`Error::Invalid`], which lists the configured tiers.
     pub(crate) fn check_tiers(&self, rules: &Lifecycle) -> Result<(), Error> {
         let Some(class) = rules.classes().find(|class| !self.0.tiers.has(class)) else { return Ok(()) };
         let remedy = match self.0.tiers.classes().collect::<Vec<_>>().join(", ") {

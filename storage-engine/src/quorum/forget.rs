@@ -45,7 +45,7 @@ impl KeyView {
         is_low && is_over
     }
 
-    /// Whether an attempt that is not held was forgotten, or never was and never will be.
+    /// Whether a write attempt that the drive does not store was garbage-collected, or else can never be accepted.
     pub(super) fn has_forgotten(&self, id: VersionId, ballot: Ballot) -> bool {
         ballot <= self.gc_floor && self.held(id, ballot).is_none()
     }

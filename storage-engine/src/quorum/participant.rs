@@ -424,7 +424,7 @@ fn raised(context: &DriveContext, to: Ballot) -> Option<Ballot> {
     (to > context.promise).then_some(to)
 }
 
-/// The components set after the birth. They remain when the attempt is aborted.
+/// Returns the parts of a version that were set after its creation. They remain if the write attempt is aborted.
 pub(crate) fn later_components(version: &Version) -> Version {
     let mut rest = components(version);
     let is_of_birth = |stamp: &Stamp| {
@@ -583,7 +583,8 @@ impl KeyView {
         })
     }
 
-    /// The derived IDs of the guarded null versions. A drive needs those versions to decide about another null version.
+    /// Returns the derived IDs of the locked null versions. A drive needs those versions to evaluate a write of another
+    /// null version.
     pub(crate) fn guarded_null_copies(&self) -> Vec<VersionId> {
         let guarded = self.records.iter().filter(|r| r.id().is_null() && !r.version.guards().is_empty());
         guarded.filter_map(|r| r.version.displaced_id()).collect()

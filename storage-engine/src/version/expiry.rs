@@ -38,7 +38,7 @@ impl Version {
         made_for.is_some_and(|(expired, at)| self.id == marker_id(&self.key, expired, at))
     }
 
-    /// Whether the version was created or deleted only by lifecycle rules.
+    /// Whether a lifecycle rule deleted this version or, if it is not deleted, created it as a delete marker.
     pub fn is_by_lifecycle(&self) -> bool {
         match self.purged() {
             Some(purge) => purge.origin.is_lifecycle(),

@@ -333,7 +333,7 @@ impl Guards {
 /// Origin, time it was set (HLC bits), end (Unix ms; 0 for a hold), newest setting lifted (HLC bits).
 type GuardRow = (String, u64, u64, u64);
 
-/// The guards a purge had seen, and its stamp; each as the bytes of its fields.
+/// An encoded permanent delete: the Object Lock state that its author had seen, and its stamp.
 pub(super) type PurgeRow = (minicbor::bytes::ByteVec, minicbor::bytes::ByteVec);
 
 /// The permanent deletes of a version. For each Object Lock state that a deleter had seen, it keeps the earliest
@@ -386,7 +386,8 @@ impl Purges {
         both == *self
     }
 
-    /// The purge that had seen no guards, and the others as rows of fields (guards seen, stamp).
+    /// Splits the permanent deletes for encoding: the one that had seen no locks, and the others as (locks seen, stamp)
+    /// rows.
     pub(super) fn to_parts(&self) -> (Option<&Stamp>, Vec<PurgeRow>) {
         let row = |(seen, stamp): (&Guards, &Stamp)| {
             (seen.to_fields().to_bytes().into(), stamp.to_fields().to_bytes().into())
@@ -395,10 +396,10 @@ impl Purges {
         (plain, self.0.iter().filter(|(seen, _)| !seen.is_empty()).map(row).collect())
     }
 
-    /// Purges from what [`Purges::to_parts`] gave.
+    /// Rebuilds the permanent deletes from the output of [`Purges::to_parts`].
     ///
     /// # Errors
-    /// [`wire::Error`] when a row does not hold guards and a stamp.
+    /// [`wire::Error`] if a row is malformed.
     pub(super) fn from_parts(plain: Option<Stamp>, rows: Vec<PurgeRow>) -> Result<Self, wire::Error> {
         let mut purges = plain.map(|stamp| Purges::one(Guards::default(), stamp)).unwrap_or_default();
         for (seen, stamp) in rows {

@@ -212,7 +212,7 @@ impl Stamp {
     pub fn removes_marker(&self) -> bool {
         self.unknown.clone().take(REMOVES_MARKER).is_ok_and(|flag| flag == Some(true))
     }
-    /// The earlier of two stamps; of equal ones, with the unknown fields of both.
+    /// Returns the earlier of two stamps. If they are equal, their unknown fields are merged.
     pub(super) fn earlier(mut self, other: Stamp) -> Stamp {
         match (self.hlc, &self.origin).cmp(&(other.hlc, &other.origin)) {
             Ordering::Less => self,

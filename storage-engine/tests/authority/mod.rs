@@ -20,7 +20,7 @@ impl Authority {
         self.0.pem()
     }
 
-    /// Writes a new certificate and its key to `tls.crt` and `tls.key` in a folder.
+    /// Writes a new certificate and its key to `tls.crt` and `tls.key` in a directory.
     pub fn sign_into(&self, folder: &Path) {
         let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned(), "localhost".to_owned()]).unwrap();
         params.use_authority_key_identifier_extension = true;

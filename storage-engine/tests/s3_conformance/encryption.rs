@@ -17,7 +17,7 @@ async fn store() -> Store {
     .await
 }
 
-/// Whether any file below the folder contains these bytes.
+/// Whether any file below the directory contains these bytes.
 fn holds(folder: &Path, bytes: &[u8]) -> bool {
     std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).any(|path| match path.is_dir() {
         true => holds(&path, bytes),

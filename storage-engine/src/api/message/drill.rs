@@ -50,7 +50,7 @@ pub enum DrillReply {
 }
 
 impl DrillRequest {
-    /// Adds the fields of the request.
+    /// Encodes the request into `f`.
     pub(super) fn put(&self, f: &mut Fields) {
         let (kind, key) = match self {
             DrillRequest::Make => (1, None),
@@ -72,7 +72,7 @@ impl DrillRequest {
         }
     }
 
-    /// The request in these fields.
+    /// Decodes a request from `f`.
     pub(super) fn take(f: &mut Fields) -> Result<DrillRequest, wire::Error> {
         Ok(match f.need::<u8>(tag::ACT)? {
             1 => DrillRequest::Make,

@@ -33,7 +33,7 @@ impl PieceRequest {
         }
     }
 
-    /// Adds the fields of the request.
+    /// Encodes the request into `f`.
     pub(super) fn put(&self, f: &mut Fields) {
         match self {
             PieceRequest::Put { id, layout, number, crc64nvme } => {
@@ -51,7 +51,7 @@ impl PieceRequest {
         }
     }
 
-    /// The request with this operation name and these fields; `None`: no request has this name.
+    /// Decodes the request for `operation` from `f`. Returns `None` if it is not a chunk operation.
     pub(super) fn take(operation: &str, f: &mut Fields) -> Result<Option<PieceRequest>, wire::Error> {
         Ok(Some(match operation {
             "PutPiece" | "PutEncryptedPiece" => PieceRequest::Put {

@@ -68,7 +68,7 @@ pub const INVENTORY_TROUBLES: u32 = 83;
 pub const BORN_SINCE: u32 = 81;
 pub const DEAD_BYTES: u32 = 84;
 
-/// A value with names for its fields, as text.
+/// Stores a value in the text field, encoded as JSON.
 pub(super) fn put_json<T: Serialize>(f: &mut Fields, value: &T) {
     f.put(TEXT, &serde_json::to_string(value).expect("all map keys are strings"));
 }

@@ -26,13 +26,13 @@ pub struct Head<'a> {
 }
 
 impl Heads {
-    /// An empty page that takes so many usual keys without growing.
+    /// Creates an empty page with capacity for `keys` typical keys.
     pub(super) fn with_room_for(keys: usize) -> Heads {
         let keys = keys.min(1_000);
         Heads { bytes: Vec::with_capacity(keys * 512), ends: Vec::with_capacity(keys), ..Heads::default() }
     }
 
-    /// Adds the row of the next key; `None`: it is damaged.
+    /// Appends the head entry of the next key. Returns `None` if it is corrupt.
     pub(super) fn push(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
         let attempts = key::without_feed(value)?;
         self.bytes.extend_from_slice(name);

@@ -180,7 +180,7 @@ pub fn read_versions<'a>(
     Some(versions)
 }
 
-/// The records that an entry brings, without flags that were set later.
+/// Returns the records in a log entry as they were received, without flags that were set later.
 pub(super) fn as_they_came(effect: &Effect) -> impl Iterator<Item = &EncodedRecord> {
     let (put, restated) = match effect {
         Effect::Put { record, .. } => (Some(record), &[][..]),
@@ -240,7 +240,7 @@ impl AttemptsBefore {
     }
 }
 
-/// When the attempts at a version were born, unless a write quorum is known to hold that it is deleted for good: until then
+/// When the attempts at a version were born, unless a write quorum is known to hold that it is permanently deleted: until then
 /// readers have to meet it, so that they all say the same.
 fn born(view: &KeyView, id: VersionId) -> BTreeSet<Hlc> {
     let live = view.records.iter().filter(|r| r.id() == id && (!id.is_null() || r.version.is_live()));

@@ -120,7 +120,7 @@ impl LsmTree {
         Ok(LsmTree { shared, files, writer: Mutex::new(Some(writer)) })
     }
 
-    /// Hands the young memtable to the writer; waits while the one before is still being written.
+    /// Hands the active memtable to the writer; waits while the one before is still being written.
     fn freeze<'a>(&self, mut state: MutexGuard<'a, RowState>) -> Result<MutexGuard<'a, RowState>, Error> {
         while state.frozen.is_some() {
             state.check_writer()?;
@@ -200,7 +200,7 @@ impl SharedRows {
 }
 
 impl RowState {
-    /// The young memtable and the frozen one, each if it may have this stem.
+    /// The active memtable and the frozen one, each if it may have this stem.
     fn memtables(&self, stem: Option<StemHash>) -> [Option<&Memtable>; 2] {
         [Some(&self.memtable), self.frozen.as_deref()]
             .map(|memtable| memtable.filter(|memtable| memtable.may_have(stem)))

@@ -19,7 +19,7 @@ pub enum SimulatedTable {
 }
 
 impl SimulatedTable {
-    /// `fresh`: what is there is deleted first.
+    /// Opens the index table. If `fresh` is set, any existing index is deleted first.
     pub(super) fn open(self, disk: &Arc<MemoryDisk>, fresh: bool) -> Result<Arc<dyn RowTable>, Error> {
         if let SimulatedTable::InMemory = self {
             return Ok(Arc::new(MemoryTable::default()));

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// Most buckets in this cache and in those of their rules, and most changes of unknown outcome; beyond it buckets are
-/// read from the drives.
+/// The maximum number of buckets in this cache and in the caches of bucket configurations. It also limits the tracked
+/// changes with an unknown outcome. Further buckets are read from the drives.
 pub(crate) const CACHED_BUCKETS_MAX: usize = 16_384;
 
-/// The buckets by name.
+/// A cache of bucket metadata, keyed by bucket name.
 #[derive(Default)]
 pub(crate) struct BucketCache {
     known: Mutex<CachedBuckets>,
@@ -29,7 +29,8 @@ struct CachedBuckets {
     doubtful: BTreeMap<String, u64>,
 }
 
-/// A change under way. If it is dropped without [`end`](PendingChange::end), its outcome is unknown.
+/// A bucket change in progress. If it is dropped without [`end`](PendingChange::end), its outcome is treated as
+/// unknown.
 pub(crate) struct PendingChange<'c> {
     cache: &'c BucketCache,
     name: &'c str,
@@ -38,13 +39,15 @@ pub(crate) struct PendingChange<'c> {
 }
 
 impl BucketCache {
-    /// The bucket, or the generation to pass to [`learn`](BucketCache::learn) once it was read.
+    /// Returns the cached bucket. On a miss, returns the generation to pass to [`learn`](BucketCache::learn) after
+    /// reading it.
     pub(crate) fn get(&self, name: &str) -> Result<StoredBucket, u64> {
         let known = self.lock();
         known.buckets.get(name).cloned().ok_or(known.generation)
     }
 
-    /// Stores a bucket that was read, unless something changed since the read began, or still may.
+    /// Caches a bucket that was read from the drives, unless a change has happened since the read began or may still
+    /// happen.
     pub(crate) fn learn(&self, generation: u64, held: &StoredBucket) {
         let mut known = self.lock();
         let name = &held.bucket.name;
@@ -60,12 +63,12 @@ impl BucketCache {
         known.buckets.insert(name.clone(), held.clone());
     }
 
-    /// To be called before a bucket is changed.
+    /// Invalidates a bucket's entry. Call this before changing the bucket.
     pub(crate) fn change<'c>(&'c self, name: &'c str) -> PendingChange<'c> {
         PendingChange { cache: self, name, began: self.lock().generation, has_ended: false }
     }
 
-    /// Notified from now on whenever a bucket is, or may have been, created, changed or deleted.
+    /// Returns a receiver that is notified whenever a bucket is, or may have been, created, changed or deleted.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
@@ -77,7 +80,7 @@ impl BucketCache {
 }
 
 impl PendingChange<'_> {
-    /// The change is decided; older ones of unknown outcome can no longer take effect.
+    /// Marks the change as decided. Earlier changes with an unknown outcome can then no longer take effect.
     pub(crate) fn end(mut self) {
         self.has_ended = true;
     }

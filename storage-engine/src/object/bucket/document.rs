@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 /// The maximum size of one bucket configuration. A lifecycle configuration with 1,000 rules fits.
 pub const TEXT_BYTES_MAX: usize = 512 << 10;
 
-/// Makes the new text of a document from the old one; `None`: there is no document.
+/// Computes the new text of a bucket configuration from the old text. `None` means that it is not set.
 pub(crate) type EditText<'a> = &'a (dyn Fn(Option<&str>) -> Option<String> + Sync);
 
 /// The types of bucket configuration, such as CORS, lifecycle and policy.
@@ -123,8 +123,9 @@ impl Objects {
     /// Sets a bucket configuration, or deletes it if the text is `None`.
     ///
     /// # Errors
-    /// [`Error::NoSuchBucket`]; [`Error::Invalid`] above [`TEXT_BYTES_MAX`]; [`Error::Unavailable`],
-    /// [`Error::Full`]: too few drives; it may still take effect.
+    /// - [`Error::NoSuchBucket`].
+    /// - [`Error::Invalid`]: the text exceeds [`TEXT_BYTES_MAX`].
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available. The change may still take effect.
     pub async fn set_bucket_document(
         &self,
         bucket: &str,
@@ -134,7 +135,7 @@ impl Objects {
         self.edit_bucket_document(bucket, kind, &|_| text.clone()).await
     }
 
-    /// Replaces the text of a document by what `edit` makes of it. Of two edits at the same time none is lost.
+    /// Updates a bucket configuration with `edit`, using compare-and-set so that no concurrent edit is lost.
     ///
     /// # Errors
     /// As [`Objects::set_bucket_document`].
@@ -165,7 +166,7 @@ impl Objects {
 }
 
 impl Inner {
-    /// The document as it was last written; `None`: it never was.
+    /// Returns the last written value of a bucket configuration, or `None` if it was never set.
     ///
     /// # Errors
     /// [`Error::Unavailable`].

@@ -9,7 +9,7 @@ use crate::object::Error;
 use crate::version::guard::{Retention, RetentionMode};
 use std::collections::BTreeMap;
 
-/// Longest default retention, as S3 has it.
+/// The longest default retention that S3 allows, in days.
 pub(super) const DAYS_MAX: u32 = 36_500;
 pub(super) const YEARS_MAX: u32 = 100;
 /// Days in a year of default retention; a leap year never ends it too early.
@@ -62,8 +62,10 @@ impl Period {
     }
 }
 
+/// Checks that a retention ends in the future.
+///
 /// # Errors
-/// [`Error::Invalid`] for a retention whose end is in the past.
+/// [`Error::Invalid`] if it ends in the past.
 pub(crate) fn check_is_future(retention: Option<Retention>, now_millis: u64) -> Result<(), Error> {
     match retention {
         Some(retention) if retention.until_millis <= now_millis => {
@@ -77,7 +79,7 @@ pub(crate) fn check_is_future(retention: Option<Retention>, now_millis: u64) -> 
 const LOCK: &str = "object_lock";
 const OFF: &str = "none";
 
-/// Object lock as fields of the bucket's document.
+/// Encodes the Object Lock configuration as fields of the bucket's system object.
 pub(super) fn put_fields(lock: Option<BucketLock>, fields: &mut BTreeMap<String, String>) {
     let Some(lock) = lock else { return };
     let text = lock.default_retention.map_or(OFF.to_owned(), |DefaultRetention { mode, period }| {
@@ -90,7 +92,7 @@ pub(super) fn put_fields(lock: Option<BucketLock>, fields: &mut BTreeMap<String,
     fields.insert(LOCK.to_owned(), text);
 }
 
-/// Reads object lock from the fields of a bucket's document. The error names the broken field.
+/// Decodes the Object Lock configuration from a bucket's system object. The error names the invalid field.
 pub(super) fn from_fields(fields: &BTreeMap<String, String>) -> Result<Option<BucketLock>, &'static str> {
     let Some(text) = fields.get(LOCK) else { return Ok(None) };
     if text == OFF {

@@ -45,26 +45,28 @@ pub struct DefaultEncryption {
     pub uses_bucket_key: bool,
 }
 
-/// The current document of a bucket.
+/// A bucket as it was read from its system object.
 #[derive(Clone, Debug)]
 pub(crate) struct StoredBucket {
     pub(crate) bucket: Bucket,
-    /// Identifies this state of the document for compare-and-set.
+    /// Identifies this state of the system object, for compare-and-set.
     pub(crate) order: Order,
-    /// Somebody is deleting it.
+    /// Whether the bucket is marked as being deleted.
     pub(crate) is_marked: bool,
 }
 
 impl Bucket {
-    /// Whether the bytes of purged versions must stay: a guard from another site can still make a purge void.
+    /// Whether the data of permanently deleted versions must be kept, because a lock from another site can still cancel
+    /// the delete.
     pub(crate) fn keeps_purged(&self) -> bool {
         self.lock.is_some() && !self.is_only_here
     }
 
-    /// Checks whether versions born at `now_millis` may have this protection.
+    /// Checks whether a version created at `now_millis` may have the requested retention and legal hold.
     ///
     /// # Errors
-    /// [`Error::LockMissing`] where object lock is off; [`Error::Invalid`] for a retention whose end is in the past.
+    /// [`Error::LockMissing`] if the bucket does not have Object Lock, and [`Error::Invalid`] if the retention ends in
+    /// the past.
     pub(crate) fn permits(&self, asked: &Protection, now_millis: u64) -> Result<(), Error> {
         if *asked == Protection::default() {
             return Ok(());
@@ -73,18 +75,21 @@ impl Bucket {
         check_is_future(asked.retention, now_millis)
     }
 
+    /// Returns the bucket's Object Lock configuration.
+    ///
     /// # Errors
-    /// [`Error::LockMissing`] where object lock is off.
+    /// [`Error::LockMissing`] if Object Lock is not enabled.
     pub(crate) fn require_lock(&self) -> Result<BucketLock, Error> {
         self.lock.ok_or_else(|| Error::LockMissing(self.name.clone()))
     }
 
-    /// How a version is encrypted whose writer does not say.
+    /// Returns the encryption for new versions that do not specify one.
     pub(crate) fn default_encryption(&self) -> Option<Encryption> {
         self.encryption.as_ref().map(|default| default.encryption.clone())
     }
 
-    /// The guards of a version born here at `stamp`. Its period begins `now`, even if it is dated later.
+    /// Returns the Object Lock state of a version that is created here at `stamp`. A default retention period starts
+    /// `now`, even if the version has a later timestamp.
     pub(crate) fn guards_at_birth(&self, asked: &Protection, stamp: &Stamp, now: Hlc) -> Guards {
         let by_default = |default: DefaultRetention| Retention {
             mode: default.mode,

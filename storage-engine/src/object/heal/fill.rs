@@ -30,13 +30,13 @@ const GRACE: Duration = Duration::from_millis(200);
 /// A drive that is being brought up to date.
 pub(super) struct Target {
     pub(super) drive: Arc<dyn Drive>,
-    /// It votes already, and only lacks what it missed.
+    /// Whether the drive already votes, and only needs the writes that it missed.
     pub(super) votes: bool,
-    /// It did not take a record.
+    /// Set if the drive failed to store a record.
     pub(super) lacks_records: AtomicBool,
-    /// Too few shards could be read to rebuild one for it. They may be back later.
+    /// Set if too few shards were readable to reconstruct one for this drive. They may be readable later.
     pub(super) lacks_shards: AtomicBool,
-    /// Writes that had ended without it when this began.
+    /// The drive's count of missed writes when this round of healing began.
     pub(super) missed: u64,
 }
 
@@ -46,7 +46,7 @@ impl Target {
         Target { drive, votes, lacks_records, lacks_shards, missed: 0 }
     }
 
-    /// Whether it took everything so far.
+    /// Whether the drive has stored everything that was sent to it so far.
     pub(super) fn has_all(&self) -> bool {
         !self.lacks_records.load(Ordering::Relaxed) && !self.lacks_shards.load(Ordering::Relaxed)
     }
@@ -68,11 +68,11 @@ struct Stretch<'a> {
 }
 
 impl Healer {
-    /// Gives the targets everything that the logs have between `from` and `heads`. `note` is told the part of the way that
-    /// is done, and the places that were reached, if the targets have everything up to there.
+    /// Copies everything in the logs between `from` and `heads` to the target drives. `note` receives the fraction that
+    /// is done and, if the targets are complete so far, the positions reached.
     ///
     /// # Errors
-    /// [`Error::Unavailable`]: too few drives, or something cannot be decided now.
+    /// [`Error::Unavailable`] if too few drives answer, or a write cannot be resolved now.
     pub(super) async fn fill(
         &self,
         targets: &[Target],

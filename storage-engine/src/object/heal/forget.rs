@@ -31,7 +31,7 @@ const PREFIXES: [&str; 7] = [COLD_COPIES, PACKS, "upload/", "part/", "piece/", "
 /// Documents that name deleted buckets with something left to forget.
 const FORMER: &str = "former-bucket/";
 
-/// How far forgetting is.
+/// The progress of tombstone garbage collection.
 #[derive(Default)]
 pub(super) struct Forgetting(Mutex<State>);
 
@@ -67,7 +67,7 @@ impl Forgetting {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-    /// A heal begins; returns its number.
+    /// Records the start of a healing round and returns its number.
     pub(super) fn begin_heal(&self) -> u64 {
         let mut state = self.state();
         state.heals.0 += 1;
@@ -139,7 +139,7 @@ impl Healer {
         Ok(count)
     }
 
-    /// The highest floor of the drives that vote.
+    /// Returns the highest GC floor among the voting drives.
     pub(super) async fn floor_of_voters(&self) -> Ballot {
         let voters = self.voters();
         let views = join_all(voters.iter().map(|drive| drive.read_newest(BucketId::SYSTEM, "", &[]))).await;
@@ -325,7 +325,7 @@ impl Healer {
 }
 
 impl Inner {
-    /// The bucket is being deleted, and what is left of its versions can be forgotten.
+    /// Records that the bucket is being deleted, so that its remaining tombstones can be garbage-collected.
     pub(in crate::object) async fn note_former(&self, bucket: BucketId) -> Result<(), Error> {
         let key = format!("{FORMER}{}", bucket.0.as_simple());
         self.put_document(&key, &DocumentContent::default()).await.map(drop)

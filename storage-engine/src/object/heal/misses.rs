@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Watches all writes of the process.
+/// Tracks all in-flight writes of the process, and the drives that miss them.
 pub(crate) struct Misses {
     drives: Arc<[Arc<dyn Drive>]>,
     /// Shared by the writes that began since the last [`settle`](Misses::settle).
@@ -20,7 +20,7 @@ pub(crate) struct Misses {
     earlier: Mutex<Vec<Weak<()>>>,
 }
 
-/// One write that is being watched. If nobody says how it ended, every drive may lack it.
+/// A guard for one in-flight write. If it is dropped without a result, every drive is assumed to have missed the write.
 pub(crate) struct WriteWatch {
     drives: Arc<[Arc<dyn Drive>]>,
     has_ended: bool,
@@ -28,19 +28,19 @@ pub(crate) struct WriteWatch {
 }
 
 impl Misses {
-    /// Watches writes to these drives.
+    /// Creates a tracker for writes to these drives.
     pub(crate) fn new(drives: &[Arc<dyn Drive>]) -> Self {
         Misses { drives: drives.into(), period: Mutex::default(), earlier: Mutex::default() }
     }
 
-    /// Watches a write that begins now.
+    /// Starts tracking a write.
     pub(crate) fn watch(&self) -> WriteWatch {
         let period = self.period.lock().unwrap_or_else(PoisonError::into_inner).clone();
         WriteWatch { drives: self.drives.clone(), has_ended: false, _period: period }
     }
 
-    /// Waits until the writes that have begun are over, so that the drives which missed one know it. If it is cut off, the
-    /// next one waits for them.
+    /// Waits for the writes that have started so far to finish, so that all their misses are recorded. If the call is
+    /// cancelled, the next one waits for them.
     pub(super) async fn settle(&self) {
         let earlier = || self.earlier.lock().unwrap_or_else(PoisonError::into_inner);
         let period = std::mem::take(&mut *self.period.lock().unwrap_or_else(PoisonError::into_inner));
@@ -62,7 +62,7 @@ impl Misses {
 }
 
 impl WriteWatch {
-    /// The write has ended; `lacking`: the drives that have not all of it, one bit per slot.
+    /// Marks the write as finished. `lacking` is a bitmask of the slots whose drives lack some of it.
     pub(crate) fn done(mut self, lacking: u64) {
         self.has_ended = true;
         let lacks = |drive: &&Arc<dyn Drive>| lacking & (1 << drive.slot()) != 0;

@@ -40,7 +40,7 @@ impl From<drive::Error> for Ended {
 }
 
 impl Healer {
-    /// Reads a drive again and again. One pass takes `days`.
+    /// Scrubs a drive continuously, with one pass every `days` days.
     pub(super) async fn keep_scrubbed(&self, slot: &Arc<DriveSlot>, days: u32) {
         loop {
             sleep(TURN).await;
@@ -128,7 +128,7 @@ impl Healer {
         now.is_ok_and(|now| now.is_none_or(|(now, _)| differs(&now)))
     }
 
-    /// Whether the drives may have freed its shards: it is deleted for good, or a tier has its bytes.
+    /// Whether the drives may have freed its shards: it is permanently deleted, or a tier has its bytes.
     async fn may_be_freed(&self, record: &Record) -> Result<bool, Ended> {
         Ok(record.version.purged().is_some() || self.inner().is_cold(record).await.map_err(|_| Ended::Unreachable)?)
     }

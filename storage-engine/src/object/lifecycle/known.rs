@@ -9,7 +9,7 @@ use crate::version::Version;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The rules of buckets. Every change of them in this process forgets them.
+/// A cache of the buckets' lifecycle rules. Every change of the rules in this process invalidates it.
 #[derive(Default)]
 pub(in crate::object) struct KnownLifecycles(Mutex<Known>);
 
@@ -21,7 +21,7 @@ struct Known {
 }
 
 impl KnownLifecycles {
-    /// The rules of a bucket were changed, or may have been.
+    /// Invalidates the cached rules of a bucket, after they were or may have been changed.
     pub(in crate::object) fn forget(&self, bucket: BucketId) {
         let mut known = self.lock();
         known.generation += 1;

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct LifecyclePass {
     #[serde(skip)]
     pub(super) bucket: Option<BucketId>,
-    /// When the rules were set that it carries out.
+    /// When the rules that this scan applies were set.
     #[serde(skip)]
     pub(super) rules_set: Hlc,
     /// The start of the scan in Unix milliseconds, or 0 if none has run. The scan handles everything that was due by
@@ -43,7 +43,7 @@ pub struct LifecyclePass {
     pub guarded: u64,
     /// The number of due versions that were skipped because a change feed consumer has not received them, by consumer.
     pub lacking: BTreeMap<String, u64>,
-    /// When the next pass may begin, if the rules are new to this store; Unix milliseconds.
+    /// The earliest start of the next scan after the rules have changed, in Unix milliseconds.
     #[serde(skip)]
     pub(super) starts_millis: u64,
     /// The number of removals that were postponed because too few drives answered, or one key had too many due
@@ -68,10 +68,10 @@ impl LifecyclePass {
         }
     }
 
-    /// Notes rules that this store has not seen. Returns whether they are new to it.
+    /// Records the bucket's current rules, and returns whether they are new to this store.
     ///
-    /// Old rules that were never carried out were kept by an earlier version without effect, or come from another site: they
-    /// wait for the next midnight, so that somebody can look at what they would take.
+    /// Old rules that were never applied were either stored by a release that ignored them, or come from another site.
+    /// They only take effect at the next midnight, so that an operator can review what they would remove.
     pub(super) fn notes(&mut self, bucket: BucketId, rules: &Stamp, now_millis: u64) -> bool {
         if self.rules_set == rules.hlc {
             return false;
@@ -85,7 +85,7 @@ impl LifecyclePass {
         true
     }
 
-    /// When the next pass begins; `None`: this one goes on.
+    /// Returns when the next scan starts, or `None` if the current one is still running.
     pub(super) fn begins_at(&self) -> Option<u64> {
         if self.starts_millis > 0 {
             return Some(self.starts_millis);
@@ -187,7 +187,7 @@ fn document_key(bucket: BucketId) -> String {
 }
 
 impl Inner {
-    /// The last pass over a bucket.
+    /// Reads the saved state of a bucket's last lifecycle scan.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -201,7 +201,7 @@ impl Inner {
         self.put_document(&document_key(bucket), &pass.to_content()).await.map(drop)
     }
 
-    /// Deletes what is kept of buckets that are gone.
+    /// Deletes the saved scan state of buckets that no longer exist.
     ///
     /// # Errors
     /// [`Error::Unavailable`].

@@ -19,12 +19,12 @@ use std::sync::{Mutex, PoisonError};
 const RACES_MAX: usize = 4;
 const RACE: &str = "version unchanged since it became due";
 
-/// What became of a version that was due.
+/// The outcome of expiring a version that was due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::object) enum Removed {
     /// It expired: a marker hides it or, without versioning, it is deleted.
     Expired,
-    /// It was deleted for good.
+    /// It was permanently deleted.
     Purged,
     /// A delete marker was removed.
     Marker,
@@ -39,7 +39,7 @@ pub(in crate::object) enum Removed {
 }
 
 impl Removed {
-    /// Its name among the metrics; `None`: it is still there.
+    /// Returns the outcome's label in the metrics, or `None` if the version was not removed.
     pub(in crate::object) fn name(&self) -> Option<&'static str> {
         match self {
             Removed::Expired => Some("expired"),
@@ -51,7 +51,7 @@ impl Removed {
 }
 
 impl Inner {
-    /// Removes a version that is due, unless it must wait or is due no longer.
+    /// Removes a version that is due, unless it must be postponed or is no longer due.
     pub(in crate::object) async fn remove<'d>(
         &self,
         bucket: &Bucket,
@@ -184,7 +184,7 @@ impl Inner {
         if due.fate == Fate::Purge { self.check_purge(bucket, rules, due).await } else { Ok(Removed::Marker) }
     }
 
-    /// Whether the version that was just purged was due until then. If not, it lives again.
+    /// Checks that a version was still due when it was permanently deleted, and restores it if not.
     pub(in crate::object) async fn check_purge(
         &self,
         bucket: BucketId,
@@ -207,7 +207,7 @@ impl Inner {
         Ok(Removed::Changed)
     }
 
-    /// Deletes a version for good, in the name of no site.
+    /// Permanently deletes a version under the reserved lifecycle origin.
     ///
     /// # Errors
     /// [`Error::Guarded`], [`Error::Unavailable`], [`Error::Full`].
@@ -259,7 +259,7 @@ fn latest_due(rules: &Lifecycle, records: &[Record]) -> Option<Due> {
     rules.latest_due(records.iter().map(|record| &record.version)).filter(|due| due.fate == Fate::Expire)
 }
 
-/// Whether a version that is to be deleted for good still has the place and the tags by which it was due.
+/// Whether a version that is to be permanently deleted still has the place and the tags by which it was due.
 fn is_still_due(rules: &Lifecycle, due: &Due, now: &Version, is_latest: bool) -> bool {
     let is_covered = due.rule.is_none_or(|rule| rules.rules[rule].covers.has(now));
     is_covered && is_latest == (due.fate != Fate::Purge)

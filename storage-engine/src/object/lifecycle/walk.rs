@@ -22,24 +22,24 @@ pub struct Place {
     pub after: Option<String>,
 }
 
-/// What is due among some keys.
+/// The lifecycle actions that are due in one page of keys.
 pub(in crate::object) struct DuePage {
     pub(in crate::object) due: Vec<Due>,
-    /// Versions whose bytes should be in a tier and are not.
+    /// The versions that are due to move to a storage tier.
     pub(in crate::object) moves: Vec<(Record, Transition)>,
     pub(in crate::object) keys: u64,
-    /// Some key has more that is due.
+    /// Whether some key has more due versions than this page includes.
     pub(in crate::object) is_cut: bool,
-    /// Where the next page begins; `None`: there is none.
+    /// Where the next page begins, or `None` if this is the last.
     pub(in crate::object) next: Option<Place>,
 }
 
 impl Inner {
-    /// What is due by `until_millis` among the keys from `place` on (`None`: from the first). `sees` gets the key of every
-    /// object that can be read.
+    /// Finds the lifecycle actions that are due by `until_millis` in one page of keys, starting at `place` or at the
+    /// first key. `sees` is called with the key of every readable object.
     ///
     /// # Errors
-    /// [`Error::Unavailable`]; the page is never shortened instead.
+    /// [`Error::Unavailable`]. A partial page is never returned.
     pub(in crate::object) async fn due_page(
         &self,
         bucket: BucketId,

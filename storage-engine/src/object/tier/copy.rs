@@ -8,13 +8,13 @@ use crate::version::{Order, VersionId};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Names the bytes of one version. It is made of the random ids of their blobs, so a null version keeps it when it is tagged
-/// and gets another when it is overwritten.
+/// Identifies the data of one version in a storage tier. It is derived from the random blob IDs, so a null version
+/// keeps it when tagged and gets a new one when overwritten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ColdId(pub(super) u128);
 
 impl ColdId {
-    /// `None`: the version has no bytes.
+    /// Returns the ID of a record's data, or `None` if it has no data.
     pub(crate) fn of(record: &Record) -> Option<ColdId> {
         let blobs = record.blobs.iter().map(|blob| blob.id.as_u128()).reduce(|all, id| all.rotate_left(1) ^ id)?;
         // Rotated, because both ids begin with about the same time, which would cancel out.
@@ -41,17 +41,17 @@ pub struct ColdCopy {
     pub(super) bucket: BucketId,
     pub(super) key: String,
     pub(super) version: VersionId,
-    /// As the drives held them: encrypted bytes stay encrypted.
+    /// The size of the data as the drives stored it. Encrypted data stays encrypted.
     pub(super) size_bytes: u64,
-    /// All chunks are in the tier. Until then the drives have the bytes.
+    /// Whether all chunks have been written to the tier. Until then, the drives keep the data.
     pub(super) is_whole: bool,
-    /// Until when a client wants a copy on the drives, in Unix milliseconds.
+    /// The expiry of a requested restore, in Unix milliseconds.
     pub(super) restore_until: Option<u64>,
-    /// That copy, once it is there.
+    /// The blobs of the restored copy, once it exists.
     pub(super) restored: BlobSet,
-    /// When the keeper first found the version deleted.
+    /// When the daily sweep first found the version deleted.
     pub(super) deleted_at: Option<u64>,
-    /// The state of the document that was read, for compare-and-set.
+    /// The state of the system object when it was read, for compare-and-set.
     pub(super) seen: Option<Order>,
 }
 
@@ -127,7 +127,7 @@ impl ColdCopy {
 }
 
 impl Inner {
-    /// Where these bytes are if they have left the drives.
+    /// Returns the location of this data in a storage tier, if it has been moved there.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -136,7 +136,7 @@ impl Inner {
         Ok(self.begun_copy(id).await?.filter(|copy| copy.is_whole))
     }
 
-    /// Whether a tier has the bytes of this record, so that no drive needs its shards.
+    /// Whether a storage tier has this record's data, so that the drives no longer need its shards.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -144,12 +144,12 @@ impl Inner {
         Ok(record.bucket != BucketId::SYSTEM && self.cold_copy(ColdId::of(record)).await?.is_some())
     }
 
-    /// The copy, whole or not.
+    /// Returns the system object of a tiered copy, even if the transition is incomplete.
     pub(super) async fn begun_copy(&self, id: ColdId) -> Result<Option<ColdCopy>, Error> {
         self.document(&id.document_key()).await?.as_ref().map(ColdCopy::from_document).transpose()
     }
 
-    /// Writes the document, unless it was changed since it was read.
+    /// Writes the copy's system object, unless it has changed since it was read.
     pub(super) async fn swap_copy(&self, copy: ColdCopy) -> Result<ColdCopy, Error> {
         let order = self.swap_document(&copy.id.document_key(), copy.seen.as_ref(), Some(&copy.to_content())).await?;
         Ok(ColdCopy { seen: Some(order), ..copy })

@@ -13,7 +13,7 @@ use std::ops::Range;
 const CHUNKS_AT_ONCE: usize = 2;
 
 impl Objects {
-    /// The bytes `range` of a record as they are stored, every block verified.
+    /// Streams a byte range of a record's data as stored, and verifies every block.
     pub(in crate::object) fn read_stored(&self, record: &Record, cold: Option<&ColdCopy>, range: Range<u64>) -> Body {
         match cold {
             None => self.0.read_blobs(record, range),

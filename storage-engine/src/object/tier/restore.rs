@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::Notify;
 
-/// Restores that wait for the keeper. After a restart it finds them in their documents.
+/// The restores that are waiting to run. After a restart, they are found again in their system objects.
 #[derive(Default)]
 pub(super) struct RestoreQueue {
     waiting: Mutex<BTreeSet<ColdId>>,
@@ -32,7 +32,7 @@ impl Objects {
     /// expiry.
     ///
     /// # Errors
-    /// [`Error::Unavailable`], [`Error::Full`]: it may still take effect.
+    /// [`Error::Unavailable`] or [`Error::Full`]. The request may still take effect.
     pub async fn restore(&self, cold: &ColdCopy, days: u32) -> Result<(), Error> {
         let restore_until = Some(midnight_after(self.now_millis(), days));
         self.change_copy(cold.id, |copy| ColdCopy { restore_until, ..copy }).await?;
@@ -40,7 +40,7 @@ impl Objects {
         Ok(())
     }
 
-    /// Brings the bytes to the drives, if that is asked for and not done.
+    /// Copies tiered data back to the drives, if a restore is requested and not yet done.
     pub(super) async fn fetch(&self, id: ColdId) -> Result<(), Error> {
         let copy = self.0.cold_copy(Some(id)).await?;
         let Some(copy) = copy.filter(|copy| copy.restore() == Some(Restore::Ongoing)) else { return Ok(()) };

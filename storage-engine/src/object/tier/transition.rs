@@ -11,10 +11,10 @@ use futures::TryStreamExt;
 use futures::future::join_all;
 
 impl Inner {
-    /// Moves the bytes of a record to the tier of this class, unless some tier has them.
+    /// Moves a record's data to the tier of this storage class, unless it is already in a tier.
     ///
     /// # Errors
-    /// [`Error::Tier`], or those of the drives. The version can be read as before.
+    /// [`Error::Tier`], or an error of the drives. The version remains readable.
     pub(in crate::object) async fn transition(
         &self,
         bucket: &Bucket,
@@ -46,7 +46,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Tells the drives that a tier has these bytes. The keeper repeats it for a drive that was away or has forgotten it.
+    /// Tells the drives to free a record's shards, because a tier has the data. The daily sweep repeats this for drives
+    /// that were offline or have restarted.
     pub(super) async fn release_shards(&self, record: &Record) {
         join_all(self.drives.iter().map(|drive| drive.release_blobs(record))).await;
     }

@@ -39,7 +39,7 @@ impl ListRows {
         rows
     }
 
-    /// The answer that carries these rows to the gate.
+    /// Wraps `output` in a response that carries these entries to `gate.rs`.
     pub(super) fn within<T>(self, output: T) -> S3Response<T> {
         let mut response = S3Response::new(output);
         response.extensions.insert(self);
