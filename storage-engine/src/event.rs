@@ -1,9 +1,9 @@
-//! S3 event notifications: delivers object changes to notification targets in S3's event format.
+//! Events: what buckets tell receivers outside of the changes of their objects, in S3's own form.
 //!
-//! `name` lists the event types, `rules` selects the events and targets of a bucket, `news` derives events from a
-//! version, and `message` formats them. These four do no I/O. `sender` reads the change feed of one bucket for one
-//! target, `senders` starts and stops senders when a bucket's configuration changes, and `listen` streams events to a
-//! connected client. The process that embeds the store provides the connection to each target ([`EventReceiver`]).
+//! `name`, `rules`, `news` and `message` are pure: which events there are, which of them a bucket sends to whom, what
+//! happened to a version, and how it is told. `sender` reads the change feed of one bucket for one receiver, `senders` starts
+//! and ends senders as buckets are configured, `listen` tells a client for as long as it asks. The process that runs the
+//! store knows how to reach a receiver ([`EventReceiver`]).
 //!
 //! Source: Amazon S3 User Guide, "Event message structure" and "Event notification types and destinations".
 mod book;
@@ -27,7 +27,7 @@ pub use senders::EventSenders;
 /// Names of the consumers through which receivers follow a bucket begin with this.
 const CONSUMERS: &str = "events/";
 
-/// Returns the notification target that a change feed consumer serves, or `None` if the consumer has another purpose.
+/// The receiver for which a consumer of a bucket is there; `None`: it is for something else.
 pub fn receiver_of_consumer(consumer: &str) -> Option<&str> {
     consumer.strip_prefix(CONSUMERS)
 }
