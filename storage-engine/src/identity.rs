@@ -1,9 +1,9 @@
-//! The identity of a process and the CAs it trusts: TLS 1.3 with certificates on both sides, read from files and read
-//! again when they change.
+//! Mutual TLS 1.3: the certificate of this process and the CAs that it trusts, loaded from files and reloaded when they
+//! change.
 //!
-//! It verifies a certificate chain and reads the one URI in it. What the owner of that URI may do is decided by the
-//! listener or client that asks. There is no fallback: no other TLS version, no anonymous side, no resumption without
-//! a fresh proof of the certificate. `server` is separate: the certificate of a listener for clients without one.
+//! This module verifies the remote certificate chain and extracts its single URI. The listener or client then
+//! authorizes that URI. There is no fallback to older TLS versions, anonymous connections or session resumption.
+//! `server` handles listeners whose clients have no certificate.
 mod fresh;
 mod server;
 
@@ -23,33 +23,33 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-/// Why an identity cannot be used.
+/// An error from loading or verifying TLS certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file cannot be read.
-    #[error("read {}: {source}", path.display())]
+    #[error("cannot read {}: {source}", path.display())]
     Read { path: PathBuf, source: std::io::Error },
     /// A file does not contain the expected kind of PEM.
-    #[error("read {}: {reason}", path.display())]
+    #[error("cannot load {}: {reason}", path.display())]
     Pem { path: PathBuf, reason: String },
     /// Certificate and key do not match, or the CA bundle is unusable.
-    #[error("use {}: {source}", path.display())]
+    #[error("cannot use {}: {source}", path.display())]
     Unusable { path: PathBuf, source: Box<dyn std::error::Error + Send + Sync> },
     /// The certificate of the other side cannot be read, or does not contain exactly one URI.
-    #[error("the certificate of the other end {0}")]
+    #[error("the remote certificate {0}")]
     Name(String),
     /// The chain is valid, but not under the CA bundle that its name belongs to, or it is revoked.
-    #[error("its certificate does not hold under {}: {reason}", authority.display())]
+    #[error("the remote certificate failed verification against {}: {reason}", authority.display())]
     WrongAuthority { authority: PathBuf, reason: String },
 }
 
 /// Trusted CAs, and the certificates they have revoked.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CaBundle {
-    /// PEM: the CAs.
+    /// The PEM file with the CA certificates.
     pub authorities: PathBuf,
-    /// PEM: a revocation list of each CA; `None`: revocation is not checked. If a list is configured but unreadable or
-    /// out of date, every connection is refused.
+    /// The PEM file with a revocation list for each CA, or `None` to skip revocation checks. If a configured list is
+    /// unreadable or out of date, every connection is refused.
     pub revocations: Option<PathBuf>,
 }
 
@@ -60,19 +60,19 @@ impl From<PathBuf> for CaBundle {
     }
 }
 
-/// The files of an identity.
+/// The paths of a process's certificate, private key and trusted CAs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IdentityFiles {
-    /// PEM: its certificate, then intermediates.
+    /// The PEM file with the certificate, followed by any intermediates.
     pub certificate: PathBuf,
-    /// PEM: its private key.
+    /// The PEM file with the private key.
     pub key: PathBuf,
     /// The trusted CAs.
     pub authorities: Vec<CaBundle>,
 }
 
 impl IdentityFiles {
-    /// `tls.crt`, `tls.key` and `ca.crt` in one folder, as in a mounted secret.
+    /// Uses `tls.crt`, `tls.key` and `ca.crt` in one directory, as in a mounted Kubernetes Secret.
     pub fn in_folder(folder: &Path) -> Self {
         IdentityFiles {
             certificate: folder.join("tls.crt"),
@@ -82,7 +82,7 @@ impl IdentityFiles {
     }
 }
 
-/// The TLS settings of both sides, made from one reading of the files.
+/// The client and server TLS configurations, built from one read of the files.
 #[derive(Clone, Debug)]
 pub struct Configs {
     pub server: Arc<ServerConfig>,
@@ -92,21 +92,21 @@ pub struct Configs {
 }
 
 impl Configs {
-    /// Checks the chain of a caller against this one bundle: the handshake only proves that it is valid under some
-    /// bundle.
+    /// Verifies a caller's certificate chain against one specific CA bundle. The handshake only proves that some
+    /// trusted bundle accepts it.
     ///
     /// # Errors
     /// [`Error::WrongAuthority`]: a CA of another bundle signed it, it is revoked, or the bundle could never be read.
     pub fn verify_under(&self, bundle: &CaBundle, chain: &[CertificateDer<'_>], now_millis: u64) -> Result<(), Error> {
         let wrong = |reason: String| Error::WrongAuthority { authority: bundle.authorities.clone(), reason };
-        let proof = self.proofs.get(bundle).ok_or_else(|| wrong("the bundle was not read".into()))?;
-        let (leaf, between) = chain.split_first().ok_or_else(|| wrong("there is none".into()))?;
+        let proof = self.proofs.get(bundle).ok_or_else(|| wrong("the CA bundle is not loaded".into()))?;
+        let (leaf, between) = chain.split_first().ok_or_else(|| wrong("no certificate was presented".into()))?;
         let now = UnixTime::since_unix_epoch(Duration::from_millis(now_millis));
         proof.verify_client_cert(leaf, between, now).map(|_| ()).map_err(|err| wrong(err.to_string()))
     }
 }
 
-/// An identity; always the newest one that could be read.
+/// The TLS identity of this process, as of the last successful load of its files.
 #[derive(Debug)]
 pub struct Identity {
     files: IdentityFiles,
@@ -137,7 +137,7 @@ impl LoadedIdentity {
 }
 
 impl Identity {
-    /// Reads the files.
+    /// Loads the certificate, key and CA files.
     ///
     /// # Errors
     /// Any [`Error`], naming the file. Nothing may start without an identity.
@@ -157,29 +157,30 @@ impl Identity {
         self.reload().await
     }
 
-    /// The settings for new handshakes.
+    /// Returns the current TLS configurations, for new connections.
     pub fn configs(&self) -> Configs {
         self.current.read().unwrap_or_else(PoisonError::into_inner).configs.clone()
     }
 
-    /// Unix milliseconds of start and end of the own certificate's validity; `None`: it names nobody.
+    /// Returns the start and end of this process's certificate's validity, in Unix milliseconds. `None` if the
+    /// certificate has no usable URI.
     pub fn valid_millis(&self) -> Option<(u64, u64)> {
         let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
         current.subject.as_ref().map(|subject| (subject.not_before_millis, subject.not_after_millis))
     }
 
-    /// The same for the trusted CAs. In a bundle the CA that is valid longest counts, because the others are being
-    /// replaced; of several bundles the one that expires first.
+    /// Returns the start and end of the trusted CAs' validity, in Unix milliseconds. Within a bundle, the CA that
+    /// expires last counts, because the others are being rotated out. Across bundles, the earliest expiry counts.
     pub fn authorities_valid_millis(&self) -> Option<(u64, u64)> {
         self.current.read().unwrap_or_else(PoisonError::into_inner).authorities
     }
 
-    /// The one URI of the own certificate; `None`: it names nobody.
+    /// Returns the URI in this process's certificate, or `None` if it has no usable URI.
     pub fn uri(&self) -> Option<String> {
         self.current.read().unwrap_or_else(PoisonError::into_inner).subject.as_ref().map(|subject| subject.uri.clone())
     }
 
-    /// Reads the files again; `true`: they have changed. Open connections are not affected.
+    /// Reloads the files and returns whether they changed. Open connections are not affected.
     ///
     /// # Errors
     /// Any [`Error`]; the current identity stays in use.
@@ -241,7 +242,7 @@ impl FileBytes {
             let bytes = match read_bundle(bundle).await {
                 Ok(bytes) => Some(bytes),
                 Err(err) => {
-                    tracing::warn!(error = %err, "A CA bundle cannot be used; what was read of it before holds.");
+                    tracing::warn!(error = %err, "Cannot reload a CA bundle. The previously loaded certificates stay in use.");
                     known.get(bundle).cloned()
                 }
             };
@@ -272,7 +273,10 @@ fn revoked(path: &Path, pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'
         .collect::<Result<_, _>>()
         .map_err(|err| malformed(path, &err))?;
     if found.is_empty() {
-        return Err(Error::Pem { path: path.into(), reason: "no revocation list in it".into() });
+        return Err(Error::Pem {
+            path: path.into(),
+            reason: "the file contains no certificate revocation list".into(),
+        });
     }
     Ok(found)
 }
@@ -350,7 +354,7 @@ fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>
     let found: Vec<_> =
         CertificateDer::pem_slice_iter(bytes).collect::<Result<_, _>>().map_err(|err| malformed(path, &err))?;
     if found.is_empty() {
-        return Err(Error::Pem { path: path.into(), reason: "no certificate in it".into() });
+        return Err(Error::Pem { path: path.into(), reason: "the file contains no certificate".into() });
     }
     Ok(found)
 }
@@ -366,11 +370,11 @@ fn unusable(path: &Path, source: impl std::error::Error + Send + Sync + 'static)
 /// The subject of a verified certificate, and its validity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateSubject {
-    /// Its only URI.
+    /// The certificate's only URI subject alternative name.
     pub uri: String,
-    /// Unix milliseconds from which it is valid.
+    /// The start of the certificate's validity, in Unix milliseconds.
     pub not_before_millis: u64,
-    /// Unix milliseconds until which it is valid.
+    /// The end of the certificate's validity, in Unix milliseconds.
     pub not_after_millis: u64,
 }
 
@@ -380,21 +384,21 @@ pub struct CertificateSubject {
 /// # Errors
 /// [`Error::Name`] when there is no certificate, it cannot be read, or it has no URI or several.
 pub fn subject_of(chain: Option<&[CertificateDer<'_>]>) -> Result<CertificateSubject, Error> {
-    let leaf = chain.and_then(<[_]>::first).ok_or_else(|| Error::Name("is absent".into()))?;
+    let leaf = chain.and_then(<[_]>::first).ok_or_else(|| Error::Name("is missing".into()))?;
     let (_, certificate) =
-        X509Certificate::from_der(leaf).map_err(|err| Error::Name(format!("cannot be read: {err}")))?;
+        X509Certificate::from_der(leaf).map_err(|err| Error::Name(format!("cannot be parsed: {err}")))?;
     let (not_before_millis, not_after_millis) = validity_of(&certificate);
     let names = certificate
         .subject_alternative_name()
-        .map_err(|err| Error::Name(format!("has unreadable alternative names: {err}")))?;
+        .map_err(|err| Error::Name(format!("has invalid subject alternative names: {err}")))?;
     let mut uris = names.iter().flat_map(|n| &n.value.general_names).filter_map(|name| match name {
         GeneralName::URI(uri) => Some(*uri),
         _ => None,
     });
     match (uris.next(), uris.next()) {
         (Some(uri), None) => Ok(CertificateSubject { uri: uri.to_string(), not_before_millis, not_after_millis }),
-        (None, _) => Err(Error::Name("holds no URI".into())),
-        (Some(_), Some(_)) => Err(Error::Name("holds more than one URI".into())),
+        (None, _) => Err(Error::Name("has no URI subject alternative name".into())),
+        (Some(_), Some(_)) => Err(Error::Name("has more than one URI subject alternative name".into())),
     }
 }
 

@@ -1,6 +1,7 @@
-//! The only way to tracing. The engine reports where work begins and ends; the process installs a [`Tracer`], which
-//! decides what is sampled, how it is named and where it is sent. Without a tracer, and for work that is not sampled,
-//! nothing is recorded.
+//! The engine's tracing hooks.
+//!
+//! The engine only reports where work starts and ends. The embedding process installs a [`Tracer`], which handles
+//! sampling, span names and export. Nothing is recorded without a tracer, or for work that is not sampled.
 use crate::version::VersionId;
 use std::fmt::Display;
 use std::future::Future;
@@ -10,9 +11,9 @@ use tracing::Instrument;
 /// One per process, like its logs; set once, before the first request.
 static TRACER: OnceLock<Box<dyn Tracer>> = OnceLock::new();
 
-/// Decides what is traced.
+/// The tracing backend, which decides what is sampled and creates the spans.
 pub trait Tracer: Send + Sync {
-    /// Begins the request of a client, which sent the traceparent `parent`. `None`: it is not sampled.
+    /// Starts the span of a client request, whose traceparent is `parent`. Returns `None` if it is not sampled.
     fn request(
         &self,
         operation: &'static str,
@@ -21,30 +22,31 @@ pub trait Tracer: Send + Sync {
         parent: Option<&str>,
     ) -> Option<Box<dyn TracedWork>>;
 
-    /// Begins the commit of a version to the drives, caused by `parent`. `None`: it is not sampled.
+    /// Starts the span for committing a version to the drives, as a child of `parent`. Returns `None` if it is not
+    /// sampled.
     fn commit(&self, version: VersionId, parent: &str) -> Option<Box<dyn TracedWork>>;
 }
 
-/// A traced piece of work; it ends when it is dropped.
+/// A trace span, which ends when it is dropped.
 pub trait TracedWork: Send + Sync {
-    /// W3C traceparent for the work it causes.
+    /// Returns the W3C traceparent for child spans.
     fn traceparent(&self) -> String;
-    /// The trace it belongs to, in hexadecimal.
+    /// Returns the span's trace ID in hexadecimal.
     fn trace_id(&self) -> String;
-    /// Records that it made this version.
+    /// Records the ID of the version that the operation created.
     fn made(&self, version: VersionId);
     /// Records how many drives had synced when the write was acked.
     fn acked(&self, acks: usize, drives: usize);
-    /// Records that it failed.
+    /// Marks the span as failed, with the given reason.
     fn failed(&self, why: &str);
 }
 
-/// Installs the tracer of the process. `false`: there is one already, which stays.
+/// Installs the process's tracer. Returns `false`, and keeps the existing one, if a tracer is already installed.
 pub fn install(tracer: Box<dyn Tracer>) -> bool {
     TRACER.set(tracer).is_ok()
 }
 
-/// A commit under `parent`, where it is traced.
+/// Starts a span for a commit, if `parent` is being traced.
 pub(crate) fn commit(version: VersionId, parent: Option<&str>) -> Option<Box<dyn TracedWork>> {
     TRACER.get()?.commit(version, parent?)
 }
@@ -56,25 +58,26 @@ pub(crate) struct TracedRequest {
 }
 
 impl TracedRequest {
-    /// Begins it; `client` is the traceparent that came with it.
+    /// Starts tracing a request. `client` is the traceparent that the client sent.
     pub(crate) fn begin(operation: &'static str, bucket: &str, key: &str, client: Option<String>) -> Self {
         let work = TRACER.get().and_then(|t| t.request(operation, bucket, key, client.as_deref()));
         let traceparent = work.as_ref().map(|w| w.traceparent()).or(client);
         TracedRequest { work, traceparent }
     }
 
-    /// Its trace, where it is sampled.
+    /// Returns the request's trace ID, if it is sampled.
     pub(crate) fn trace_id(&self) -> Option<String> {
         self.work.as_ref().map(|work| work.trace_id())
     }
 
-    /// The traceparent that its version carries on: its own, or the client's where it is not traced.
+    /// Returns the traceparent to store with the version: the request's own, or the client's if the request is not
+    /// traced.
     pub(crate) fn traceparent(&self) -> Option<String> {
         self.traceparent.clone()
     }
 
-    /// Runs `work` as this request and ends with it. `version` finds the version that was made or changed in the
-    /// result. Log lines written meanwhile carry the id of the trace.
+    /// Runs `work` within this request's span, and then ends the span. `version` extracts the created or changed
+    /// version from the result. Log lines written meanwhile carry the trace ID.
     pub(crate) async fn follow<T, E: Display>(
         self,
         work: impl Future<Output = Result<T, E>>,

@@ -1,4 +1,5 @@
-//! Revocation lists: no connection with a revoked certificate is accepted or opened, and a configured list must exist.
+//! Tests of certificate revocation lists: a revoked certificate is refused in both directions, and a configured list
+//! must exist.
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, IsCa, KeyIdMethod, KeyPair,
     KeyUsagePurpose, RevokedCertParams, SanType, SerialNumber, date_time_ymd,
@@ -89,7 +90,7 @@ async fn a_caller_is_let_in_only_while_a_list_says_that_it_is_not_revoked() {
     };
     assert!(!listener.trust(vec![bundle.clone()]).await.unwrap(), "there is no list yet");
     assert!(
-        verify_under(&good).unwrap_err().contains("was not read"),
+        verify_under(&good).unwrap_err().contains("is not loaded"),
         "a list that is named and not there lets nobody in"
     );
     assert!(

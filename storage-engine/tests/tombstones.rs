@@ -1,5 +1,5 @@
-//! The cost of a tombstone on a drive, for docs/decisions/tombstones.md. Run it by hand:
-//! `cargo test -p storage-engine --test tombstones -- --ignored --nocapture`
+//! Measures the disk space of a tombstone, for docs/decisions/tombstones.md. Run it manually with `cargo test -p
+//! storage-engine --test tombstones -- --ignored --nocapture`.
 use futures::StreamExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ const VERSIONS: usize = 12_000;
 const AT_ONCE: usize = 64;
 const DRIVES: usize = 4;
 
-/// Size of all files in a folder, in bytes.
+/// Size of all files in a directory, in bytes.
 fn bytes(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).expect("list a folder of the test").map(|e| e.expect("read an entry").path());
     entries.map(|path| if path.is_dir() { bytes(&path) } else { path.metadata().map_or(0, |m| m.len()) }).sum()

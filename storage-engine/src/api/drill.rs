@@ -1,6 +1,8 @@
-//! Failover drills: buckets that the replicator creates for a drill, writes and reads as a client does, and removes
-//! with their content. In a bucket of a user, a drill may only use keys with its id in them, and fence the bucket for
-//! a while. Everything else is refused: the caller is a replicator and no user of the store.
+//! The store operations that failover drills use.
+//!
+//! The replicator creates temporary buckets for a drill, writes and reads them like a client, and deletes them with
+//! their contents. In a user's bucket, a drill may only use keys that contain its ID and fence the bucket for a limited
+//! time. Everything else is refused, because the replicator is not an S3 user of the store.
 use super::{DrillReply, DrillRequest};
 use crate::object::{Conditions, Error, ListEntry, ListQuery, NewObject, Objects, Versioning};
 use bytes::{Bytes, BytesMut};
@@ -8,23 +10,23 @@ use futures::{StreamExt, TryStreamExt};
 use std::io;
 use std::time::Duration;
 
-/// The names of drill buckets begin with this.
+/// The name prefix of the temporary buckets that drills create.
 pub const PREFIX: &str = "isthmus-drill-";
 /// In a user's bucket the keys of a drill contain this and its id.
 const PLACE: &str = "isthmus-drill/";
-/// Largest object; drills count objects, not bytes.
+/// The maximum size of an object that a drill writes or reads.
 pub const OBJECT_BYTES_MAX: usize = 1 << 20;
 /// Versions listed at once for removal.
 const PAGE: usize = 500;
 /// Versions removed at the same time; they share the syncs of the drives.
 const AT_ONCE: usize = 32;
 
-/// The key prefix of a drill in a user's bucket; it begins with `prefix`.
+/// Returns the key prefix under which drill `id` may write in a user's bucket. It begins with `prefix`.
 pub fn place(prefix: &str, id: &str) -> String {
     format!("{prefix}{PLACE}{id}/")
 }
 
-/// Whether this can be the id of a drill, which becomes a part of the names of buckets, keys and files.
+/// Whether `id` is a valid drill ID. The ID becomes part of bucket names, keys and file names.
 pub fn is_id(id: &str) -> bool {
     (8..=32).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
 }
@@ -37,11 +39,11 @@ fn is_in_place(key: &str) -> bool {
 }
 
 impl Objects {
-    /// Carries out one step of a drill, as the corresponding S3 operation would.
+    /// Executes one step of a failover drill, with the semantics of the corresponding S3 operation.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: the bucket or key does not belong to a drill, or the object is too large. Otherwise as the
-    /// S3 operation.
+    /// [`Error::Invalid`] if the bucket or key does not belong to a drill, or the object is too large. Otherwise the
+    /// errors of the S3 operation.
     pub async fn drill(&self, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
         let is_its_place = match &request {
             DrillRequest::Make | DrillRequest::Remove => false,
@@ -52,15 +54,19 @@ impl Objects {
             | DrillRequest::Clear { prefix: key } => is_in_place(key),
         };
         if !bucket.starts_with(PREFIX) && !is_its_place {
-            let why = format!("{bucket} is a user's bucket: only {PREFIX}* are written here, and keys in {PLACE}ID/");
+            let why = format!(
+                "a drill cannot write to bucket {bucket}: it may only use buckets named {PREFIX}* and keys under \
+                 {PLACE}ID/"
+            );
             return Err(Error::Invalid(why));
         }
         match request {
             DrillRequest::Make => self.create_bucket(bucket, Versioning::Enabled).await.map(|_| DrillReply::Nothing),
             DrillRequest::Remove => self.remove_drill_bucket(bucket).await.map(|()| DrillReply::Nothing),
-            DrillRequest::Put { bytes, .. } if bytes.len() > OBJECT_BYTES_MAX => {
-                Err(Error::Invalid(format!("an object of {} bytes: at most {OBJECT_BYTES_MAX}", bytes.len())))
-            }
+            DrillRequest::Put { bytes, .. } if bytes.len() > OBJECT_BYTES_MAX => Err(Error::Invalid(format!(
+                "a drill object of {} bytes exceeds the limit of {OBJECT_BYTES_MAX} bytes",
+                bytes.len()
+            ))),
             DrillRequest::Put { key, bytes } => {
                 let body = futures::stream::iter([Ok::<_, io::Error>(bytes)]).boxed();
                 Ok(DrillReply::Made(self.put(bucket, &key, NewObject::default(), body).await?.version.id))
@@ -68,7 +74,11 @@ impl Objects {
             DrillRequest::Delete { key } => {
                 let deleted = self.delete(bucket, &key, None, Conditions::default(), false).await?;
                 let made = deleted.version_id.map(DrillReply::Made);
-                made.ok_or_else(|| Error::Invalid(format!("bucket {bucket} makes no delete markers")))
+                made.ok_or_else(|| {
+                    Error::Invalid(format!(
+                        "the delete created no delete marker in bucket {bucket}; check that versioning is enabled"
+                    ))
+                })
             }
             DrillRequest::Read { key } => self.read_whole(bucket, &key).await.map(DrillReply::Read),
             DrillRequest::Fence { drill, ttl_millis: 0, .. } => {
@@ -78,8 +88,9 @@ impl Objects {
             DrillRequest::Fence { drill, shuts_reads, ttl_millis } => {
                 self.fences().set(bucket, &drill, shuts_reads, Duration::from_millis(ttl_millis));
                 if !shuts_reads && !self.fences().drain_writes(bucket).await {
-                    let why =
-                        format!("writes to bucket {bucket} that were begun before its fence are not answered yet");
+                    let why = format!(
+                        "bucket {bucket} is fenced, but writes that started before the fence are still in flight"
+                    );
                     return Err(Error::Conflict(why));
                 }
                 Ok(DrillReply::Nothing)
@@ -158,7 +169,7 @@ impl Objects {
         let opened = self.open(bucket, key, None).await?;
         let size = opened.version().birth.as_ref().map_or(0, |birth| birth.size_bytes);
         if size > OBJECT_BYTES_MAX as u64 {
-            return Err(Error::Invalid(format!("an object of {size} bytes is not read whole")));
+            return Err(Error::Invalid(format!("the object has {size} bytes, which is too large for a drill to read")));
         }
         let mut body = opened.read(0..size);
         let mut whole = BytesMut::new();

@@ -1,8 +1,9 @@
-//! Reads of versions that are not here yet, where the replicator is another process.
+//! Proxies reads of versions that have not been replicated here yet, when the replicator runs in another process.
 //!
-//! The store opens no connections itself. A read waits in [`RemoteReads`] until the replicator, which asks for such
-//! reads over the private API, takes it and brings the answer from another site. Where no replicator asks for reads of
-//! a bucket, they fail at once. `object/get.rs` decides what is deleted here; the other site decides what it gives.
+//! The store never connects to its replicator. A read therefore waits in [`RemoteReads`] until the replicator picks it
+//! up by long polling the private API and returns the result from another site. If no replicator polls for the bucket,
+//! the read fails immediately. `object/get.rs` checks that the version was not deleted locally, and the other site
+//! decides whether to serve it.
 use super::{RemoteAnswer, RemoteRead};
 use crate::object::{Body, Error, Neighbour, RemoteVersion};
 use crate::version::VersionId;
@@ -28,7 +29,7 @@ const READS_MAX: usize = 1_024;
 /// Chunks of one body that wait for their reader.
 const CHUNKS: usize = 4;
 
-/// The reads that wait for a replicator or for its answer; cheap to clone.
+/// The queue of proxied reads that are waiting for a replicator to take or answer them. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct RemoteReads(Arc<ReadQueue>);
 
@@ -63,7 +64,7 @@ enum WaitingReader {
 }
 
 impl RemoteReads {
-    /// Takes the next read of one of `buckets`; `None`: none came within `wait`. Cancel-safe.
+    /// Takes the next read for one of `buckets`, or returns `None` if none arrives within `wait`. Cancel-safe.
     pub async fn next(&self, buckets: &[String], wait: Duration) -> Option<RemoteRead> {
         let _presence = Presence::new(&self.0, buckets);
         let taken = async {
@@ -80,12 +81,13 @@ impl RemoteReads {
         timeout(wait, taken).await.ok()
     }
 
-    /// A replicator says whether the store has lost data and does not have all of it back.
+    /// Records whether the store has lost data and is still resyncing, as reported by a replicator.
     pub fn set_incomplete(&self, is_incomplete: bool) {
         self.0.state().is_incomplete = is_incomplete;
     }
 
-    /// Brings the answer to a read, with the bytes it asked for as `body`. An answer whose reader is gone is dropped.
+    /// Delivers the answer to read `number`, with any requested data in `body`. The answer is dropped if the reader has
+    /// gone.
     pub async fn answer(&self, number: u64, found: RemoteAnswer, mut body: Body) {
         let Some(reader) = self.0.state().readers.remove(&number) else { return };
         match (reader, found) {
@@ -132,7 +134,8 @@ impl RemoteReads {
         let (sender, chunks) = mpsc::channel(CHUNKS);
         let asked = self.ask(bucket, key, Some(version), Some(range), WaitingReader::Bytes(sender));
         let Some(asked) = asked else {
-            return futures::stream::iter([Err(io::Error::other("no replicator takes questions now"))]).boxed();
+            return futures::stream::iter([Err(io::Error::other("cannot proxy the read: no replicator is connected"))])
+                .boxed();
         };
         let reading = RemoteBody { chunks, left: length, _asked: asked };
         futures::stream::try_unfold(reading, RemoteBody::next).boxed()
@@ -151,11 +154,13 @@ impl RemoteBody {
         if self.left == 0 {
             return Ok(None);
         }
-        let late = |_| io::Error::other("the replicator brought no bytes in time");
+        let late = |_| io::Error::other("timed out waiting for data from the replicator");
         let chunk = timeout(CHUNK_MAX, self.chunks.recv()).await.map_err(late)?;
-        let chunk = chunk.unwrap_or_else(|| Err(io::Error::other("it is lent no longer")))?;
+        let chunk = chunk.unwrap_or_else(|| {
+            Err(io::Error::other("the replicator ended the proxied read before it had sent all data"))
+        })?;
         let left = self.left.checked_sub(chunk.len() as u64);
-        self.left = left.ok_or_else(|| io::Error::other("more bytes came than were asked for"))?;
+        self.left = left.ok_or_else(|| io::Error::other("the replicator sent more bytes than were requested"))?;
         Ok(Some((chunk, self)))
     }
 }
@@ -237,7 +242,7 @@ impl Replicators {
 
 impl ReadQueue {
     fn state(&self) -> MutexGuard<'_, ReadQueueState> {
-        self.state.lock().expect("no panic while held")
+        self.state.lock().expect("no thread panics while it holds this lock")
     }
 }
 

@@ -1,8 +1,8 @@
-//! The committer: the one thread that judges requests, writes the log and updates the index.
+//! The committer: the single thread per drive that evaluates requests, appends to the commit log and updates the index.
 //!
-//! It takes all waiting requests, judges them one by one against the index and the changes of the same batch, writes
-//! all effects at once, syncs once, and only then answers. It never asks another drive. Requests share a sync because
-//! they wait together, not because of a timer: a single request never waits for others.
+//! It uses group commit. It takes all queued requests, evaluates each against the index and the earlier changes of the
+//! batch, writes them together, syncs once, and then replies. There is no batching timer, so a lone request never waits
+//! for others.
 use super::Error;
 use super::count::BucketCounts;
 use super::disk::Disk;
@@ -12,14 +12,14 @@ use super::index::{Index, Staged};
 use super::log::records::{LARGE_SHARD_BYTES, Records};
 use super::log::segment::{self, LogEntry, ShardPlaces};
 use super::log::{self, CommitLog};
+use super::membership::{Members, Membership};
 use super::queue::Inbox;
 use super::reclaim::ReclaimMessage;
 use super::space::Space;
-use super::standing::{Members, Standing};
 use super::state::{CLOSED, DriveState};
 use super::superblock::Superblock;
 use crate::quorum::participant::{DriveContext, DriveOp, DriveReply, DriveRequest, DriveVerdict, Effect, decide};
-use crate::record::{BucketId, Coded};
+use crate::record::{BucketId, EncodedRecord};
 use crate::version::{Ballot, Hlc, VersionId};
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -44,7 +44,7 @@ const ACK_FLUSH: Duration = Duration::from_millis(100);
 /// The ceiling is persisted this far above a promise, so that it costs at most one superblock write in this time.
 /// After a crash the clock of the drive starts up to this far ahead.
 const HEADROOM_MILLIS: u64 = 3_000;
-/// How often the committer looks whether the folder still holds the drive, also while nobody asks anything.
+/// How often the committer looks whether the directory still holds the drive, also while nobody asks anything.
 const FOLDER_CHECK: Duration = Duration::from_secs(2);
 /// Records of hot keys that are kept decoded, per generation of the cache; about 2 KiB each.
 const CACHED_RECORDS: usize = 512;
@@ -53,35 +53,35 @@ const CACHED_VERSIONS: usize = 16;
 /// Promises remembered per key. Beyond this number all keys promise the highest ballot, which is always safe.
 const PROMISES_MAX: usize = 16_384;
 
-/// A request on its way.
+/// A request that is queued for the committer.
 pub struct CommitJob {
-    /// What is asked.
+    /// The request to evaluate.
     pub request: DriveRequest,
-    /// Where the answer goes; its receiver may be gone.
+    /// The channel for the reply. The caller may have dropped its end.
     pub answer: oneshot::Sender<Result<DriveReply, Error>>,
-    /// Its room in the queue, freed with the answer.
+    /// The request's share of the queue's capacity, released with the reply.
     pub room: OwnedSemaphorePermit,
 }
 
 /// A message to the committer.
 pub enum CommitMessage {
-    /// Judge a request.
+    /// Evaluate and commit a request.
     Call(CommitJob),
-    /// Give space back.
+    /// Run a step of space reclamation.
     Reclaim(ReclaimMessage),
-    /// Keep this standing in the superblock. The answer waits until it is durable.
-    Stand(Box<Standing>, oneshot::Sender<Result<(), Error>>),
+    /// Save this membership state in the superblock, and reply once it is durable.
+    Stand(Box<Membership>, oneshot::Sender<Result<(), Error>>),
     /// Finish waiting requests, sync, persist the exact ceiling, and end.
     Close(oneshot::Sender<()>),
 }
 
-/// The committer and everything it owns.
+/// The state of a drive's committer thread.
 pub struct Committer {
-    /// The folder of the drive, to name it.
+    /// The drive's directory, for error messages.
     pub dir: PathBuf,
     /// The drive's files.
     pub disk: Arc<dyn Disk>,
-    /// The end of the log.
+    /// The commit log, open for appending.
     pub log: CommitLog,
     /// The index derived from the log.
     pub index: Index,
@@ -89,19 +89,19 @@ pub struct Committer {
     pub superblock: Superblock,
     /// Shared with the users of the drive.
     pub state: Arc<DriveState>,
-    /// The drives of the set.
+    /// The known incarnations and log positions of all drives in the set.
     pub members: Members,
-    /// Promises since the start.
+    /// The ballots promised since startup.
     pub promises: Promises,
-    /// How much each bucket has.
+    /// The number and size of each bucket's versions.
     pub buckets: BucketCounts,
-    /// Hot keys.
+    /// A cache of recently used keys.
     pub cache: KeyCache,
-    /// Buckets with changes that are not durable yet; their readers are notified later.
+    /// Buckets with changes that are not synced yet. Their change feed readers are notified after the sync.
     pub unannounced: BTreeSet<BucketId>,
-    /// When the folder was last found to hold the drive.
+    /// When the directory was last verified to still contain this drive.
     pub checked_at: Instant,
-    /// The superblock on the disk lacks something that may be written later.
+    /// Whether the superblock has changes that are not urgent and have not been written yet.
     pub has_news: bool,
     /// Bytes that were logged since the last checkpoint.
     pub unsaved_bytes: usize,
@@ -116,20 +116,20 @@ struct EncodedChange {
     staged: Staged,
 }
 
-/// What a batch will write and answer.
+/// The log records and pending replies of one group commit.
 #[derive(Default)]
 pub(super) struct CommitBatch {
     bytes: Records,
     changes: Vec<EncodedChange>,
     pub(super) rows: RowChanges,
     answers: Vec<(CommitJob, DriveVerdict)>,
-    /// The highest ballot that it promises or holds.
+    /// The highest ballot that the batch promises or stores.
     pub(super) raised: Ballot,
     pub(super) needs_sync: bool,
 }
 
 impl CommitBatch {
-    /// An empty batch that usually takes so many changes with shards of so many bytes without growing.
+    /// Creates an empty batch with capacity for `changes` changes and `shard_bytes` of inline shards.
     pub(super) fn with_room_for(changes: usize, shard_bytes: usize) -> Self {
         CommitBatch {
             bytes: Records::with_capacity(shard_bytes + changes * ENTRY_BYTES),
@@ -139,14 +139,14 @@ impl CommitBatch {
             ..CommitBatch::default()
         }
     }
-    /// How many changes it has.
+    /// Returns the number of changes in the batch.
     pub(super) fn len(&self) -> usize {
         self.changes.len()
     }
 }
 
 impl Committer {
-    /// Works until the drive is closed or no longer used.
+    /// Processes requests until the drive is closed or dropped.
     pub fn run(mut self, queue: &Inbox) {
         let mut patience = ACK_FLUSH;
         loop {
@@ -207,7 +207,7 @@ impl Committer {
         closing
     }
 
-    fn stand(&mut self, standing: Standing, answer: oneshot::Sender<Result<(), Error>>) {
+    fn stand(&mut self, standing: Membership, answer: oneshot::Sender<Result<(), Error>>) {
         // How far a whole drive is whole may be written later: an earlier place only costs a longer check.
         let can_wait = standing.joins_above.is_none() && standing.filled == self.superblock.standing.filled;
         self.superblock.standing = standing;
@@ -217,21 +217,21 @@ impl Committer {
         drop(answer.send(stored));
     }
 
-    /// Whether the drive is online. Now and then this looks at the folder first.
+    /// Whether the drive is online. Now and then this looks at the directory first.
     fn is_usable(&mut self) -> bool {
         self.state.offline().is_none() && (self.checked_at.elapsed() < FOLDER_CHECK || self.check_folder().is_ok())
     }
 
-    /// Takes the drive offline if its folder holds something else by now.
+    /// Takes the drive offline if its directory holds something else by now.
     fn check_folder(&mut self) -> Result<(), Error> {
         self.checked_at = Instant::now();
         self.superblock.check_is_in_place(&*self.disk).map_err(|what| {
-            self.state.lose_folder(&format!("{} no longer holds this drive: {what}", self.dir.display()))
+            self.state.lose_folder(&format!("{} no longer contains this drive: {what}", self.dir.display()))
         })
     }
 
-    /// Writes the superblock, but only over the one of this drive. A folder that was emptied or replaced would look like
-    /// a whole drive at the next start, and a drive without its records would vote.
+    /// Writes the superblock, after checking that the directory still contains this drive. Otherwise an emptied or
+    /// replaced directory would look like an intact drive at the next start, and would vote without its records.
     pub(super) fn store_superblock(&mut self) -> Result<(), Error> {
         self.state.check_online()?;
         self.check_folder()?;
@@ -239,7 +239,7 @@ impl Committer {
         self.superblock.members = self.members.read();
         let stored = self.superblock.store(&*self.disk);
         self.has_news = false;
-        stored.map_err(|e| self.state.go_offline(&format!("write the superblock: {e}")))
+        stored.map_err(|e| self.state.go_offline(&format!("cannot write the superblock: {e}")))
     }
 
     fn commit(&mut self, jobs: Vec<CommitJob>) {
@@ -360,11 +360,11 @@ impl Committer {
         self.raise_format(batch)?;
         let at = self.log.append(&batch.bytes, batch.changes.len() as u64).map_err(|e| match e {
             log::Error::Full => Error::Full { slot: self.state.slot },
-            log::Error::Io(e) => offline("write the log", &e),
+            log::Error::Io(e) => offline("cannot write the commit log", &e),
         })?;
         if batch.needs_sync {
             let started = Instant::now();
-            self.log.sync().map_err(|e| offline("sync the log", &e))?;
+            self.log.sync().map_err(|e| offline("cannot sync the commit log", &e))?;
             self.state.fsync_seconds.observe(started.elapsed().as_secs_f64());
             self.state.group_records.observe(batch.changes.len() as f64);
             batch.changes.iter().for_each(|change| self.uncache(change, at));
@@ -400,10 +400,10 @@ impl Committer {
     /// Before the first record that earlier programs would misread, makes them refuse the drive.
     fn raise_format(&mut self, batch: &CommitBatch) -> Result<(), Error> {
         let Superblock { is_encrypted, has_stand_ins, has_short_records, .. } = &mut self.superblock;
-        let kinds: [(&mut bool, fn(&Coded) -> bool); 3] = [
+        let kinds: [(&mut bool, fn(&EncodedRecord) -> bool); 3] = [
             (is_encrypted, |record| record.is_encrypted()),
             (has_stand_ins, |record| record.is_stand_in()),
-            (has_short_records, Coded::has_short_form),
+            (has_short_records, EncodedRecord::has_short_form),
         ];
         let mut is_raised = false;
         for (has_kind, is_of_kind) in kinds {
@@ -414,11 +414,11 @@ impl Committer {
         if is_raised { self.store_superblock() } else { Ok(()) }
     }
 
-    /// Applies rows to the index, which then holds everything that is logged.
+    /// Applies rows to the index, which is then up to date with the log.
     pub(super) fn apply(&self, mut rows: RowChanges) -> Result<(), Error> {
         Index::stage_counts(self.log.usage(), &self.buckets, &mut rows);
         let applied = self.index.commit(rows, self.log.next() - 1);
-        applied.map_err(|e| Error::Offline { slot: self.state.slot, why: format!("update the index: {e}") })
+        applied.map_err(|e| Error::Offline { slot: self.state.slot, why: format!("cannot update the index: {e}") })
     }
 
     /// Moves the head to the last durable record and notifies the readers of the buckets it passes.
@@ -441,7 +441,7 @@ impl Committer {
     pub(super) fn flush(&mut self) {
         match self.log.sync() {
             Ok(()) => self.announce(),
-            Err(e) => _ = self.state.go_offline(&format!("sync the log: {e}")),
+            Err(e) => _ = self.state.go_offline(&format!("cannot sync the commit log: {e}")),
         }
     }
 
@@ -503,17 +503,18 @@ fn answer(job: CommitJob, reply: Result<DriveReply, Error>) {
 
 type KeyName = (BucketId, String);
 
-/// Promises by key since the start. They only rise; a forgotten one is covered by a higher promise to all keys.
+/// The ballots promised per key since startup. Promises only increase; an evicted one is covered by raising the promise
+/// for all keys.
 pub struct Promises {
     by_key: BTreeMap<KeyName, Ballot>,
-    /// Promised for every key.
+    /// The ballot that is promised for all keys.
     pub floor: Ballot,
-    /// The highest ballot promised or held since the start.
+    /// The highest ballot promised or stored since startup.
     pub highest: Ballot,
 }
 
 impl Promises {
-    /// After a start the promise of every key is the ceiling (rule 9).
+    /// Creates the promises at startup, when the ceiling is promised for every key (commit protocol rule 9).
     pub fn new(ceiling: Ballot) -> Self {
         Promises { by_key: BTreeMap::new(), floor: ceiling, highest: ceiling }
     }
@@ -530,8 +531,8 @@ impl Promises {
     }
 }
 
-/// Hot keys, decoded: the state of the index plus the changes of the current batch. There are two generations; when
-/// the young one is full, the old one is dropped.
+/// A cache of decoded keys, which includes the changes of the current batch. It has two generations: when the newer one
+/// is full, the older one is evicted.
 #[derive(Default)]
 pub struct KeyCache {
     young: HashMap<KeyName, IndexedKey>,
@@ -542,7 +543,7 @@ pub struct KeyCache {
 }
 
 impl KeyCache {
-    /// The state of a key, to be changed together with the index; of one with many versions at least this version.
+    /// Loads the state of a key for modification. For a key with many versions, it includes at least the given version.
     pub fn load(
         &mut self,
         index: &Index,
@@ -566,7 +567,8 @@ impl KeyCache {
         }
         Ok(held)
     }
-    /// Drops cold keys after `changes` were written. Never called within a batch: its changes exist nowhere else yet.
+    /// Evicts cold keys after `changes` were written. It must not be called within a batch, whose changes exist only in
+    /// the cache.
     pub fn trim(&mut self, changes: usize) {
         // Of a hot key more and more versions would be kept.
         for key in std::mem::take(&mut self.spread) {

@@ -1,7 +1,8 @@
-//! [`Compaction`]: frees a segment of the log of which much is dead.
+//! [`Compaction`] of the commit log: frees a segment that holds a lot of dead data.
 //!
-//! A segment is freed after everything in it that is still held was logged again, one version after another
-//! ([`Effect::Restate`]). The committer does that between its batches, so nobody waits for more than a few of them.
+//! The live records of the segment are appended to the log again, version by version ([`Effect::Restate`]), and then
+//! the segment is deleted. The committer rewrites a few versions between its batches, so client requests are only
+//! delayed briefly.
 use super::commit::{CommitBatch, Committer};
 use super::index::{Locator, Staged, rows};
 use super::local::LocalDrive;
@@ -53,7 +54,8 @@ impl Entries {
     }
 }
 
-/// The freeing of one segment. Anything may happen between two steps, and it may be dropped there.
+/// The compaction of one log segment, run in steps. Other operations may run between steps, and it can be abandoned
+/// after any step.
 pub struct Compaction {
     drive: LocalDrive,
     segment: u64,
@@ -70,17 +72,17 @@ enum Step {
 }
 
 impl Compaction {
-    /// `None`: the log has no such segment, or still writes to it.
+    /// Starts compacting `segment`. Returns `None` if it does not exist or is the active segment.
     pub(super) fn of(drive: &LocalDrive, segment: u64) -> Option<Compaction> {
         let records = drive.usage().records(segment).filter(|records| records.end != Lsn::MAX)?;
         let (last, next) = (records.end - 1, Step::Read(SegmentReader::new(segment, records)));
         Some(Compaction { drive: drive.clone(), segment, last, next })
     }
 
-    /// Takes the next step. `None`: the segment is free.
+    /// Runs the next step. Returns `None` once the segment has been freed.
     ///
     /// # Errors
-    /// The drive is offline or full, or the segment is damaged; then it stays.
+    /// Fails if the drive is offline or full, or the segment is corrupt. The segment is then kept.
     pub async fn step(self) -> Result<Option<Compaction>, Error> {
         let Compaction { drive, segment, last, next } = self;
         let next = match next {
@@ -103,7 +105,7 @@ impl Compaction {
                 drive.reclaim(|answer| ReclaimMessage::Free(segment, answer)).await?;
                 // Not by the committer: a file system takes milliseconds for it. If this is cut off, the next open does it.
                 let removed = drive.files().blocking(move |files| files.disk.remove(&log::name(segment))).await;
-                removed.map_err(|e| drive.fail(&format!("free a segment of the log: {e}")))?;
+                removed.map_err(|e| drive.fail(&format!("cannot delete a compacted log segment: {e}")))?;
                 return Ok(None);
             }
         };
@@ -112,7 +114,8 @@ impl Compaction {
 }
 
 impl LocalDrive {
-    /// Frees the segment with the most dead bytes, if they are at least this part of it. `false`: there is none.
+    /// Compacts the segment with the most dead bytes, if at least the fraction `least_dead` of it is dead. Returns
+    /// `false` if no segment qualifies.
     ///
     /// # Errors
     /// As [`Compaction::step`].
@@ -219,7 +222,9 @@ impl Committer {
         // Entries were dropped because of acks, which may not be durable yet.
         self.flush();
         self.state.check_online()?;
-        self.log.free(segment).map_err(|e| self.state.go_offline(&format!("free a segment of the log: {e}")))?;
+        self.log
+            .free(segment)
+            .map_err(|e| self.state.go_offline(&format!("cannot delete a compacted log segment: {e}")))?;
         self.apply(vec![(rows::dead_bytes(segment), None)]).map_err(|e| self.failed(e))
     }
 }

@@ -1,4 +1,5 @@
-//! How a drive forgets deleted versions: its part of rule 29 (`quorum/forget.rs`).
+//! A drive's part in the garbage collection of tombstones: it raises its GC floor and drops the deleted versions at or
+//! below it. See rule 29 of the commit protocol and `quorum/forget.rs`.
 use super::Error;
 use super::commit::{CommitBatch, Committer, KeyCache};
 use super::index::Index;
@@ -10,13 +11,13 @@ use crate::quorum::participant::{Effect, VersionState};
 use crate::version::Ballot;
 use tokio::sync::oneshot;
 
-/// What the committer does for this file.
+/// A step of tombstone garbage collection, sent to the committer.
 pub enum FloorMessage {
-    /// Promise for all keys to take no attempt up to this ballot.
+    /// Promise, for all keys, to refuse write attempts up to this ballot.
     Refuse(Ballot, oneshot::Sender<Result<(), Error>>),
-    /// Keep this floor durably.
+    /// Durably raise the GC floor to this ballot.
     Raise(Ballot, oneshot::Sender<Result<(), Error>>),
-    /// Forget these versions, as far as nothing else is held of them. Answers of how many something was held.
+    /// Drop these versions if only their tombstones are stored. The reply is the number of versions that the drive had.
     Forget(Ballot, Vec<DeletedVersion>, oneshot::Sender<Result<usize, Error>>),
 }
 
@@ -30,7 +31,7 @@ impl LocalDrive {
 }
 
 impl Committer {
-    /// Takes one step, between two batches.
+    /// Runs one step of tombstone garbage collection, between two batches.
     pub(super) fn step(&mut self, message: FloorMessage) {
         // The receivers may be gone.
         match message {

@@ -1,7 +1,7 @@
-//! [`LocalDrive`]: a drive of this process, in a directory or in memory.
+//! [`LocalDrive`]: a drive that this process runs, backed by a directory or by memory.
 //!
-//! It starts the drive (replay, orphans, committer thread), queues requests for the committer and does all reads
-//! itself. It decides nothing about records: the committer does, by the rules of `quorum/participant.rs`.
+//! At startup it replays the log, removes orphaned shard files and starts the committer thread. It then queues writes
+//! for the committer and serves reads itself. Protocol decisions are left to the committer (`quorum/participant.rs`).
 use super::commit::{CommitJob, CommitMessage, Committer, KeyCache, Promises, weight};
 use super::count::{BucketCounts, Count};
 use super::disk::{Disk, SHORT_READ_BYTES};
@@ -11,11 +11,11 @@ use super::index::{self, Index, Locator};
 use super::log::recover::{self, recover};
 use super::log::usage::SegmentUsage;
 use super::log::{self, CommitLog, LogLayout, SEGMENT_BYTES};
+use super::membership::{Members, Membership};
 use super::planted::{self, Planted};
 use super::queue::{Ended, Queue, queue};
 use super::shard::{ShardFiles, shard_name};
 use super::space::Space;
-use super::standing::{Members, Standing};
 use super::state::{CLOSED, DriveState};
 use super::superblock::Superblock;
 use super::{Drive, DriveStatus, DroppedBlob, Error, Heads, Logged, Lsn, OlderVersions, ShardSink};
@@ -50,7 +50,7 @@ const TAIL_INLINE: Lsn = 32;
 /// Index rows gathered during replay before they are written.
 const REPLAY_ROWS: usize = 4_096;
 
-/// One drive of this process; cheap to clone.
+/// A handle to a drive that this process runs. Cheap to clone.
 #[derive(Clone)]
 pub struct LocalDrive(Arc<OpenDrive>);
 
@@ -58,7 +58,7 @@ struct OpenDrive {
     incarnation: Uuid,
     /// The epoch when it was opened.
     epoch: u64,
-    standing: Mutex<Standing>,
+    standing: Mutex<Membership>,
     files: ShardFiles,
     index: Index,
     /// The index as far as it is in memory.
@@ -73,15 +73,15 @@ struct OpenDrive {
     lock: Option<Arc<File>>,
 }
 
-/// What the drives of one process have in common.
+/// The caches and settings that all drives of a process share.
 #[derive(Clone)]
 pub struct SharedByDrives {
     pub members: Members,
-    /// Records decoded lately: all drives hold the same ones.
+    /// The cache of decoded records. It is shared because all drives store the same records.
     pub recent: Recent,
-    /// Most bytes of a segment of a log.
+    /// The maximum size of a log segment.
     pub segment_bytes: u64,
-    /// Held by a drive that compacts with its last free space.
+    /// A lock that a drive holds while it compacts with its last free space, so that only one does so at a time.
     pub last_space: Arc<tokio::sync::Mutex<()>>,
 }
 impl Default for SharedByDrives {
@@ -180,7 +180,7 @@ impl LocalDrive {
         self.state().go_offline(why)
     }
 
-    /// Takes the drive offline as if its folder held something else.
+    /// Takes the drive offline as if its directory had been emptied or replaced.
     pub(super) fn lose_folder(&self, why: &str) {
         self.state().lose_folder(why);
     }
@@ -240,7 +240,7 @@ impl LocalDrive {
         match self.look_up(move |index| index.locate(blob)).await? {
             None => Err(Error::NoShard { slot: self.slot(), blob }),
             Some(Locator::Log { len, .. }) if range.end > u64::from(len) => {
-                Err(self.corrupt(&format!("shard {blob} (it is too short)")))
+                Err(self.corrupt(&format!("shard {blob} (truncated)")))
             }
             Some(Locator::Log { segment, offset, .. }) => {
                 Ok((log::name(segment), offset + range.start..offset + range.end))
@@ -275,7 +275,9 @@ fn replay(
     match table(false).map_err(DriveStartError::from).and_then(|t| catch_up(index(t))) {
         Ok(Some(done)) => return Ok(done),
         Err(damaged @ DriveStartError::Log(_)) => return Err(damaged),
-        Ok(None) | Err(_) => tracing::info!(drive = %dir.display(), "Index is rebuilt from the log."),
+        Ok(None) | Err(_) => {
+            tracing::info!(drive = %dir.display(), "Rebuilding the drive's index from its commit log.")
+        }
     }
     let rebuilt = catch_up(index(table(true)?))?;
     Ok(rebuilt.expect("an empty index is not ahead of a log"))
@@ -332,7 +334,7 @@ fn remove_orphans(disk: &dyn Disk, index: &Index) -> Result<(), DriveStartError>
     Ok(())
 }
 
-/// The blobs in a folder of shard files that no record names.
+/// The blobs in a directory of shard files that no record names.
 fn orphans(disk: &dyn Disk, index: &Index, folder: &str) -> Result<Vec<Uuid>, DriveStartError> {
     let mut found = Vec::new();
     for file in disk.list(&format!("data/{folder}"))? {
@@ -380,10 +382,10 @@ impl Drive for LocalDrive {
     fn epoch(&self) -> u64 {
         self.0.epoch
     }
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> Membership {
         self.0.standing.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
-    async fn stand(&self, standing: Standing) -> Result<(), Error> {
+    async fn stand(&self, standing: Membership) -> Result<(), Error> {
         let (answer, stored) = oneshot::channel();
         self.send(CommitMessage::Stand(Box::new(standing.clone()), answer))?;
         stored.await.unwrap_or_else(|_| Err(self.closed()))?;
@@ -439,7 +441,7 @@ impl Drive for LocalDrive {
         let incarnation = self.0.incarnation;
         let checked =
             self.0.files.blocking(move |files| recover::check(&*files.disk, incarnation, after, through)).await;
-        checked.map_err(|e| self.corrupt(&format!("its log ({e})")))
+        checked.map_err(|e| self.corrupt(&format!("the commit log ({e})")))
     }
 
     async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, Error> {

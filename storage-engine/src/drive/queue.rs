@@ -1,24 +1,24 @@
-//! The queue to a committer, and when that thread is woken.
+//! The request queue of a drive's committer thread, with deferred wake-ups that improve group commit.
 //!
-//! A thread that is woken takes the processor from the one that woke it. Woken for each request, the committer would sync
-//! each alone while others are about to come. So it is woken once the async thread has run the tasks that are ready, which
-//! on a quiet store is at once.
+//! A thread that is woken often preempts the thread that woke it. If the committer were woken for every request, it
+//! would sync each one separately although more are about to arrive. It is therefore woken after the async thread has
+//! run its ready tasks, which on an idle store is immediately.
 use super::commit::CommitMessage;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The committer has ended.
+/// The error for sending to a committer that has stopped.
 pub struct Ended;
 
-/// Where messages are put in.
+/// The sending side of a committer's message queue.
 pub struct Queue {
     /// `None` while it is dropped.
     messages: Option<Sender<CommitMessage>>,
     bell: Arc<Bell>,
 }
 
-/// Where the committer takes them out.
+/// The receiving side of a committer's message queue.
 pub struct Inbox {
     messages: Receiver<CommitMessage>,
     bell: Arc<Bell>,
@@ -40,7 +40,7 @@ pub fn queue() -> (Queue, Inbox) {
 }
 
 impl Queue {
-    /// Adds a message. To be called within the async runtime.
+    /// Queues a message. Must be called within the async runtime.
     pub fn send(&self, message: CommitMessage) -> Result<(), Ended> {
         self.messages.as_ref().ok_or(Ended)?.send(message).map_err(|_| Ended)?;
         if std::mem::take(&mut *self.bell.lock()) {
@@ -65,12 +65,12 @@ impl Drop for Queue {
 }
 
 impl Inbox {
-    /// The next message, if one waits.
+    /// Returns the next message without blocking, if there is one.
     pub fn next(&self) -> Option<CommitMessage> {
         self.messages.try_recv().ok()
     }
 
-    /// The next message; waits for one at most so long.
+    /// Waits for the next message, up to the given timeout.
     pub fn wait(&self, patience: Duration) -> Result<CommitMessage, RecvTimeoutError> {
         let mut message = Err(TryRecvError::Empty);
         let is_empty = |needs_ringing: &mut bool| {

@@ -1,5 +1,6 @@
-//! Gives space of one drive back: the shards that no version needs any more. Also what the committer does, between its batches,
-//! for `compaction.rs` and `floor.rs`.
+//! Frees space on one drive by deleting the shards that no version references any more.
+//!
+//! This file also has the maintenance steps that the committer runs between batches for `compaction.rs` and `floor.rs`.
 use super::Error;
 use super::commit::{CommitMessage, Committer};
 use super::compaction::RestatedVersion;
@@ -11,22 +12,22 @@ use crate::record::{BucketId, Record};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-/// What the committer is asked to do.
+/// A step of space reclamation, sent to the committer.
 pub enum ReclaimMessage {
-    /// Forget the shards of these blobs, unless a version needs them. Answers with the files that can be removed.
+    /// Drop the shards of these blobs unless a version references them. The reply lists the files to delete.
     Forget(Vec<DroppedBlob>, oneshot::Sender<Result<Vec<String>, Error>>),
-    /// The version of this record no longer needs its blobs.
+    /// Drop this record's references to its blobs.
     Release(Box<Record>, oneshot::Sender<Result<(), Error>>),
-    /// Log these versions again, which have entries in this segment.
+    /// Rewrite these versions, which have entries in this segment, at the end of the log.
     Restate(u64, Vec<RestatedVersion>, oneshot::Sender<Result<(), Error>>),
-    /// Take this segment out of the log; then its file can be removed.
+    /// Mark this segment as freed, so that its file can be deleted.
     Free(u64, oneshot::Sender<Result<(), Error>>),
-    /// A step of rule 29.
+    /// Run a step of tombstone garbage collection (commit protocol rule 29).
     Floor(FloorMessage),
 }
 
 impl LocalDrive {
-    /// Frees the shards of these blobs, unless a version needs them.
+    /// Frees the shards of these blobs, unless a version references them.
     ///
     /// # Errors
     /// The drive is offline, or its index is damaged.
@@ -37,7 +38,7 @@ impl LocalDrive {
         Ok(())
     }
 
-    /// The bytes of the shard of a blob; 0 if there is none, or some version needs it.
+    /// Returns the size of an unreferenced blob's shard. It is 0 if there is no shard or the blob is still referenced.
     ///
     /// # Errors
     /// The index is damaged.
@@ -52,7 +53,7 @@ impl LocalDrive {
         })
     }
 
-    /// Notes that the version of this record no longer needs its blobs.
+    /// Drops this record's references to its blobs.
     ///
     /// # Errors
     /// The drive is offline, or its index is damaged.
@@ -71,7 +72,7 @@ impl LocalDrive {
 }
 
 impl Committer {
-    /// Does one step, between two batches.
+    /// Runs one step of space reclamation, between two batches.
     pub(super) fn reclaim(&mut self, message: ReclaimMessage) {
         // The receivers may be gone.
         match message {
@@ -121,7 +122,8 @@ impl Committer {
         self.apply(rows).map_err(|e| self.failed(e))
     }
 
-    /// What is on the disk is unknown after an error, unless it was full.
+    /// Takes the drive offline after an error, because the state of the disk is then unknown. A full disk is the
+    /// exception.
     pub(super) fn failed(&self, error: Error) -> Error {
         match error {
             Error::Full { slot } => Error::Full { slot },

@@ -1,6 +1,6 @@
-//! Shard files: large shards, each in a file of its own under `data/`. Small shards are in the log.
+//! Shard files. Each large shard is a separate file under `data/`, whereas small shards are stored inline in the log.
 //!
-//! A file counts once a record in the log names its blob. Files that no record names are removed at the next open.
+//! A shard file is committed once a log record references its blob. Unreferenced files are deleted at the next startup.
 mod write;
 
 use super::disk::{self, Disk};
@@ -13,12 +13,12 @@ use std::sync::Arc;
 use uuid::Uuid;
 use write::ShardWriter;
 
-/// File name of a shard: 256 folders keep each of them small.
+/// Returns the path of a shard file. Shards are spread over 256 directories to keep each small.
 pub fn shard_name(blob: Uuid) -> String {
     format!("data/{:02x}/{blob}.shard", blob.as_bytes()[15])
 }
 
-/// The files of one drive, for shards; cheap to clone.
+/// Access to the shard files of one drive. Cheap to clone.
 #[derive(Clone)]
 pub struct ShardFiles {
     pub disk: Arc<dyn Disk>,
@@ -26,12 +26,12 @@ pub struct ShardFiles {
 }
 
 impl ShardFiles {
-    /// Begins a shard file, once an earlier writer of it has ended.
+    /// Creates a shard file, after waiting for any earlier writer of the same file to finish.
     pub async fn create(&self, blob: Uuid) -> Box<dyn ShardSink> {
         Box::new(ShardWriter::new(self.clone(), blob).await)
     }
 
-    /// Waits until nobody writes the file of this shard.
+    /// Waits until the shard's file has no active writer.
     pub async fn until_unwritten(&self, blob: Uuid) {
         drop(self.state.new_shards.subscribe().wait_for(|blobs| !blobs.contains(&blob)).await);
     }
@@ -51,13 +51,13 @@ impl ShardFiles {
         let len = usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(usize::MAX);
         match self.disk.read_at(name, range.start, len) {
             Ok(bytes) if bytes.len() == len => Ok(bytes.into()),
-            Ok(_) => Err(corrupt("it is too short".into())),
+            Ok(_) => Err(corrupt("truncated".into())),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Err(Error::NoShard { slot, blob }),
             Err(e) => Err(corrupt(e.to_string())),
         }
     }
 
-    /// Writes damaged bytes of a file again.
+    /// Overwrites damaged bytes in a file with the correct ones.
     pub fn mend(&self, name: &str, at: u64, bytes: &[u8]) -> Result<(), Error> {
         let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
         let written = self.disk.write_at(name, at, bytes).and_then(|()| self.disk.sync(name));
@@ -68,7 +68,7 @@ impl ShardFiles {
     /// Runs `work` on a thread that may block, once the drive has one free.
     pub async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&Self) -> T + Send + 'static) -> T {
         let files = self.clone();
-        let thread = self.state.threads.clone().acquire_owned().await.expect("it is never closed");
+        let thread = self.state.threads.clone().acquire_owned().await.expect("the semaphore is never closed");
         let work = move || {
             let _held_until_the_end = thread;
             work(&files)
@@ -80,7 +80,7 @@ impl ShardFiles {
     fn write_failed(&self, e: &io::Error) -> Error {
         match disk::is_full(e) {
             true => Error::Full { slot: self.state.slot },
-            false => self.state.go_offline(&format!("write a shard: {e}")),
+            false => self.state.go_offline(&format!("cannot write a shard: {e}")),
         }
     }
 }

@@ -1,28 +1,29 @@
-//! The Reed-Solomon code: k data shards to m parity shards and back. Pure; it knows neither stripes, blobs nor drives.
+//! The Reed-Solomon code: computes m parity shards from k data shards, and reconstructs missing shards. It works on
+//! plain buffers and knows nothing about stripes, blobs or drives.
 //!
-//! The matrix is the one of the `reed-solomon-erasure` crate (Vandermonde, made systematic, over GF(2^8)/0x11d). It
-//! is part of the format on the drives: any coder that builds this matrix can read the shards written today. The
-//! golden vectors below check that.
+//! The matrix is that of the `reed-solomon-erasure` crate (Vandermonde, made systematic, over GF(2^8)/0x11d). It is
+//! part of the on-disk format: any implementation with this matrix can read existing shards. The golden test vectors
+//! below verify that.
 use rusty_erasure::{Coder, coder, compat};
 
-/// Most shards of a stripe. A set has at most 16 drives, so this leaves room.
+/// The maximum number of shards per stripe. A store has at most 16 drives, so this leaves a margin.
 pub const SHARDS_MAX: usize = 32;
 
-/// Why a code or a decode is impossible.
+/// An error from creating an erasure code, encoding or decoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// No such code: k is 0 or there are more than [`SHARDS_MAX`] shards.
-    #[error("no code with {k} data and {m} parity shards")]
+    /// The code is unsupported: k is 0, or there are more than [`SHARDS_MAX`] shards.
+    #[error("unsupported erasure code: {k} data and {m} parity shards")]
     Impossible { k: usize, m: usize },
-    /// The shards are not k + m in number, or differ in length.
-    #[error("shards of unequal length or wrong number")]
+    /// The number of shards is not k + m, or their lengths differ.
+    #[error("the shards differ in length, or their number does not match the erasure code")]
     Shape,
     /// Fewer than k shards are present.
-    #[error("{have} shards of {k} needed")]
+    #[error("too few shards to decode: {have} available, {k} needed")]
     TooFew { have: usize, k: usize },
 }
 
-/// A code of k data and m parity shards; building one takes microseconds.
+/// A Reed-Solomon code with k data shards and m parity shards. Creating one takes microseconds.
 #[derive(Clone, Debug)]
 pub struct Code {
     k: usize,
@@ -32,10 +33,10 @@ pub struct Code {
 }
 
 impl Code {
-    /// The code of `k` data and `m` parity shards.
+    /// Creates the code with `k` data shards and `m` parity shards.
     ///
     /// # Errors
-    /// [`Error::Impossible`]: the numbers come from a damaged or foreign record.
+    /// [`Error::Impossible`] if the numbers are unsupported, which indicates a corrupt record.
     pub fn new(k: usize, m: usize) -> Result<Self, Error> {
         let impossible = Error::Impossible { k, m };
         if k == 0 || k.saturating_add(m) > SHARDS_MAX {
@@ -50,23 +51,23 @@ impl Code {
         };
         Ok(Code { k, m, coder })
     }
-    /// Data shards.
+    /// Returns the number of data shards.
     pub fn k(&self) -> usize {
         self.k
     }
-    /// Parity shards.
+    /// Returns the number of parity shards.
     pub fn m(&self) -> usize {
         self.m
     }
-    /// Data and parity shards.
+    /// Returns the total number of data and parity shards.
     pub fn shards(&self) -> usize {
         self.k + self.m
     }
 
-    /// Computes the parity of k pieces of data of one length; `parity` is overwritten.
+    /// Computes the parity of k equally long data buffers into `parity`.
     ///
     /// # Errors
-    /// [`Error::Shape`] when the numbers or lengths do not fit, or there are no bytes.
+    /// [`Error::Shape`] if the buffers are empty, or their number or lengths do not match.
     pub fn encode(&self, data: &[&[u8]], parity: &mut [&mut [u8]]) -> Result<(), Error> {
         let bytes = data.first().map_or(0, |piece| piece.len());
         let counts = data.len() == self.k && parity.len() == self.m;

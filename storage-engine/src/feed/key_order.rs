@@ -1,26 +1,27 @@
-//! Keeps the changes of a key in the order in which they were made, for readers who need that. Pure.
+//! Delivers the changes of each key in commit order, for change feed readers that require it.
 //!
-//! Drives log alike, but not equally far: one that was away has a gap, so that a page of its log reaches changes that the
-//! pages of the others do not. Then a newer change of a key could be shown before an older one. Whoever makes a change after
-//! another one was answered gets a higher clock reading, and by then a write quorum had logged the older one. So a change may
-//! be shown once a read quorum of the logs is dealt with up to something of its age or younger: the older one was among that.
+//! A drive that was offline has a gap in its log, so a page from its log can reach further than the pages from other
+//! drives. A newer change of a key could then be delivered before an older one. However, a change that starts after
+//! another was acknowledged has a higher HLC timestamp, and by then a write quorum has logged the older change. So a
+//! change is safe to deliver once a read quorum of logs has been processed up to an entry that is at least as new: the
+//! older change must have been among those entries.
 use super::merge::{DriveTail, MergedFeed};
 use crate::drive::Lsn;
 use crate::record::Record;
 use crate::version::{Hlc, Origin, VersionId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How far the logs were read.
+/// Describes how far the logs extended when they were read.
 #[derive(Clone, Copy, Debug)]
 pub struct Reach<'a> {
-    /// By slot, their ends.
+    /// The last LSN of each slot.
     pub heads: &'a [Lsn],
-    /// A clock reading from before the ends were.
+    /// An HLC reading taken before `heads` was read.
     pub read_at: Hlc,
-    /// Logs that had nothing new.
+    /// The number of logs that had no new entries.
     pub silent: usize,
     pub read_quorum: usize,
-    /// The name of this store: the clocks of others say nothing about its logs.
+    /// This store's origin. Timestamps from other origins say nothing about the order of its logs.
     pub origin: &'a Origin,
 }
 
@@ -51,8 +52,8 @@ fn age(record: &Record, origin: &Origin) -> Hlc {
     own.map(|stamp| stamp.hlc).max().unwrap_or(Hlc::ZERO).max(record.ballot)
 }
 
-/// Takes out of `merged` what is to be shown later, and moves the places back before it. `merged` must be without a limit of
-/// its own: that may take the younger changes.
+/// Removes the changes that must wait for per-key ordering from `merged`, and moves its positions back before them.
+/// `merged` must have been built without a limit, which could have cut off newer changes.
 pub fn keep(merged: &mut MergedFeed, tails: &[DriveTail], reach: &Reach<'_>) {
     let mut places: BTreeMap<usize, Lsn> = merged.places.iter().copied().collect();
     loop {

@@ -1,74 +1,75 @@
-//! Merges the logs of many drives into one feed: which changes may be shown, and how far each log is dealt with. Pure.
+//! Merges the logs of several drives into one change feed. It decides which changes can be delivered, and how far the
+//! cursor advances in each log.
 //!
-//! Drives log the same change at different places and times. A change is shown once it is settled: a write quorum of
-//! drives has it, or one drive has it with the flags for its birth and for what joined it later. A change that is not
-//! settled holds back every drive that has it. So no place is passed before its change was shown or is known to be
-//! aborted, and a change that no place would pass is not shown yet. `object/changes.rs` reads the logs and resolves
-//! undecided changes.
+//! Drives log the same change at different positions and times. A change is delivered once it is *settled*: either a
+//! write quorum of drives has it, or one drive has flagged both the version and its later metadata as committed. An
+//! unsettled change holds back the cursor of every drive that has it. So the cursor never passes a change that was
+//! neither delivered nor aborted, and a change is only delivered once the cursor passes it. `object/changes.rs` reads
+//! the logs and resolves undecided changes.
 use super::FeedEvent;
 use crate::drive::{Logged, Lsn};
 use crate::quorum::participant::{has_no_components, later_components};
-use crate::record::{Coded, Record};
+use crate::record::{EncodedRecord, Record};
 use crate::version::{Hlc, Version, VersionId, merge};
 use std::collections::BTreeMap;
 
-/// What one drive returned of its log.
+/// A page of one drive's log.
 #[derive(Clone, Debug)]
 pub struct DriveTail {
     /// Slot of the drive.
     pub slot: usize,
-    /// Its changes, in log order.
+    /// The changes in the page, in log order.
     pub entries: Vec<Logged>,
-    /// The place of the drive once all entries are dealt with: its head, where there is nothing in between.
+    /// The drive's log position after all entries are processed. It is the head of the log if no entries remain.
     pub through: Lsn,
 }
 
-/// A change that may be shown.
+/// A committed change that can be delivered to readers.
 #[derive(Clone, Debug)]
 pub struct SettledChange {
     pub event: FeedEvent,
-    /// The record that a drive holds of it.
-    pub record: Coded,
-    /// Where exactly this state is logged: slot and lsn.
+    /// The change's record, from one of the drives.
+    pub record: EncodedRecord,
+    /// The slots and LSNs at which exactly this state is logged.
     pub seen: Vec<(usize, Lsn)>,
 }
 
-/// A change that cannot be called settled from these logs.
+/// A change that the logs read so far do not prove to be committed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UndecidedChange {
     pub key: String,
     pub version: VersionId,
-    /// Clock reading of the youngest part of it: an attempt, or what joined it.
+    /// The HLC timestamp of the change's newest part: the write attempt, or a later modification.
     pub begun: Hlc,
-    /// The drives that have it.
+    /// The slots of the drives that have the change.
     pub slots: Vec<usize>,
 }
 
-/// The result of a merge.
+/// The result of merging the logs of several drives.
 #[derive(Clone, Debug, Default)]
 pub struct MergedFeed {
-    /// Changes to show, at most the limit, in the order of their clocks. `places` are after all of them, so that a
-    /// reader gets each change once.
+    /// The changes to deliver, up to the limit, in HLC order. `places` lie after all of them, so a reader gets each
+    /// change once.
     pub settled: Vec<SettledChange>,
     /// Changes to wait for or to resolve.
     pub undecided: Vec<UndecidedChange>,
-    /// By slot, the place reached once `settled` is dealt with. Slots that are not named stay where they are.
+    /// The new LSN of each slot after `settled` is processed. Slots that are not listed keep their position.
     pub places: Vec<(usize, Lsn)>,
 }
 
-/// What a read quorum decided about undecided versions; `None`: the change was aborted.
+/// The outcomes of quorum reads for undecided versions. `None` means that the change was aborted.
 pub type Decisions = BTreeMap<(String, VersionId), Option<Record>>;
 
 /// All log entries of one version.
 struct VersionGroup<'a> {
     /// Slot, lsn and record.
-    shown: Vec<(usize, Lsn, &'a Coded)>,
+    shown: Vec<(usize, Lsn, &'a EncodedRecord)>,
     /// Lowest position among the entries of any drive: what was logged first is shown first.
     rank: usize,
 }
 
-/// Merges the logs. `is_past`: whether this reader was shown this state before. `decided`: what was resolved since an
-/// earlier merge of the same logs.
+/// Merges pages from the drives' logs. `is_past` tells whether the reader has already received a state. `decided` has
+/// the changes that were resolved since an earlier merge of the same pages.
 pub fn merge(
     tails: &[DriveTail],
     write_quorum: usize,
@@ -150,19 +151,19 @@ impl VersionGroup<'_> {
     }
 
     /// Whether a write quorum is known to hold the birth, if there is one, and all that joined it.
-    fn is_flagged(&self, record: &Coded) -> bool {
+    fn is_flagged(&self, record: &EncodedRecord) -> bool {
         let is_born = record.version.birth.is_some();
         if is_born && !record.acked {
             return false;
         }
         let rest = later_components(&record.version);
-        let settled = |r: &Coded| r.settled && later_components(&r.version) == rest;
+        let settled = |r: &EncodedRecord| r.settled && later_components(&r.version) == rest;
         record.id().is_null() || has_no_components(&rest) || self.shown.iter().any(|(_, _, r)| settled(r))
     }
 
     /// The newest attempt, joined from all drives. Purges and guards count for every attempt of their version; other
     /// components may belong to an attempt that was aborted.
-    fn newest(&self) -> Coded {
+    fn newest(&self) -> EncodedRecord {
         // Of equal ballots the flagged one, so that the others usually add nothing.
         let shown = self.shown.iter().map(|(_, _, r)| *r);
         let newest = shown.clone().max_by_key(|r| (r.ballot, r.acked)).expect("a group has an entry");
@@ -180,7 +181,7 @@ impl VersionGroup<'_> {
         joined
     }
 
-    fn event(&self, record: Coded) -> SettledChange {
+    fn event(&self, record: EncodedRecord) -> SettledChange {
         let same = self.shown.iter().filter(|(_, _, r)| alike(r, &record));
         let seen = same.map(|(slot, lsn, _)| (*slot, *lsn)).collect();
         // Drives may have got the change at different times; lag is counted from the first.
@@ -191,7 +192,7 @@ impl VersionGroup<'_> {
 }
 
 /// Whether two drives hold the same state; usually they share one record in memory.
-fn alike(a: &Coded, b: &Coded) -> bool {
+fn alike(a: &EncodedRecord, b: &EncodedRecord) -> bool {
     a.is_shared_with(b) || a.version == b.version
 }
 

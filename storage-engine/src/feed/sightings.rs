@@ -1,8 +1,8 @@
-//! The changes that the feed showed lately, so that a drive that logs a change later does not make it appear again.
+//! Deduplicates the change feed, so that a change is not delivered again when a slower drive logs it later.
 //!
-//! A change is in the logs of all drives, so a reader finds it once per drive. It was shown to a reader before if one
-//! of its places, in exactly this state, is before the cursor of that reader. This holds for every reader. A change
-//! that was dropped from this memory is shown again, never lost.
+//! Every drive logs each change, so a reader finds it once per drive. This cache remembers the log positions of
+//! recently delivered changes. If one position of exactly the same state lies before a reader's cursor, that reader has
+//! already received it. An evicted entry can cause a duplicate, but never a lost change.
 use super::cursor::Position;
 use crate::drive::Lsn;
 use crate::record::BucketId;
@@ -16,7 +16,7 @@ const VERSIONS_MAX: usize = 8_192;
 
 type VersionName = (BucketId, String, VersionId);
 
-/// Where the last shown state of each recent version is logged.
+/// The log positions of recently delivered changes, used to suppress duplicates.
 #[derive(Debug, Default)]
 pub struct Sightings {
     /// The incarnations of the drives that the places refer to.
@@ -28,7 +28,7 @@ pub struct Sightings {
 }
 
 impl Sightings {
-    /// Whether this state was shown before `position`.
+    /// Whether a reader at `position` has already received this state of the version.
     pub fn is_past(&self, bucket: BucketId, version: &Version, position: &Position) -> bool {
         let name = (bucket, version.key.clone(), version.id);
         let Some((state, places)) = self.seen.get(&name) else { return false };
@@ -37,7 +37,8 @@ impl Sightings {
             && *state == version.state_hash()
     }
 
-    /// Remembers that this state is being shown. `places`: where exactly this state is logged.
+    /// Records that this state is being delivered. `places` are the slots and LSNs at which exactly this state is
+    /// logged.
     pub fn note(&mut self, bucket: BucketId, version: &Version, places: &[(usize, Lsn)], position: &Position) {
         if !self.incarnations.iter().copied().eq(position.incarnations()) {
             *self = Sightings { incarnations: position.incarnations().collect(), ..Sightings::default() };

@@ -1,5 +1,5 @@
-//! The loop that reads certificate files again, and logs each change once. What a reload does is up to the owner of
-//! the certificate.
+//! The background loop that reloads certificate files and logs each change once. The owner of the certificate
+//! implements the reload itself.
 use super::Error;
 use std::future::Future;
 use std::path::Path;
@@ -9,7 +9,8 @@ use tokio_util::sync::CancellationToken;
 /// How often the files are read again. File events would miss the change of a mounted secret, which swaps a link.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Reloads every [`RELOAD_INTERVAL`] until `stop`; `file` stands for the files in the log. May be dropped at any time.
+/// Calls `reload` every [`RELOAD_INTERVAL`] until `stop` is cancelled. `file` names the certificate in log messages.
+/// The future may be dropped at any time.
 pub(super) async fn keep<F>(file: &Path, reload: impl Fn() -> F, stop: &CancellationToken)
 where
     F: Future<Output = Result<bool, Error>>,
@@ -20,9 +21,11 @@ where
         match last.news_from(reload().await) {
             None => {}
             Some(ReloadNews::Reloaded) => tracing::info!(%file, "The certificate was reloaded."),
-            Some(ReloadNews::Restored) => tracing::info!(%file, "The files are again those of the certificate in use."),
+            Some(ReloadNews::Restored) => {
+                tracing::info!(%file, "The certificate files are valid again and match the certificate in use.")
+            }
             Some(ReloadNews::Broken(error)) => {
-                tracing::warn!(%file, error, "The certificate cannot be reloaded; the old one stays.");
+                tracing::warn!(%file, error, "Cannot reload the certificate. The previous certificate stays in use.");
             }
         }
     }

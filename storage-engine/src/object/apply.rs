@@ -1,27 +1,28 @@
-//! Applies versions from other sites: they keep id, order and origin and join what is held here.
+//! Stores replicas of versions from other sites. A replica keeps its version ID, order and origin, and is merged with
+//! the local state of that version.
 //!
-//! A replica gets a local ballot; only the ballot is subject to the promises of drives. The receiving side of the
-//! replicator calls this; who sent a version is unknown here.
+//! Each replica is written under a new local ballot, so the drives' promises constrain only that ballot and not the
+//! version's original timestamp. The receiving replicator calls this module, which does not know who sent the version.
 use super::ballot::{NewId, RecordDraft, Test};
 use super::blob::{BlobSet, Owner, StoredBody};
 use super::{Body, BodyClaims, Bucket, Error, Inner, Objects, PieceLayout, Protection};
 use crate::clock::DATE_AHEAD_MAX_MILLIS;
 use crate::version::{Birth, Encryption, Hlc, Version, VersionKind, merge};
 
-/// What became of a version from another site.
+/// The outcome of applying a replica from another site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applied {
-    /// Something of it was new here.
+    /// The replica contained new state, which was stored.
     Applied,
-    /// All of it was held already.
+    /// This store already had all of the replica's state.
     AlreadyPresent,
-    /// It is purged here and will not be shown.
+    /// The version has been permanently deleted here, and stays deleted.
     Superseded,
-    /// The birth is new here and came without its bytes: send them.
+    /// The version is new here but came without its data. The sender must send it again with the data.
     NeedsBody,
 }
 
-/// Where the bytes of a version come from.
+/// The source of an arriving replica's data.
 pub(super) enum BytesSource {
     Nowhere,
     Stream(Body),
@@ -43,21 +44,21 @@ pub(super) enum Protect {
 }
 
 impl Objects {
-    /// Joins a version that was born on another site. It keeps its id, order and origin.
+    /// Merges a replica from another site into this store. It keeps its version ID, order and origin.
     ///
-    /// Like a local write, an object that is new here gets the default retention and the default encryption of the bucket,
-    /// unless it has its own.
+    /// Like a local write, a new object gets the bucket's default retention and default encryption, unless it has its
+    /// own.
     ///
-    /// `body` yields exactly the bytes of the birth; it is read only if the birth is new here. On return a write
-    /// quorum has synced what was new. Safe to repeat, in any order.
+    /// `body` must yield exactly the object's data, and is only read if the version is new here. On return, a write
+    /// quorum has synced all new state. Replicas may be applied repeatedly and in any order.
     ///
     /// # Errors
-    /// - [`Error::BadDigest`], [`Error::Body`]: the bytes are not those of the birth; send them again.
-    /// - [`Error::Keys`]: it must be encrypted, and cannot be here.
-    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives; try again.
+    /// - [`Error::BadDigest`], [`Error::Body`]: the data does not match the version; send it again.
+    /// - [`Error::Keys`]: the version must be encrypted, and this store has no usable key.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available; retry.
     ///
     /// # Source
-    /// The join: `version/merge.rs`. Two null versions of one key: `version/null.rs`.
+    /// The merge rules are in `version/merge.rs`, and those for null versions in `version/null.rs`.
     pub async fn apply(
         &self,
         bucket: &str,
@@ -95,7 +96,7 @@ impl Objects {
 }
 
 impl Inner {
-    /// Applies a version that has an ID.
+    /// Merges a replica that is not a null version into the store.
     pub(super) async fn apply_joined(
         &self,
         bucket: &Bucket,
@@ -132,7 +133,7 @@ impl Inner {
             };
             // The bytes may have taken so long that the version was purged and packed meanwhile.
             if held.purges.is_empty() && self.packed(bucket, &version.key, version.id, born).await?.is_some() {
-                return Err(Error::Unavailable("the version was deleted while it arrived".into()));
+                return Err(Error::Unavailable("the version was deleted while it was being received".into()));
             }
             let replica = match protect {
                 Protect::ByDefault => self.with_default_retention(bucket, version, &whole),
@@ -147,7 +148,7 @@ impl Inner {
         let mut news = version.clone();
         news.birth = None;
         if held.birth.is_some() && version.birth.is_some() && held.birth != version.birth {
-            tracing::error!(key = version.key, version_id = %version.id, "Two births bear one version id.");
+            tracing::error!(key = version.key, version_id = %version.id, "Two different versions have the same version ID.");
         }
         let mut after = held.clone();
         if merge::join(&mut after, &news).changed {
@@ -160,10 +161,11 @@ impl Inner {
         Ok(if superseded && version.purges.is_empty() { Applied::Superseded } else { Applied::AlreadyPresent })
     }
 
-    /// Adds the default retention of the bucket to an arriving object, unless all that is `known` of it has a retention.
+    /// Adds the bucket's default retention to an arriving replica, unless its `known` state already has a retention.
     ///
-    /// The period begins now, as for a local write. It is a later guard of this site, so the birth stays the same everywhere,
-    /// and links that replicate Object Lock pass it on like any other retention.
+    /// The period starts now, as for a local write. It is recorded as a later Object Lock change by this site, so the
+    /// immutable part of the version stays the same everywhere. Links that replicate Object Lock forward it like any
+    /// other retention.
     pub(super) fn with_default_retention(&self, bucket: &Bucket, mut replica: Version, known: &Version) -> Version {
         let has_default = bucket.lock.is_some_and(|lock| lock.default_retention.is_some());
         if has_default && known.is_live() && !known.is_delete_marker() && known.guards().retention().is_none() {
@@ -188,7 +190,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Stores and verifies the bytes of a birth; `None`: there are some, but they did not come along.
+    /// Stores and verifies the data of a new replica. Returns `None` if the version has data that was not sent.
     pub(super) async fn take_bytes(
         &self,
         bucket: &Bucket,

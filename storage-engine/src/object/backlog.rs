@@ -1,5 +1,7 @@
-//! How much waits behind a cursor, counted without reading the changes out. Of a long backlog the oldest part is
-//! counted and the rest estimated. Shows no change and moves no cursor; links measure their lag by it.
+//! Measures the backlog after a change feed cursor, without delivering changes or moving the cursor. Replication links
+//! compute their lag from it.
+//!
+//! For a long backlog, the oldest part is counted and the rest is estimated.
 use super::{Error, Objects};
 use crate::feed::backlog::QuietSpan;
 use crate::feed::{Backlog, Cursor, Interest};
@@ -16,9 +18,9 @@ const ENTRIES_MAX: usize = 256;
 const RECHECK: Duration = Duration::from_secs(5);
 
 impl Objects {
-    /// What a reader at `cursor` has still to read of its `interest`: each version counted once, as the drives that
-    /// answer know it. Exact for a short backlog; of a long one the oldest part is counted and the rest estimated by
-    /// the lengths of the logs.
+    /// Measures the changes after `cursor` that match `interest`, counting each version once. A short backlog is
+    /// counted exactly. For a long one, the oldest part is counted and the rest is estimated from the lengths of the
+    /// logs.
     ///
     /// # Errors
     /// As [`Objects::changes`].

@@ -1,11 +1,12 @@
-//! How a record is written: plain writes (rules 10 to 12) and conditional ones (rules 13 and 14).
+//! The coordinator of quorum writes: plain writes (commit protocol rules 10 to 12) and conditional writes (rules 13 and
+//! 14).
 //!
-//! This file sends requests to all drives and runs the loop of the coordinator around `quorum/writer.rs`. There is no
-//! lock: only ballots and promises exclude other writers.
+//! It sends requests to all drives and counts the replies with `quorum/writer.rs`. There are no locks: concurrent
+//! writers are ordered by Paxos-style ballots and promises.
 //!
-//! A version made here is dated by its ballot, which is above everything held here. Ballots that are ahead of the clock
-//! are no dates: then the date is the present time, and the write first asks a read quorum for the newest version of its
-//! key, so that it still sorts above that one.
+//! A new version normally takes its timestamp from its ballot, which is higher than everything stored here. If ballots
+//! have run ahead of the wall clock, the version gets the current time instead. The write then first reads the key's
+//! newest version from a quorum, so that the new version still sorts after it.
 use super::blob::BlobSet;
 use super::error::unavailable;
 use super::heal::WriteWatch;
@@ -16,7 +17,7 @@ use crate::entropy;
 use crate::quorum::participant::{DriveOp, DriveReply, DriveRequest, DriveVerdict, KeyView};
 use crate::quorum::reader::{AttemptFate, ReadScope};
 use crate::quorum::writer::{Tally, TallyState};
-use crate::record::{BucketId, Coded, Record};
+use crate::record::{BucketId, EncodedRecord, Record};
 use crate::trace::{self, TracedWork};
 use crate::version::{Ballot, Hlc, Order, Version, VersionId};
 use futures::future::{BoxFuture, try_join_all};
@@ -30,13 +31,13 @@ use std::sync::atomic::Ordering;
 const ATTEMPTS_MAX: u32 = 40;
 const PAUSE_MAX_MILLIS: u64 = 64;
 
-/// A condition for a write, tested on the decided records of the key, greatest order first.
+/// The condition of a conditional write. It is evaluated on the key's committed records, newest first.
 pub(crate) type Test<'a> = &'a (dyn Fn(&[Record]) -> Result<(), Error> + Sync);
 
-/// Makes the version for one attempt from its date, its id, and the order of the newest version.
+/// Builds the version for one write attempt from its timestamp, its ID and the order of the key's newest version.
 pub(crate) type Make<'a> = &'a (dyn Fn(Hlc, VersionId, Option<Order>) -> Version + Sync);
 
-/// The id under which a draft is written.
+/// How the version ID of a new record is chosen.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NewId {
     /// A new id, the same for all attempts.
@@ -59,14 +60,14 @@ pub(crate) struct RecordDraft<'a> {
 }
 
 impl Inner {
-    /// Writes the draft and returns the decided record; a write quorum has synced it.
+    /// Commits a record and returns it once a write quorum has synced it.
     ///
-    /// If the future is dropped the outcome is unknown: the record may still take effect, once.
+    /// If the future is dropped, the outcome is unknown: the record may still be committed, at most once.
     ///
     /// # Errors
-    /// - What `test` returned: nothing was written.
-    /// - [`Error::Unavailable`]: no write quorum, the outcome is unknown.
-    /// - [`Error::Full`]: no room on so many drives that there is no write quorum.
+    /// - The error that `test` returned: nothing was written.
+    /// - [`Error::Unavailable`]: no write quorum was reached, and the outcome is unknown.
+    /// - [`Error::Full`]: too few drives have free space for a write quorum.
     pub(crate) async fn write(&self, draft: RecordDraft<'_>) -> Result<Record, Error> {
         let id = match draft.id {
             NewId::Fresh => VersionId::from_uuid(entropy::id_at(self.clock.now_millis())),
@@ -132,13 +133,15 @@ impl Inner {
             record.default_encryption = draft.data.default_encryption.clone();
             record.pending_since = self.clock.now_millis();
             record.traceparent = draft.traceparent.clone();
-            let record = Coded::from(record);
+            let record = EncodedRecord::from(record);
             match self.accept(&record, &draft.data, work, epoch).await? {
                 None => return Ok(Record { acked: true, ..(*record).clone() }),
                 Some(max) => floor = max.max(ballot),
             }
         }
-        Err(Error::Unavailable(format!("{ATTEMPTS_MAX} attempts met other writers of the key")))
+        Err(Error::Unavailable(format!(
+            "the write conflicted with concurrent writes to the same key {ATTEMPTS_MAX} times; retry the request"
+        )))
     }
 
     /// Sends one attempt to all drives. `None`: it is committed. `Some(max)`: it is aborted; an attempt with a ballot
@@ -148,7 +151,7 @@ impl Inner {
     /// the attempt. It gets the record, marked as missing its shard, once that is committed.
     async fn accept(
         &self,
-        record: &Coded,
+        record: &EncodedRecord,
         data: &BlobSet,
         work: Option<&dyn TracedWork>,
         epoch: u64,
@@ -181,7 +184,7 @@ impl Inner {
 
     /// An attempt that was committed as by a reader went to some drives without their small shards. Only its writer has
     /// those, and must not ack before a write quorum has them.
-    async fn deliver_shards(&self, record: &Coded, data: &BlobSet) -> Result<(), Error> {
+    async fn deliver_shards(&self, record: &EncodedRecord, data: &BlobSet) -> Result<(), Error> {
         if data.shards.iter().all(Vec::is_empty) {
             return Ok(());
         }
@@ -205,7 +208,7 @@ impl Inner {
         }
     }
 
-    /// Rules 6 and 23: an abort counts once W drives have it.
+    /// Aborts a write attempt. The abort takes effect once a write quorum has stored it (rules 6 and 23).
     pub(crate) async fn abort(
         &self,
         bucket: BucketId,
@@ -299,7 +302,7 @@ impl Inner {
 
     /// After the ack: slow drives finish, all drives get the flag, and a drive that refused the record because of a
     /// concurrent write gets it by insert, which needs no promise (rule 8).
-    fn finish_in_background(&self, asked: Fanout, record: &Coded, data: &BlobSet, watch: WriteWatch) {
+    fn finish_in_background(&self, asked: Fanout, record: &EncodedRecord, data: &BlobSet, watch: WriteWatch) {
         let acks =
             self.ask_all(record.bucket, record.key(), |_| DriveOp::Ack { version: record.id(), ballot: record.ballot });
         let (drives, epoch, metrics, record) =
@@ -324,7 +327,8 @@ impl Inner {
         });
     }
 
-    /// Gives concurrent writers time: no pause before the first attempt, then longer ones, spread by ballot.
+    /// Backs off before a write attempt, to let concurrent writers finish. The first attempt does not wait. Later ones
+    /// wait longer, with jitter derived from the ballot.
     pub(super) async fn pause(&self, attempt: u32, floor: Ballot) {
         if attempt > 0 {
             let longest = (1u64 << attempt.min(6)).min(PAUSE_MAX_MILLIS);
@@ -333,7 +337,8 @@ impl Inner {
         }
     }
 
-    /// Whether the operation met a newer epoch that has begun here too: then it can begin again.
+    /// Whether the operation failed because of a newer epoch that this process has entered too, so that it can be
+    /// restarted.
     pub(super) fn is_overtaken(&self, asked: &Fanout) -> bool {
         asked.tally.is_outdated() && asked.epoch < self.epoch()
     }
@@ -348,7 +353,7 @@ impl Inner {
         self.ask_some(epoch, bucket, key, |_| true, op)
     }
 
-    /// Sends one request to the drives for which `is_asked` holds; the others count as silent.
+    /// Sends a request to the drives that `is_asked` selects. The others are counted as not answering.
     pub(crate) fn ask_some(
         &self,
         epoch: u64,
@@ -378,7 +383,7 @@ async fn insert_where_refused(
     drives: &[Arc<dyn Drive>],
     epoch: u64,
     tally: &Tally,
-    record: &Coded,
+    record: &EncodedRecord,
     data: &BlobSet,
 ) -> u64 {
     let mut inserted = 0;
@@ -387,7 +392,7 @@ async fn insert_where_refused(
         match drive.call(DriveRequest { epoch, bucket: record.bucket, key: record.key().to_owned(), op }).await {
             Ok(reply) => inserted |= u64::from(reply.verdict == DriveVerdict::Ok) << drive.slot(),
             Err(err) => {
-                tracing::debug!(drive = drive.slot(), %err, "A drive stays without a decided record until it heals.")
+                tracing::debug!(drive = drive.slot(), %err, "Cannot copy a committed record to a drive. Healing will copy it later.")
             }
         }
     }
@@ -401,7 +406,7 @@ enum Prepared {
 
 type DriveCall = BoxFuture<'static, (usize, Result<DriveReply, drive::Error>)>;
 
-/// One request under way to many drives.
+/// A request that is in flight to several drives.
 pub(crate) struct Fanout {
     calls: FuturesUnordered<DriveCall>,
     epoch: u64,
@@ -414,13 +419,18 @@ pub(crate) struct Fanout {
 }
 
 impl Fanout {
-    /// Counts and returns the next reply. `None`: all have answered; `(slot, None)`: this drive gave no answer.
+    /// Waits for the next reply and counts it. Returns `None` once all drives are done, and `(slot, None)` for a drive
+    /// that failed to answer.
     pub(crate) async fn next(&mut self) -> Option<(usize, Option<DriveReply>)> {
         let (slot, answer) = self.calls.next().await?;
         let reply = match answer {
             Ok(reply) if self.refuse_held && matches!(reply.verdict, DriveVerdict::Held { acked: true }) => {
-                tracing::error!(drive = slot, "An acked attempt was to be aborted; refused.");
-                self.why = Some(format!("drive {slot} holds the attempt as acked"));
+                tracing::error!(
+                    drive = slot,
+                    "A drive refused to abort a write that was already acknowledged. This indicates a bug; \
+                     please report it."
+                );
+                self.why = Some(format!("drive {slot} refused to abort a write that was already acknowledged"));
                 None
             }
             Ok(reply) => Some(reply),
@@ -434,7 +444,7 @@ impl Fanout {
         Some((slot, reply))
     }
 
-    /// Waits for replies until the outcome is known, or cannot become known; not for more.
+    /// Waits only until the replies decide the outcome, or can no longer decide it.
     pub(crate) async fn outcome(&mut self) -> TallyState {
         while self.tally.progress() == TallyState::Open && self.next().await.is_some() {}
         self.tally.progress()
@@ -456,6 +466,6 @@ impl Fanout {
             return Error::Full;
         }
         let why = self.why.clone().unwrap_or_else(|| "no write quorum could be reached".into());
-        Error::Unavailable(format!("{} hold it; {why}", self.tally.holders()))
+        Error::Unavailable(format!("the write reached too few drives ({}): {why}", self.tally.holders()))
     }
 }

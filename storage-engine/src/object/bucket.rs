@@ -1,11 +1,11 @@
-//! Buckets: created, changed and deleted as documents of the store, by compare-and-set.
+//! Creates, updates and deletes buckets. Each bucket is a system object that is changed by compare-and-set.
 //!
-//! A bucket that is deleted and made again gets another id and shows nothing of the first one.
+//! A bucket that is deleted and created again gets a new ID, so none of its earlier contents reappear.
 //!
-//! **Deleting** takes three steps without a lock: mark the document, list the versions, replace the marked document by
-//! a delete marker. Every write calls [`Inner::confirm_bucket`] before its ack, which removes a mark it finds, and
-//! then the third step fails. So either the list saw the version, or the bucket stays, or the version was never acked.
-//! A crash leaves at most a mark, which does no harm.
+//! **Deletion** takes three steps and no lock: mark the bucket as being deleted, check that it is empty, and replace
+//! the marked system object with a delete marker. Before acknowledging, every write calls [`Inner::confirm_bucket`],
+//! which clears such a mark and so makes the third step fail. Therefore the emptiness check sees the new version, or
+//! the bucket survives, or the write is never acknowledged. A crash leaves at most a harmless mark.
 mod cache;
 pub mod document;
 pub mod lock;
@@ -37,7 +37,7 @@ impl Objects {
         self.make_bucket(name, versioning, None, None, None).await
     }
 
-    /// Creates a bucket with versioning and object lock on.
+    /// Creates a bucket with versioning and Object Lock enabled.
     ///
     /// # Errors
     /// As [`Objects::create_bucket`].
@@ -45,7 +45,7 @@ impl Objects {
         self.make_bucket(name, Versioning::Enabled, Some(BucketLock::default()), None, None).await
     }
 
-    /// Creates a bucket that belongs to a user, as clients do: with object lock or without versioning.
+    /// Creates a bucket that a user owns, as CreateBucket does: either with Object Lock, or unversioned.
     ///
     /// # Errors
     /// As [`Objects::create_bucket`].
@@ -88,15 +88,18 @@ impl Objects {
         }
     }
 
-    /// Deletes an empty bucket. Its uploads in progress vanish with it.
+    /// Deletes an empty bucket, along with its incomplete multipart uploads.
     ///
     /// # Errors
-    /// [`Error::NoSuchBucket`]; [`Error::BucketNotEmpty`] while any version or delete marker is live;
-    /// [`Error::Conflict`] when somebody wrote or changed it meanwhile: try again.
+    /// - [`Error::NoSuchBucket`].
+    /// - [`Error::BucketNotEmpty`] if any version or delete marker exists.
+    /// - [`Error::Conflict`] if the bucket was written to or modified concurrently; retry.
     pub async fn delete_bucket(&self, name: &str) -> Result<(), Error> {
         let held = self.0.stored_bucket(name).await?;
         let busy = |err: Error| match err {
-            err if is_race(&err) => Error::Conflict(format!("bucket {name} is being changed")),
+            err if is_race(&err) => {
+                Error::Conflict(format!("bucket {name} is being modified concurrently; retry the request"))
+            }
             err => err,
         };
         let marked = to_content(&held.bucket, true);
@@ -113,7 +116,7 @@ impl Objects {
         self.0.swap_bucket(name, Some(&mark), None).await.map(|_| ()).map_err(busy)
     }
 
-    /// A bucket by its name.
+    /// Looks up a bucket by name.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -121,10 +124,10 @@ impl Objects {
         self.0.bucket_by_name(name).await
     }
 
-    /// All buckets, by name.
+    /// Lists all buckets, sorted by name.
     ///
     /// # Errors
-    /// [`Error::Unavailable`]; the list is never shortened instead.
+    /// [`Error::Unavailable`]. A partial list is never returned.
     pub async fn buckets(&self) -> Result<Vec<Bucket>, Error> {
         let documents = self.0.documents(PREFIX).await?;
         documents.iter().map(|d| from_document(d).map(|held| held.bucket)).collect()
@@ -133,20 +136,27 @@ impl Objects {
     /// Enables or suspends versioning.
     ///
     /// # Errors
-    /// [`Error::Conflict`] when it is to be suspended although a registered consumer or object lock needs it;
-    /// [`Error::Invalid`] for the way back to [`Versioning::Unversioned`], which S3 does not have.
+    /// - [`Error::Conflict`] when suspending, if a change feed consumer or Object Lock requires versioning.
+    /// - [`Error::Invalid`] for [`Versioning::Unversioned`], because S3 does not allow going back to it.
     pub async fn set_versioning(&self, name: &str, versioning: Versioning) -> Result<(), Error> {
         let bucket = self.0.bucket_by_name(name).await?;
         if versioning != Versioning::Enabled && self.0.needs_versioning(bucket.id).await? {
-            return Err(Error::Conflict(format!("replication needs the versioning of bucket {name}")));
+            return Err(Error::Conflict(format!(
+                "versioning of bucket {name} must stay enabled while the bucket is replicated"
+            )));
         }
         self.0
             .change_bucket(name, |bucket| {
                 if versioning == Versioning::Unversioned && bucket.versioning != Versioning::Unversioned {
-                    return Err(Error::Invalid("versioning can be suspended, not removed".into()));
+                    return Err(Error::Invalid(
+                        "versioning cannot be disabled once it has been enabled; suspend it instead".into(),
+                    ));
                 }
                 if versioning != Versioning::Enabled && bucket.lock.is_some() {
-                    return Err(Error::Conflict(format!("object lock needs the versioning of bucket {}", bucket.name)));
+                    return Err(Error::Conflict(format!(
+                        "versioning of bucket {} must stay enabled because the bucket has Object Lock",
+                        bucket.name
+                    )));
                 }
                 bucket.versioning = versioning;
                 Ok(())
@@ -154,10 +164,11 @@ impl Objects {
             .await
     }
 
-    /// Sets how new versions are encrypted whose writer does not say; those that are there stay as they are.
+    /// Sets the bucket's default encryption for new versions. Existing versions are not changed.
     ///
     /// # Errors
-    /// [`Error::Keys`]: the store could not encrypt them. [`Error::NoSuchBucket`], [`Error::Unavailable`].
+    /// [`Error::Keys`] if the store has no suitable master key. Also [`Error::NoSuchBucket`] and
+    /// [`Error::Unavailable`].
     pub async fn set_encryption(&self, bucket: &str, encryption: Option<DefaultEncryption>) -> Result<(), Error> {
         if encryption.is_some() {
             self.0.keys.check()?;
@@ -169,20 +180,21 @@ impl Objects {
         self.0.change_bucket(bucket, change).await
     }
 
-    /// Turns object lock on, or changes the default retention of new versions. It cannot be turned off.
+    /// Enables Object Lock, or changes the default retention for new versions. Object Lock cannot be disabled.
     ///
     /// # Errors
-    /// [`Error::Conflict`] unless versioning is on; [`Error::Invalid`] for a period S3 does not have.
+    /// [`Error::Conflict`] unless versioning is enabled, and [`Error::Invalid`] for an invalid retention period.
     pub async fn set_lock(&self, bucket: &str, lock: BucketLock) -> Result<(), Error> {
         if lock.default_retention.is_some_and(|d| !d.period.is_valid()) {
             return Err(Error::Invalid(format!(
-                "a default retention lasts 1 to {DAYS_MAX} days or 1 to {YEARS_MAX} years"
+                "the default retention period must be 1 to {DAYS_MAX} days or 1 to {YEARS_MAX} years"
             )));
         }
         self.0
             .change_bucket(bucket, |bucket| {
                 if bucket.versioning != Versioning::Enabled {
-                    let why = format!("object lock needs the versioning of bucket {}; turn it on first", bucket.name);
+                    let why =
+                        format!("Object Lock requires versioning; enable versioning on bucket {} first", bucket.name);
                     return Err(Error::Conflict(why));
                 }
                 bucket.lock = Some(lock);
@@ -193,7 +205,7 @@ impl Objects {
 }
 
 impl Inner {
-    /// The bucket by its name, from the cache if possible.
+    /// Looks up a bucket by name, in the cache if possible.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -201,8 +213,8 @@ impl Inner {
         self.stored_bucket(name).await.map(|held| held.bucket)
     }
 
-    /// Confirms that a version just committed to `bucket` may be acked: the bucket still exists, and anybody who is
-    /// deleting it will see the version.
+    /// Confirms that a version just committed to `bucket` may be acknowledged: the bucket still exists, and a
+    /// concurrent DeleteBucket will see the version.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`]: the bucket was deleted in the meantime, and the version with it.
@@ -220,10 +232,10 @@ impl Inner {
                 lifted => return lifted.map(|_| ()),
             }
         }
-        Err(Error::Unavailable(format!("bucket {} is changed all the time", bucket.name)))
+        Err(Error::Unavailable(format!("bucket {} is being modified concurrently; retry the request", bucket.name)))
     }
 
-    /// From now on versions of this bucket may be at other sites as well.
+    /// Marks the bucket as replicated, which means that its versions may also exist at other sites from now on.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -231,7 +243,7 @@ impl Inner {
         self.change_bucket_once(bucket, |bucket| !bucket.is_only_here, |bucket| bucket.is_only_here = false).await
     }
 
-    /// Makes a change that many requests may need at the same time, unless it is made.
+    /// Applies a change to a bucket unless it has already been applied. Concurrent requests for it are serialized.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -301,7 +313,7 @@ impl Inner {
                 swapped => return swapped.map(|_| ()),
             }
         }
-        Err(Error::Unavailable(format!("bucket {name} is changed all the time")))
+        Err(Error::Unavailable(format!("bucket {name} is being modified concurrently; retry the request")))
     }
 }
 
@@ -355,7 +367,7 @@ fn to_content(bucket: &Bucket, is_marked: bool) -> DocumentContent {
 
 fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
     let fields = &document.content.fields;
-    let broken = |what: &str| Error::Corrupt(format!("document {} ({what})", document.key));
+    let broken = |what: &str| Error::Corrupt(format!("system object {} ({what})", document.key));
     let field = |name: &'static str| fields.get(name).ok_or_else(|| broken(name));
     let versioning = match field(VERSIONING)?.as_str() {
         "unversioned" => Versioning::Unversioned,

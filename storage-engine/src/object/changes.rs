@@ -1,8 +1,8 @@
-//! The change feed: reads the drives' logs after a cursor, waits where there is nothing new, and returns settled
+//! Serves the change feed: reads the drives' logs after a cursor, waits if there is nothing new, and returns committed
 //! changes.
 //!
-//! `feed/merge.rs` says what may be shown, `resolve` decides attempts that nobody finished. A place is never passed
-//! before its change was shown; if a change cannot be decided, the feed stalls.
+//! `feed/merge.rs` decides what can be delivered, and `resolve` commits or aborts interrupted writes. The cursor never
+//! passes a change that has not been delivered, so the feed stalls while a change cannot be resolved.
 use super::{Bucket, Error, Inner, Objects};
 use crate::drive::{self, Drive, Lsn};
 use crate::feed::cursor::{DriveLog, Position, SetLogs};
@@ -40,19 +40,22 @@ const REPORT_DELAY: Duration = Duration::from_millis(50);
 const RESOLVES_AT_ONCE: usize = 16;
 
 impl Objects {
-    /// Changes of a bucket after `cursor` (`None`: from the beginning), at most `limit`; waits until there is one.
-    /// Each acked change is shown at least once. The batch is empty if all that followed the cursor was shown before
-    /// or aborted: its cursor has moved on, and a reader that kept the old one would see a backlog.
+    /// Returns up to `limit` changes of a bucket after `cursor`, or from the start for `None`. Waits until there is a
+    /// change.
+    ///
+    /// Every acknowledged change is delivered at least once. The batch is empty if all entries after the cursor were
+    /// duplicates or aborted. Its cursor has still advanced, and a reader that kept the old one would see a backlog.
     ///
     /// # Errors
-    /// - [`Error::Expired`]: the cursor is of another store, or the beginning lacks deletes that were packed; reconcile instead.
-    /// - [`Error::Unavailable`]: too few drives answer to say that nothing is missing; call again.
-    /// - [`Error::NoSuchBucket`]: also when it is deleted while the call waits, or made again under its name.
+    /// - [`Error::Expired`]: the cursor belongs to another store, or the start of the feed lacks deletes whose
+    ///   tombstones were packed. Compare the bucket instead.
+    /// - [`Error::Unavailable`]: too few drives answered to guarantee completeness; retry.
+    /// - [`Error::NoSuchBucket`]: the bucket does not exist, or was deleted or recreated while the call waited.
     pub async fn changes(&self, name: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
         self.read_changes(name, cursor, limit, false).await
     }
 
-    /// The same, and of each key the changes come in the order in which they were made.
+    /// Like [`Objects::changes`], but delivers the changes of each key in commit order.
     ///
     /// # Errors
     /// As [`Objects::changes`].
@@ -151,8 +154,8 @@ impl Objects {
         }
     }
 
-    /// The current end of a bucket's feed. Changes acked before the call are before it, changes that begin later are
-    /// after it; a change under way may be on either side.
+    /// Returns a cursor at the current end of a bucket's change feed. Changes acknowledged before the call lie before
+    /// it, and changes that start later lie after it. In-flight changes may be on either side.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`]: call again.
@@ -189,13 +192,13 @@ impl Inner {
         Ok(position)
     }
 
-    /// The ends of the drives' logs. To be read before their content.
+    /// Returns the last LSN of each drive's log. Call this before reading the logs.
     pub(super) fn heads(&self) -> Vec<Lsn> {
         self.drives.iter().map(|drive| *drive.head().borrow()).collect()
     }
 
-    /// What the drives logged after `position`, up to `heads`. Drives with nothing new are only asked if `asks_all` is
-    /// set.
+    /// Reads the drives' logs from `position` up to `heads`. Drives without new entries are only queried if `asks_all`
+    /// is set.
     pub(super) async fn tails(
         &self,
         bucket: BucketId,
@@ -226,8 +229,11 @@ impl Inner {
         }
         answers += tails.len();
         if answers < self.quorum.read() {
-            let why = last_error.map_or_else(|| "the others are away".to_owned(), |err| err.to_string());
-            return Err(Error::Unavailable(format!("{answers} of {} drives for the feed: {why}", self.quorum.read())));
+            let why = last_error.map_or_else(|| "the other drives are offline".to_owned(), |err| err.to_string());
+            return Err(Error::Unavailable(format!(
+                "too few drives answered to read the change feed ({answers} of {}): {why}",
+                self.quorum.read()
+            )));
         }
         Ok(tails)
     }
@@ -256,9 +262,11 @@ impl Inner {
         undecided.iter().filter(|u| all || u.begun.millis() + grace < now).cloned().collect()
     }
 
-    /// Resolves undecided changes. The drives that have them must answer: another read quorum may not have the change
-    /// yet, and then it would seem aborted. A change that cannot be resolved now stays undecided, unless nothing else
-    /// could be shown: then the feed stalls with an error.
+    /// Resolves undecided changes with quorum reads.
+    ///
+    /// The drives that have a change must answer, because another read quorum may not have it yet and would consider it
+    /// aborted. A change that cannot be resolved stays undecided. If nothing else can be delivered either, the feed
+    /// stalls with an error.
     pub(super) async fn decide(
         &self,
         bucket: BucketId,

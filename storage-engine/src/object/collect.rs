@@ -1,8 +1,8 @@
-//! Gives back the space of what was deleted, overwritten or aborted.
+//! Garbage collection: frees the space of deleted, overwritten and aborted data.
 //!
-//! Every drive notes the blobs that a version stopped to need. [`Collector`] frees them there a while later, unless another
-//! one needs them or somebody reads them, and lets each drive compact its log. It also deletes what uploads and transfers
-//! that have ended leave behind.
+//! Each drive records the blobs that a version has stopped referencing. After a grace period, [`Collector`] frees them
+//! unless another version references them or a read is in progress, and then triggers log compaction. It also cleans up
+//! after finished multipart uploads and chunked transfers.
 use super::error::unavailable;
 use super::{Bucket, Error, Objects};
 use crate::drive::{Drive, DroppedBlob, Lsn, Space};
@@ -32,7 +32,7 @@ const BLOBS_AT_ONCE: usize = 250;
 /// How often blobs that had to stay are looked at again.
 const AGAIN_EVERY: Duration = Duration::from_secs(600);
 
-/// Frees space on the drives of one store.
+/// The garbage collector, which frees space on the drives of one store.
 pub struct Collector {
     objects: Objects,
     grace: Duration,
@@ -41,7 +41,7 @@ pub struct Collector {
     searched: Mutex<Option<Instant>>,
 }
 
-/// Documents that nobody needs any more.
+/// System objects that are no longer needed and are waiting for garbage collection.
 #[derive(Debug)]
 pub(crate) enum Leftover {
     /// Those of an upload that has ended; the key of its own one.
@@ -61,9 +61,9 @@ struct DrivePlace {
     kept: KeptBytes,
     /// When that began with the first one.
     begun: Instant,
-    /// The folder with shard files that is searched next.
+    /// The directory with shard files that is searched next.
     folder: u8,
-    /// By folder, the files found there that no record names.
+    /// By directory, the files found there that no record names.
     strays: BTreeMap<u8, BTreeSet<Uuid>>,
 }
 
@@ -73,19 +73,19 @@ impl Collector {
         Collector::with_grace(objects, GRACE)
     }
 
-    /// The same with another time for readers to begin.
+    /// Creates a collector with a custom grace period, which gives readers time to start before data is freed.
     pub fn with_grace(objects: Objects, grace: Duration) -> Self {
         let places = objects.drives().iter().map(|drive| Mutex::new(DrivePlace::new(drive.incarnation()))).collect();
         Collector { objects, grace, places, searched: Mutex::default() }
     }
 
-    /// Collects until `stop` is cancelled. It may be dropped at any time.
+    /// Collects garbage until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
         let drives = join_all(self.objects.drives().iter().map(async |drive| {
             loop {
                 sleep(LOOK_EVERY).await;
                 if let Err(err) = self.collect_from(drive).await {
-                    tracing::debug!(drive = drive.slot(), %err, "No space was freed.");
+                    tracing::debug!(drive = drive.slot(), %err, "Garbage collection failed on a drive and will be retried.");
                 }
             }
         }));
@@ -93,7 +93,7 @@ impl Collector {
             loop {
                 sleep(CLEAN_EVERY).await;
                 if let Err(err) = self.clean().await {
-                    tracing::debug!(%err, "Not everything that was cut off was cleaned up.");
+                    tracing::debug!(%err, "Cleanup of interrupted uploads and transfers failed and will be retried.");
                 }
             }
         };
@@ -103,7 +103,7 @@ impl Collector {
         }
     }
 
-    /// Deletes what writes that were cut off, ended uploads and transfers leave behind.
+    /// Deletes the leftovers of interrupted writes, finished multipart uploads and finished transfers.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -141,7 +141,7 @@ impl Collector {
         }
     }
 
-    /// Frees what can be freed on all drives now.
+    /// Runs one round of garbage collection on all drives.
     ///
     /// # Errors
     /// [`Error::Unavailable`]: a drive does not answer, or it is not known which buckets have object lock.
@@ -223,7 +223,7 @@ impl Collector {
     }
 
     /// Frees files that no record names: their writer was cut off, or its write was refused. They are found twice, and
-    /// all folders are searched in between.
+    /// all directories are searched in between.
     async fn free_strays(&self, drive: &Arc<dyn Drive>) -> Result<(), crate::drive::Error> {
         let folder = self.place(drive).folder;
         let found = drive.unnamed_blobs(folder).await?;

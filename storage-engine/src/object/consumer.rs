@@ -1,6 +1,6 @@
-//! Registered consumers of a bucket's feed: how far each has read, and what must be kept for it.
+//! The registered consumers of a bucket's change feed: how far each has read, and which data must be retained for it.
 //!
-//! A consumer is a document of the store (`document.rs`), so it is as durable as an object and changed by
+//! Each registration is a system object (`document.rs`), so it is as durable as any object and is updated by
 //! compare-and-set.
 use super::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use super::{Error, Inner, Objects};
@@ -22,38 +22,38 @@ const NAME_BYTES_MAX: usize = 256;
 /// A registered reader of one bucket's feed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Consumer {
-    /// Name, unique in the bucket.
+    /// The consumer's name, which is unique within the bucket.
     pub name: String,
-    /// Everything before it was read by the consumer; `None`: nothing yet.
+    /// The position up to which the consumer has read, or `None` if it has not read anything.
     pub cursor: Option<Cursor>,
-    /// Everything before it is durable on the consumer's side. Nothing after it may be forgotten.
+    /// The position up to which the consumer has durably processed all changes. Tombstones after it must be kept.
     pub floor: Option<Cursor>,
-    /// The bucket's versioning must stay on.
+    /// Whether this consumer requires the bucket's versioning to stay enabled.
     pub keeps_versioning: bool,
-    /// What the consumer keeps for itself beside its place.
+    /// Opaque state that the consumer stores together with its cursor.
     pub note: Option<String>,
-    /// Which versions are at its destination, as it last reported.
+    /// The consumer's last report of which versions have reached its destination.
     pub progress: Option<Arc<Progress>>,
 }
 
-/// A registered consumer, and what waits for it.
+/// A registered change feed consumer and its backlog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerUsage {
     pub bucket: String,
     pub name: String,
-    /// What lies after its floor.
+    /// The changes that the consumer has not durably processed yet.
     pub waits: Backlog,
-    /// When it was registered or last moved, in Unix milliseconds.
+    /// When the consumer was registered or last advanced, in Unix milliseconds.
     pub moved_millis: u64,
-    /// The bucket's versioning must stay on for it.
+    /// Whether this consumer requires the bucket's versioning to stay enabled.
     pub keeps_versioning: bool,
 }
 
 impl Objects {
-    /// The registered consumers of all buckets.
+    /// Lists the registered change feed consumers of all buckets.
     ///
     /// # Errors
-    /// [`Error::Unavailable`]; the list is never shortened instead.
+    /// [`Error::Unavailable`]. A partial list is never returned.
     pub async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error> {
         let mut found = Vec::new();
         for bucket in self.buckets().await? {
@@ -72,8 +72,10 @@ impl Objects {
         Ok(found)
     }
 
-    /// Registers a consumer. If it was registered before, returns its last floor, from which a consumer that lost its
-    /// own state goes on. From now on nothing after its floor is forgotten.
+    /// Registers a change feed consumer. From then on, changes that it has not durably processed are retained.
+    ///
+    /// If it is already registered, this returns its last durable position (`floor`), from which a consumer that has
+    /// lost its own state can resume.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Invalid`] for a name that is empty or too long,
@@ -85,7 +87,9 @@ impl Objects {
         keeps_versioning: bool,
     ) -> Result<Option<Cursor>, Error> {
         if consumer.is_empty() || consumer.len() > NAME_BYTES_MAX {
-            return Err(Error::Invalid(format!("a consumer's name has 1 to {NAME_BYTES_MAX} bytes")));
+            return Err(Error::Invalid(format!(
+                "a change feed consumer's name must be 1 to {NAME_BYTES_MAX} bytes long"
+            )));
         }
         let change = |held: Option<Consumer>| {
             let held = held.unwrap_or_else(|| Consumer { name: consumer.to_owned(), ..Consumer::default() });
@@ -97,11 +101,13 @@ impl Objects {
         Ok(registered.and_then(|c| c.floor))
     }
 
-    /// Records how far a consumer has read (`cursor`), and up to where everything is durable on its side (`floor`).
+    /// Records how far a consumer has read (`cursor`), and how far it has durably processed the changes (`floor`).
     ///
     /// # Errors
-    /// [`Error::Expired`] when either is not of this store, [`Error::Invalid`] when the consumer is not
-    /// registered, [`Error::NoSuchBucket`], [`Error::Unavailable`]: it may be committed; call again.
+    /// - [`Error::Expired`]: a cursor belongs to another store.
+    /// - [`Error::Invalid`]: the consumer is not registered.
+    /// - [`Error::NoSuchBucket`].
+    /// - [`Error::Unavailable`]: the position may or may not have been committed; retry.
     pub async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
         self.0.check_cursors([cursor, floor])?;
         // A consumer that no longer reports its progress would not withdraw an earlier report either.
@@ -110,8 +116,8 @@ impl Objects {
         self.0.move_consumer(self.bucket(bucket).await?.id, consumer, &place).await
     }
 
-    /// Records which versions are at the destination of a consumer. If `place` is given, the same write commits that
-    /// cursor and floor, as [`Objects::commit`] does.
+    /// Records which versions have reached a consumer's destination. If `place` is given, the same write also commits
+    /// that cursor and floor, as [`Objects::commit`] does.
     ///
     /// # Errors
     /// As [`Objects::commit`].
@@ -137,8 +143,8 @@ impl Objects {
         self.0.move_consumer(self.bucket(bucket).await?.id, consumer, &change).await
     }
 
-    /// Registers a consumer of this store's own at the end of the feed, unless it is registered. It is no site that could bring
-    /// versions back, so what is deleted can be forgotten once it has read that.
+    /// Registers an internal consumer at the end of the change feed, unless it is already registered. It is not a site
+    /// that could resurrect versions, so tombstones can be dropped once it has read them.
     ///
     /// # Errors
     /// As [`Objects::register`].
@@ -153,7 +159,7 @@ impl Objects {
         self.0.change_consumer(id, consumer, &change).await.map(drop)
     }
 
-    /// A registered consumer; `None`: there is none of this name.
+    /// Returns the registered consumer with this name, if there is one.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -172,7 +178,7 @@ impl Objects {
         Ok(self.0.consumers(bucket).await?.into_iter().map(|consumer| consumer.name).collect())
     }
 
-    /// Records that everything before `cursor` is dealt with, and the note of the consumer.
+    /// Records that the consumer has processed everything before `cursor`, together with its opaque state.
     ///
     /// # Errors
     /// As [`Objects::commit`].
@@ -188,7 +194,7 @@ impl Objects {
         self.0.move_consumer(self.bucket(bucket).await?.id, consumer, &place).await
     }
 
-    /// Removes a consumer; what was kept for it alone is kept no longer. An unknown consumer is no error.
+    /// Removes a change feed consumer, which releases the data retained for it. It succeeds if the consumer is unknown.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`]: call again.
@@ -198,7 +204,7 @@ impl Objects {
     }
 }
 
-/// The floors of the consumers of one bucket, with their names, at one moment. They only rise.
+/// A snapshot of how far each consumer of a bucket has durably processed the change feed. These positions only advance.
 pub(super) struct Floors(Vec<(Option<Position>, String)>);
 
 /// Maps a consumer to its new state; `None`: it is not, or no longer, registered.
@@ -242,11 +248,11 @@ impl Inner {
         Ok(self.consumers(bucket).await?.iter().any(|c| c.keeps_versioning))
     }
 
-    /// By slot: the lsn up to which everything is durable for every consumer of the bucket that may lack some of the
-    /// version `held`. [`Lsn::MAX`]: no consumer lacks any of it.
+    /// Returns, for each slot, the LSN up to which all consumers that may lack part of `held` have durably processed
+    /// the log. It is [`Lsn::MAX`] if no consumer lacks any of it.
     ///
-    /// A slow drive may log a change after the floor although the consumer has it. So a consumer whose floor is past
-    /// any place where exactly this state was shown has it, wherever else it is logged.
+    /// A slow drive may log a change after a consumer's position although the consumer already has it. A consumer
+    /// therefore has a state if it has passed any position at which exactly that state was delivered.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -266,7 +272,7 @@ impl Inner {
         Ok(passed)
     }
 
-    /// Up to where each consumer of the bucket has everything on its side.
+    /// Returns how far each consumer of the bucket has durably processed the change feed.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -276,9 +282,9 @@ impl Inner {
         Ok(Floors(self.consumers(bucket).await?.into_iter().map(|c| (floor(&c), c.name)).collect()))
     }
 
-    /// The first consumer that may lack some of this version, as it is now; `None`: every one has all of it.
+    /// Returns the first consumer that may lack the current state of this version, or `None` if all have it.
     ///
-    /// A consumer has it whose floor is past a place where a drive has logged exactly this state.
+    /// A consumer has it once it has durably passed a position at which some drive logged exactly this state.
     pub(super) async fn lacking(&self, floors: &Floors, bucket: BucketId, version: &Version) -> Option<String> {
         if floors.0.is_empty() {
             return None;
@@ -294,7 +300,8 @@ impl Inner {
         lacks.map(|(_, name)| name.clone())
     }
 
-    /// Up to which place of the log of a drive every consumer of the bucket has read; [`Lsn::MAX`]: it has none.
+    /// Returns the LSN up to which all consumers of the bucket have read a drive's log, or [`Lsn::MAX`] if there are
+    /// none.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -323,7 +330,7 @@ impl Inner {
     ) -> Result<(), Error> {
         let change = |held: Option<Consumer>| match held {
             Some(held) => Ok(Some(place(held))),
-            None => Err(Error::Invalid(format!("consumer {name} is not registered"))),
+            None => Err(Error::Invalid(format!("change feed consumer {name} is not registered"))),
         };
         self.change_consumer(bucket, name, &change).await.map(drop)
     }
@@ -350,7 +357,9 @@ impl Inner {
                 written => return written.map(|_| after),
             }
         }
-        Err(Error::Unavailable(format!("consumer {name} is being changed by others")))
+        Err(Error::Unavailable(format!(
+            "change feed consumer {name} is being modified concurrently; retry the request"
+        )))
     }
 }
 
@@ -364,7 +373,7 @@ fn to_content(consumer: &Consumer) -> DocumentContent {
     let mut fields = BTreeMap::from([("keeps-versioning".to_owned(), consumer.keeps_versioning.to_string())]);
     let cursors = [("cursor", &consumer.cursor), ("floor", &consumer.floor)];
     fields.extend(consumer.note.clone().map(|note| ("note".to_owned(), note)));
-    let progress = consumer.progress.as_deref().map(|p| serde_json::to_string(p).expect("its keys are strings"));
+    let progress = consumer.progress.as_deref().map(|p| serde_json::to_string(p).expect("all map keys are strings"));
     fields.extend(progress.map(|progress| ("progress".to_owned(), progress)));
     fields.extend(cursors.iter().filter_map(|(name, c)| Some(((*name).to_owned(), STANDARD.encode(&c.as_ref()?.0)))));
     DocumentContent { fields, ..DocumentContent::default() }

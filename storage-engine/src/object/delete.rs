@@ -1,7 +1,8 @@
-//! DELETE: adds a delete marker, or removes one version permanently.
+//! DeleteObject: adds a delete marker, or permanently deletes one version.
 //!
-//! A version with an id is purged by a component that joins it (rule 15). The null version is purged by an ordered
-//! record of its own (rule 16), because a later null version is another object under the same id.
+//! A version with an ID is deleted by merging a *purge* into its record, which turns it into a tombstone (commit
+//! protocol rule 15). The null version is deleted by writing a new record (rule 16), because a later null version is a
+//! different object with the same ID.
 use super::ballot::{NewId, RecordDraft, Test};
 use super::blob::BlobSet;
 use super::condition::conditions_hold;
@@ -16,9 +17,9 @@ const RACES_MAX: u32 = 16;
 /// The result of a DELETE.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deleted {
-    /// The marker that was made, or the version that was purged.
+    /// The ID of the delete marker that was created, or of the version that was permanently deleted.
     pub version_id: Option<VersionId>,
-    /// Whether a delete marker was made or removed.
+    /// Whether a delete marker was created or removed.
     pub delete_marker: bool,
 }
 
@@ -33,14 +34,14 @@ pub(crate) struct DeleteOptions {
 }
 
 impl Objects {
-    /// Deletes the key (`version: None`; by a delete marker where the bucket is versioned), or one version
-    /// permanently. Deleting something that does not exist succeeds and changes nothing. `bypass`: the user may delete
-    /// versions under governance retention.
+    /// Deletes a key, or permanently deletes one version of it. With `version: None`, a versioned bucket gets a delete
+    /// marker. Deleting something that does not exist succeeds. `bypass` allows deleting versions under governance
+    /// retention.
     ///
     /// # Errors
-    /// - [`Error::Guarded`]: retention or legal hold forbids it; nothing was done.
-    /// - [`Error::PreconditionFailed`], [`Error::NoSuchKey`] (If-Match of an absent key): nothing was done.
-    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives; it may still take effect.
+    /// - [`Error::Guarded`]: a retention period or legal hold forbids it. Nothing was changed.
+    /// - [`Error::PreconditionFailed`], [`Error::NoSuchKey`] (If-Match on a missing key): nothing was changed.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available. The delete may still take effect.
     ///
     /// # Source
     /// Amazon S3 User Guide, "Deleting object versions".
@@ -118,7 +119,11 @@ impl Inner {
             Some((now, _)) if now.version.has_void_purge() => {
                 self.report_void_purge(&now.version);
                 Err(now.version.guards().permit_purge(self.clock.now_millis()).err().map_or_else(
-                    || Error::Conflict("somebody set and lifted a guard of the version at the same time".into()),
+                    || {
+                        Error::Conflict(
+                            "the version's retention or legal hold was changed concurrently; retry the request".into(),
+                        )
+                    },
                     Error::Guarded,
                 ))
             }
@@ -126,13 +131,14 @@ impl Inner {
         }
     }
 
-    /// Counts and logs a purge that a guard made void.
+    /// Counts and logs a permanent delete that a retention or legal hold has cancelled.
     pub(super) fn report_void_purge(&self, version: &Version) {
         self.metrics.purge_voided();
         tracing::warn!(
             key = version.key,
             version_id = %version.id,
-            "A permanent delete is void: a guard was set that it had not seen. The version lives."
+            "A permanent delete was cancelled by a retention period or legal hold that was set concurrently. The \
+             version is kept."
         );
     }
 
@@ -171,7 +177,7 @@ impl Inner {
                 written => return written.map(|()| deleted),
             }
         }
-        Err(Error::Unavailable("the null version is written all the time".into()))
+        Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
     }
 
     /// Lifts the governance retention of the null version first, because drives judge its purge by their own record.

@@ -1,9 +1,9 @@
-//! Stores the destinations of buckets and the progress of their consumers, and answers with the replication status of
-//! a version. `feed/delivery.rs` makes the decision.
+//! Stores each bucket's replication destinations and its consumers' progress, and reports the replication status of a
+//! version. `feed/delivery.rs` derives the status.
 //!
-//! The destinations of a bucket are one system object under the bucket's name, so they also apply to a bucket that is
-//! created later. A consumer's progress is part of its registration, and is written together with its cursor. Both are
-//! read from the drives once and then kept in memory, which is correct while all reports go through this process.
+//! A bucket's destinations are one system object keyed by the bucket's name, so they also apply to a bucket that is
+//! created later. A consumer's progress is written together with its cursor. Both are read from the drives once and
+//! then cached, which relies on all reports going through this process.
 use super::bucket::CACHED_BUCKETS_MAX;
 use super::document::DocumentContent;
 use super::{Error, Inner, Objects, OpenedVersion};
@@ -24,7 +24,7 @@ const FIELD: &str = "list";
 /// How long a request waits for drives to say where they logged a version. A hung drive must not hold up a read.
 const LOCATE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The destinations and the progress that this process knows.
+/// A cache of replication destinations and consumer progress.
 #[derive(Default)]
 pub(super) struct DeliveryCache {
     /// By bucket name; `None`: not read yet.
@@ -45,7 +45,7 @@ struct BucketProgress {
 }
 
 impl DeliveryCache {
-    /// Records the newest report of a consumer. A report is true whether or not it becomes durable.
+    /// Caches a consumer's latest progress report, which is valid whether or not it becomes durable.
     pub(super) fn set_progress(&self, bucket: BucketId, consumer: &str, progress: Option<Arc<Progress>>) {
         self.with_bucket(bucket, |known| known.consumers.insert(consumer.to_owned(), progress));
     }
@@ -83,7 +83,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Objects {
-    /// Replaces the destinations of all buckets. Only the lists that have changed are written.
+    /// Replaces the replication destinations of all buckets. Only the lists that have changed are written.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Full`]: the change applies, but may be lost at a restart; call again.
@@ -93,7 +93,7 @@ impl Objects {
         self.0.deliveries.set_destinations(all.clone(), true);
         let stored = self.0.documents(PREFIX).await?;
         let entry = |(bucket, list): (&String, &Vec<Destination>)| {
-            let list = serde_json::to_string(list).expect("its keys are strings");
+            let list = serde_json::to_string(list).expect("all map keys are strings");
             (format!("{PREFIX}{bucket}"), BTreeMap::from([(FIELD.to_owned(), list)]))
         };
         let mut wanted: BTreeMap<_, _> = all.iter().map(entry).collect();
@@ -110,7 +110,7 @@ impl Objects {
         Ok(())
     }
 
-    /// The destinations of the bucket with this name; `None`: it has none.
+    /// Returns the replication destinations of a bucket, or `None` if it has none.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -121,7 +121,7 @@ impl Objects {
         }
     }
 
-    /// The replication status of a version of this bucket; `None`: it is not a replica and is not known to be replicated.
+    /// Returns the replication status of a version, or `None` if it is neither a replica nor known to be replicated.
     pub async fn replication_status(&self, bucket: &str, opened: &OpenedVersion) -> Option<ReplicationStatus> {
         // A bucket that never had versioning neither sends nor receives versions.
         if !opened.versioned {

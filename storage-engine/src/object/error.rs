@@ -1,8 +1,8 @@
-//! Why an operation on objects or buckets did not happen.
+//! The error type of object and bucket operations.
 use crate::seal::KeyError;
 use crate::version::{VersionId, guard};
 
-/// Why an operation did not happen. There is a variant for each way in which callers react.
+/// An error from an object or bucket operation. There is one variant for each way in which callers react.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("bucket {0} does not exist")]
@@ -13,71 +13,73 @@ pub enum Error {
     NoSuchVersion,
     #[error("upload does not exist")]
     NoSuchUpload,
-    #[error("bucket exists")]
+    #[error("bucket already exists")]
     BucketExists,
-    #[error("bucket name {name:?} breaks a rule: a name {rule}")]
+    #[error("invalid bucket name {name:?}: the name {rule}")]
     InvalidBucketName { name: String, rule: &'static str },
     #[error("bucket is not empty")]
     BucketNotEmpty,
-    /// Retention or legal hold was requested, but object lock is off.
-    #[error("bucket {0} has no object lock")]
+    /// Retention or legal hold was requested, but the bucket does not have Object Lock.
+    #[error("Object Lock is not enabled on bucket {0}")]
     LockMissing(String),
-    /// A condition of the request does not hold.
-    #[error("{0} does not hold")]
+    /// A precondition of the request was not met.
+    #[error("precondition failed: {0}")]
     PreconditionFailed(&'static str),
-    /// The version named is a delete marker.
+    /// The requested version is a delete marker.
     #[error("the version is a delete marker")]
     DeleteMarker { version_id: VersionId, is_latest: bool },
-    #[error("part {0} is unknown or its ETag differs")]
+    #[error("part {0} was not uploaded, or its ETag does not match")]
     InvalidPart(u16),
     #[error("parts are not in ascending order")]
     InvalidPartOrder,
-    #[error("part {0} is smaller than 5 MiB and not the last")]
+    #[error("part {0} is smaller than 5 MiB; only the last part may be smaller")]
     EntityTooSmall(u16),
-    /// The body is not what the client stated; nothing was written.
+    /// The body does not match its declared length or checksum. Nothing was written.
     #[error("{0} does not match the body")]
     BadDigest(String),
     /// The body ended early or was refused; nothing was written.
-    #[error("body: {0}")]
+    #[error("cannot read the request body: {0}")]
     Body(#[source] std::io::Error),
-    /// Too few drives answered; the outcome of a write is unknown. Try again.
-    #[error("too few drives answered: {0}")]
+    /// Too few drives answered, or the request conflicted with concurrent requests. The outcome of a write is unknown;
+    /// retry.
+    #[error("the store is temporarily unavailable: {0}")]
     Unavailable(String),
-    /// The store has lost data and does not have all of it back: what is missing here may exist. Try again.
-    #[error("the store has lost data and does not have all of it back")]
+    /// The store has lost data and is still resyncing, so an object that is missing here may exist. Retry later.
+    #[error("the store has lost data and has not finished resyncing it")]
     Incomplete,
-    /// No room on a write quorum of drives; nothing was acked.
+    /// Too few drives have free space for a write quorum. The write was not acknowledged.
     #[error("the drives are full")]
     Full,
-    /// The bucket has as much as it may have; nothing was written.
+    /// The bucket has reached its quota. Nothing was written.
     #[error("{0}")]
     QuotaReached(String),
     /// The operation conflicts with another one, or with something that depends on the current state.
     #[error("{0}")]
     Conflict(String),
-    /// More than m shards of a block are lost or corrupt.
-    #[error("too many shards of {0} are lost or corrupt")]
+    /// Stored data is unreadable: a block has lost more shards than the parity covers, or a system object is malformed.
+    #[error("stored data is lost or corrupt: {0}")]
     Corrupt(String),
-    /// A tier does not take bytes, or does not give them back. Try again.
-    #[error("the tier {class} fails: {why}")]
+    /// A storage tier failed to store or return data. Retry later.
+    #[error("storage tier {class} failed: {why}")]
     Tier { class: String, why: String },
-    /// The cursor belongs to a store that no longer exists: reconcile instead.
-    #[error("the cursor has expired")]
+    /// The change feed cursor can no longer be used, for example because the store was replaced. Compare the bucket
+    /// instead.
+    #[error("the change feed cursor has expired")]
     Expired,
     #[error("{0}")]
     Invalid(String),
-    /// Something must be encrypted, or is, and the key for it is missing; nothing was written.
+    /// The master key that is needed to encrypt or decrypt the data is missing. Nothing was written.
     #[error(transparent)]
     Keys(#[from] KeyError),
-    /// A client did not send its key, or another one than before; nothing was written.
+    /// The customer-provided key (SSE-C) is missing or wrong. Nothing was written.
     #[error("{0}")]
     CustomerKey(&'static str),
-    /// Retention or legal hold forbids it; nothing was changed.
+    /// A retention period or legal hold forbids the operation. Nothing was changed.
     #[error("{0}")]
     Guarded(#[from] guard::GuardRefusal),
 }
 
-/// For work that needs this very drive, and is tried again later.
+/// Converts a drive error to [`Error::Unavailable`], for work that needs that specific drive and is retried later.
 pub(super) fn unavailable(error: crate::drive::Error) -> Error {
     Error::Unavailable(error.to_string())
 }

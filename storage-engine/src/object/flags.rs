@@ -1,35 +1,36 @@
-//! [`PendingFlags`]: attempts that this process has committed, while their flags are on the way to the drives.
+//! [`PendingFlags`]: writes that this process has committed, but whose `acked` flags have not reached the drives yet.
 //!
-//! A read right after a write finds the record without its flag. It would count the holders on all drives and send the flag
-//! a second time. Here it learns what the flag will say.
+//! A read directly after a write finds the record without its flag. Without this set, it would query all drives to
+//! confirm the commit and send the flag a second time.
 use crate::quorum::participant::KeyView;
-use crate::record::Coded;
+use crate::record::EncodedRecord;
 use crate::version::Ballot;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The records by ballot, as a process never uses one twice; cheap to clone.
+/// The committed records whose `acked` flags are in flight, keyed by ballot, which is unique within a process. Cheap to
+/// clone.
 #[derive(Clone, Default)]
-pub(super) struct PendingFlags(Arc<Mutex<BTreeMap<Ballot, Coded>>>);
+pub(super) struct PendingFlags(Arc<Mutex<BTreeMap<Ballot, EncodedRecord>>>);
 
-/// Keeps one attempt known while it exists.
+/// A guard that keeps one record in [`PendingFlags`] until it is dropped.
 pub(super) struct PendingFlag {
     all: PendingFlags,
     ballot: Ballot,
 }
 
 impl PendingFlags {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Ballot, Coded>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Ballot, EncodedRecord>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A write quorum holds this record.
-    pub(super) fn add(&self, record: &Coded) -> PendingFlag {
+    /// Registers a record that a write quorum has stored.
+    pub(super) fn add(&self, record: &EncodedRecord) -> PendingFlag {
         self.lock().insert(record.ballot, record.clone());
         PendingFlag { all: self.clone(), ballot: record.ballot }
     }
 
-    /// Flags the records of a view as its drive is about to.
+    /// Sets the `acked` flag on the records of a view whose flags are still in flight.
     pub(super) fn set_in(&self, view: &mut KeyView) {
         for record in view.records.iter_mut().filter(|record| !record.acked) {
             let committed = self.lock().get(&record.ballot).filter(|committed| *committed == record).cloned();
@@ -52,7 +53,7 @@ mod tests {
     use crate::record::{BucketId, Record};
     use crate::version::{Version, VersionId};
 
-    fn attempt(key: &str, millis: u64) -> Coded {
+    fn attempt(key: &str, millis: u64) -> EncodedRecord {
         Record::new(BucketId::SYSTEM, Version::blank(key, VersionId::NULL), Ballot::from_millis(millis)).into()
     }
 

@@ -1,11 +1,11 @@
-//! GET and HEAD: finds the version that S3 shows for a key, and reads its bytes.
+//! GetObject and HeadObject: finds the requested version of a key and reads its data.
 //!
-//! Metadata comes from a read quorum, bytes from any k shards (`blob`). A version that is not here yet can be read
-//! from the neighbour.
+//! Metadata comes from a read quorum, and data from any k shards (`blob`). A version that has not been replicated here
+//! yet can be read from another site (`neighbour`).
 use super::blob::read_parts;
 use super::tier::ColdId;
 use super::{Body, Bucket, ColdCopy, Error, Objects, ReadRange, RemoteVersion, Versioning, packed};
-use crate::record::{Coded, Record};
+use crate::record::{EncodedRecord, Record};
 use crate::seal::CustomerKey;
 use crate::version::{Encryption, EncryptionMethod, Version, VersionId, VersionKind};
 use futures::future::ready;
@@ -13,23 +13,23 @@ use futures::stream::{self, StreamExt};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// A version that was found; its bytes can be read while this exists.
+/// A version that is open for reading. Its data is not freed while this handle exists.
 #[derive(Clone)]
 pub struct OpenedVersion {
     pub is_latest: bool,
     pub versioned: bool,
-    pub(crate) record: Coded,
+    pub(crate) record: EncodedRecord,
     pub(crate) objects: Objects,
-    /// The key of the client that reads it, for bytes that only this key opens.
+    /// The customer-provided key (SSE-C) with which to decrypt the data.
     pub customer_key: Option<CustomerKey>,
-    /// Set if another store holds it.
+    /// Set if the version is read from another site.
     pub elsewhere: Option<Arc<RemoteVersion>>,
-    /// Set if a tier holds its bytes.
+    /// Set if the version's data is in a storage tier.
     pub cold: Option<Arc<ColdCopy>>,
 }
 
 impl Objects {
-    /// Finds a version: `version: None` opens the latest.
+    /// Opens a version for reading, or the latest version for `version: None`.
     ///
     /// # Errors
     /// - [`Error::NoSuchKey`], [`Error::NoSuchVersion`]: a read quorum knows that it does not exist.
@@ -50,11 +50,11 @@ impl Objects {
         self.opened(&bucket, record, is_latest).await
     }
 
-    /// As [`Objects::open`], but a version that this store neither holds nor knows to be deleted is opened at its
-    /// neighbour, if it has one.
+    /// Like [`Objects::open`], but proxies the read to another site if this store neither has the version nor knows
+    /// that it was deleted.
     ///
     /// # Errors
-    /// As [`Objects::open`]; [`Error::Incomplete`]: it may exist, but not everybody who may hold it can be asked.
+    /// As [`Objects::open`], and [`Error::Incomplete`] if the version may exist at a site that is unreachable.
     pub async fn open_anywhere(
         &self,
         bucket: &str,
@@ -109,12 +109,12 @@ impl Objects {
         })
     }
 
-    /// Whether this store has lost data and does not have all of it back.
+    /// Whether this store has lost data and has not finished resyncing it.
     pub fn is_incomplete(&self) -> bool {
         self.0.neighbour.get().is_some_and(|neighbour| neighbour.is_incomplete())
     }
 
-    async fn opened(&self, bucket: &Bucket, record: Coded, is_latest: bool) -> Result<OpenedVersion, Error> {
+    async fn opened(&self, bucket: &Bucket, record: EncodedRecord, is_latest: bool) -> Result<OpenedVersion, Error> {
         let cold = match bucket.uses_tiers {
             true => Box::pin(self.0.cold_copy(ColdId::of(&record))).await?.map(Arc::new),
             false => None,
@@ -130,7 +130,8 @@ impl Objects {
         })
     }
 
-    /// All that is held of one version, even if it is purged or has no birth yet; `None`: nothing is.
+    /// Returns the full state of a version, even if it is a tombstone or only its later changes have arrived. Returns
+    /// `None` if the store has nothing for it.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -142,7 +143,7 @@ impl Objects {
         }
     }
 
-    /// Every version of a key that S3 shows, markers included, newest first.
+    /// Returns all versions of a key that are visible in S3, including delete markers, newest first.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -152,10 +153,11 @@ impl Objects {
         Ok(records.into_iter().map(|record| record.version).filter(Version::is_live).collect())
     }
 
-    /// One version by id with its bytes, for replication; a delete marker opens like an object without bytes.
+    /// Opens a version by ID for replication. A delete marker opens like an empty object.
     ///
     /// # Errors
-    /// [`Error::NoSuchVersion`]: it has no birth yet or is purged. [`Error::Unavailable`]: too few drives to know.
+    /// [`Error::NoSuchVersion`] if the version has not arrived or is permanently deleted. [`Error::Unavailable`] if too
+    /// few drives answered.
     pub async fn read_version(&self, bucket: &str, key: &str, version: VersionId) -> Result<OpenedVersion, Error> {
         let bucket = self.0.bucket_by_name(bucket).await?;
         let found = self.0.read_one(bucket.id, key, version).await?;
@@ -163,7 +165,7 @@ impl Objects {
         self.opened(&bucket, record, is_latest).await
     }
 
-    /// Some of the bytes of a version, as other sites get them: what a client's key sealed stays sealed.
+    /// Reads a byte range of a version for replication. SSE-C data stays encrypted.
     ///
     /// # Errors
     /// As [`Objects::read_version`]; [`Error::Invalid`] for a range outside the object.
@@ -177,12 +179,15 @@ impl Objects {
         let opened = self.read_version(bucket, key, id).await?;
         let size = opened.version().birth.as_ref().map_or(0, |b| b.sent_bytes());
         if range.start > range.end || range.end > size {
-            return Err(Error::Invalid(format!("bytes {} to {} of a version of {size}", range.start, range.end)));
+            return Err(Error::Invalid(format!(
+                "the byte range {} to {} is outside the version, which has {size} bytes",
+                range.start, range.end
+            )));
         }
         Ok(opened.read_sent(range))
     }
 
-    /// Refuses the bytes of an encrypted version to a replicator that would send them where they are kept plain.
+    /// Refuses to serve an encrypted version to an old replicator, which would have it stored unencrypted.
     ///
     /// # Errors
     /// [`Error::Unavailable`]: upgrade the replicator.
@@ -199,13 +204,15 @@ impl Objects {
         let held = self.stat(bucket, key, id).await?;
         match held.and_then(|version| version.birth).is_some_and(|birth| birth.encryption.is_some()) {
             true => Err(Error::Unavailable(
-                "the version is encrypted, and this replicator is older than that; upgrade it".into(),
+                "the version is encrypted, and this replicator is too old to support encryption; upgrade the \
+                 replicator"
+                    .into(),
             )),
             false => Ok(()),
         }
     }
 
-    /// The size and the bytes of a version, as other sites get them; a delete marker has none.
+    /// Returns the size and data of a version for replication. A delete marker has no data.
     ///
     /// # Errors
     /// As [`Objects::read_version`].
@@ -221,12 +228,12 @@ impl OpenedVersion {
         &self.record.version
     }
 
-    /// How the version is encrypted in this store; `None`: it is not.
+    /// Returns how this store has encrypted the version, or `None` if it is unencrypted.
     pub fn encryption(&self) -> Option<&Encryption> {
         self.record.encryption()
     }
 
-    /// The bytes of the range, every block verified; `range` lies within the object. What a client's key sealed needs
+    /// Streams a byte range and verifies every block. `range` must lie within the object. SSE-C data requires
     /// [`OpenedVersion::customer_key`].
     pub fn read(&self, range: Range<u64>) -> Body {
         debug_assert!(
@@ -237,8 +244,9 @@ impl OpenedVersion {
             return self.read_sent(range);
         }
         let Some(key) = &self.customer_key else {
-            let why =
-                Error::CustomerKey("The object was encrypted under a key of its client, which did not come along.");
+            let why = Error::CustomerKey(
+                "The object is encrypted with a customer-provided key (SSE-C). Send that key with the request.",
+            );
             return stream::once(ready(Err(std::io::Error::other(why)))).boxed();
         };
         let sent: ReadRange = match &self.elsewhere {
@@ -251,7 +259,7 @@ impl OpenedVersion {
         read_parts(self.version(), range, sent, key)
     }
 
-    /// What the key of a client must fit; `None`: none is needed.
+    /// Returns the value that a customer-provided key (SSE-C) is checked against, or `None` if no key is needed.
     pub fn customer_check(&self) -> Option<&[u8]> {
         match &self.version().birth.as_ref()?.encryption.as_ref()?.method {
             EncryptionMethod::Customer(check) => Some(check),
@@ -259,7 +267,7 @@ impl OpenedVersion {
         }
     }
 
-    /// The bytes as they are sent to other sites.
+    /// Streams the data as it is replicated to other sites.
     pub(super) fn read_sent(&self, range: Range<u64>) -> Body {
         match &self.elsewhere {
             Some(elsewhere) => (elsewhere.read)(range),

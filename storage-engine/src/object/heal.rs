@@ -1,9 +1,8 @@
-//! Healing: a drive that is new, came back or missed a write gets what it lacks, and a slot whose drive is lost gets a
-//! new one.
+//! Healing: rebuilds replaced drives, and repairs drives that were offline or missed a write.
 //!
-//! [`Healer`] runs beside the clients of a store. It looks at the folder of every slot that has no drive (rule 27), and
-//! `fill` follows the logs of the drives that vote and copies what is missing (rules 25, 26 and 28). `misses` tells which
-//! drives need that. `forget` lets the drives forget what is deleted.
+//! [`Healer`] runs in the background. It polls the directory of every empty slot for a drive (commit protocol rule 27).
+//! `fill` reads the logs of the voting drives and copies what is missing (rules 25, 26 and 28), `misses` tracks which
+//! drives need that, `scrub` looks for bit rot, and `forget` garbage-collects tombstones.
 mod fill;
 mod forget;
 mod misses;
@@ -15,7 +14,7 @@ use super::{Error, Inner, Objects};
 use crate::drive::planted::{self, Planted};
 use crate::drive::slot::{JoinPlan, Occupant};
 use crate::drive::{
-    Drive, DriveSlot, DriveSource, FilledLog, Healing, HealingStage, LogPlaces, Lsn, OpenError, Standing,
+    Drive, DriveSlot, DriveSource, FilledLog, Healing, HealingStage, LogPlaces, Lsn, Membership, OpenError,
 };
 use crate::entropy;
 use crate::feed::cursor::Position;
@@ -40,7 +39,7 @@ const COMPARE_EVERY: Duration = Duration::from_secs(10);
 /// How long a drive may take to confirm an epoch.
 const CONFIRM_MAX: Duration = Duration::from_secs(10);
 
-/// Heals the drives of one store.
+/// The background task that rebuilds, repairs and scrubs the drives of one store.
 pub struct Healer {
     objects: Objects,
     slots: Vec<Arc<DriveSlot>>,
@@ -58,7 +57,7 @@ pub struct Healer {
 }
 
 impl Healer {
-    /// A healer for the slots below `objects`.
+    /// Creates a healer for the drive slots of `objects`.
     pub fn new(objects: Objects, slots: Vec<Arc<DriveSlot>>, scrub_days: u32) -> Self {
         let (joined, joins, vacant_above) = (Notify::new(), Default::default(), Default::default());
         let (requests, forgetting) = Default::default();
@@ -76,13 +75,13 @@ impl Healer {
         *vacant.entry(slot).or_insert_with(|| self.inner().clock.tick(Hlc::ZERO))
     }
 
-    /// Looks at every slot that has no drive. Where this comes before the first write, new drives know of every write
-    /// that the drives before them cannot have it.
+    /// Checks every empty slot for a drive. If this runs before the first write, a new drive knows that its predecessor
+    /// cannot have accepted any of this process's writes.
     pub async fn look_at_vacant(&self) {
         join_all(self.vacant().map(|slot| self.occupy(slot))).await;
     }
 
-    /// Heals until `stop` is cancelled. It may be dropped at any time.
+    /// Heals drives until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
         let occupied = join_all(self.slots.iter().map(|slot| self.keep_occupied(slot)));
         let scrubbed = async {
@@ -114,13 +113,13 @@ impl Healer {
         loop {
             self.heal().await;
             if let Err(err) = self.forget().await {
-                tracing::debug!(%err, "Deleted versions are forgotten later.");
+                tracing::debug!(%err, "Garbage collection of tombstones failed and will be retried.");
             }
             drop(timeout(COMPARE_EVERY, self.joined.notified()).await);
         }
     }
 
-    /// Opens the drive of a slot again when there is something new in its folder, or makes a new one.
+    /// Checks a slot's directory, and reopens the drive or formats a new one if its contents have changed.
     pub async fn look_at(&self, slot: &Arc<DriveSlot>) {
         match slot.occupant() {
             Occupant::Voting { drive, .. } | Occupant::Joining { drive, .. } => {
@@ -140,7 +139,7 @@ impl Healer {
         }
     }
 
-    /// Fills new drives, and gives the others what they missed.
+    /// Rebuilds new drives, and copies missed writes to the others.
     pub async fn heal(&self) {
         let begun = self.forgetting.begin_heal();
         let mark = self.places_of(&self.inner().heads());
@@ -152,7 +151,7 @@ impl Healer {
         self.forgetting.end_heal(begun);
     }
 
-    /// Puts what its folder has into a slot that has no drive, or whose drive is closed.
+    /// Puts what its directory has into a slot that has no drive, or whose drive is closed.
     async fn occupy(&self, slot: &Arc<DriveSlot>) {
         self.vacant_above(slot.slot());
         let opened = with_source(slot, |source| source.open()).await;
@@ -172,14 +171,14 @@ impl Healer {
     fn settle(&self, slot: &DriveSlot, opened: Result<Arc<dyn Drive>, OpenError>) {
         let occupant = Occupant::of(opened);
         match &occupant {
-            Occupant::Voting { .. } => tracing::info!(drive = slot.slot(), "Drive is back."),
+            Occupant::Voting { .. } => tracing::info!(drive = slot.slot(), "Drive is back online."),
             Occupant::Joining { .. } => {
-                tracing::info!(drive = slot.slot(), "Drive is filled from the others.");
+                tracing::info!(drive = slot.slot(), "Drive rebuild started.");
                 self.joined.notify_one();
             }
             Occupant::Nobody { why } => {
                 if !matches!(slot.occupant(), Occupant::Nobody { why: before } if before == *why) {
-                    tracing::warn!(drive = slot.slot(), why, "There is no drive that can be used.");
+                    tracing::warn!(drive = slot.slot(), why, "Drive is unavailable.");
                 }
             }
         }
@@ -223,7 +222,7 @@ impl Healer {
         self.slots.iter().filter_map(voter).collect()
     }
 
-    /// Whether every drive votes and holds everything that was written before the last [`heal`](Self::heal).
+    /// Whether every drive votes and has everything that was written before the last [`heal`](Self::heal).
     pub fn is_done(&self) -> bool {
         self.voters().len() == self.slots.len() && !self.slots.iter().any(|slot| slot.lagging().is_some())
     }
@@ -252,7 +251,7 @@ impl Healer {
             return;
         }
         if let Err(err) = self.fill_and_show(&targets, &self.inner().heads()).await {
-            return tracing::debug!(%err, "New drives are not whole yet.");
+            return tracing::debug!(%err, "Cannot finish the drive rebuild yet; it will be retried.");
         }
         for target in targets.iter().filter(|target| !target.lacks_records.load(Ordering::Relaxed)) {
             self.let_vote(target).await;
@@ -282,7 +281,7 @@ impl Healer {
         let seconds_left = (part > 0.0).then(|| begun.elapsed().mul_f64((1.0 - part) / part).as_secs());
         for Target { drive, .. } in targets {
             if let Some(places) = &places {
-                let standing = Standing { whole_through: Some(places.clone()), ..drive.standing() };
+                let standing = Membership { whole_through: Some(places.clone()), ..drive.standing() };
                 // If it fails, the drive is offline, and filled from an earlier place when it is back.
                 drop(drive.stand(standing).await);
             }
@@ -301,14 +300,14 @@ impl Healer {
         // Its own end first: whatever is in its log is in those of the others by then, or follows there.
         let head: Lsn = *drive.head().borrow();
         let filled = Some(FilledLog { head, others: self.places_of(&self.inner().heads()) });
-        let standing = Standing { joins_above: None, filled, ..drive.standing() };
+        let standing = Membership { joins_above: None, filled, ..drive.standing() };
         match drive.stand(standing).await {
             Ok(()) => {
                 slot.occupy(Occupant::Voting { drive: drive.clone(), healing: Some(Healing::default()) });
-                tracing::info!(drive = slot.slot(), "Drive is whole and votes.");
+                tracing::info!(drive = slot.slot(), "Drive rebuild finished; the drive counts towards quorum again.");
                 with_source(slot, |source| source.clean()).await;
             }
-            Err(err) => tracing::warn!(drive = slot.slot(), %err, "New drive failed."),
+            Err(err) => tracing::warn!(drive = slot.slot(), %err, "Cannot activate the rebuilt drive."),
         }
     }
 
@@ -325,15 +324,15 @@ impl Healer {
         // Writes that were cut off may still be on their way to a drive. It takes requests in turn.
         let epoch = self.inner().epoch();
         if !join_all(self.voters().iter().map(|drive| confirm(&**drive, epoch))).await.into_iter().all(|done| done) {
-            return tracing::debug!("Drives stay behind until all others answer.");
+            return tracing::debug!("Drive catch-up is postponed until all other drives respond.");
         }
         if !planted::has(Planted::MissedForGood)
             && let Err(err) = self.fill_and_show(&targets, &self.inner().heads()).await
         {
-            return tracing::debug!(%err, "Drives stay behind for now.");
+            return tracing::debug!(%err, "Drive catch-up failed and will be retried.");
         }
         for target in targets.iter().filter(|target| target.has_all()) {
-            let standing = Standing { whole_through: Some(mark.clone()), ..target.drive.standing() };
+            let standing = Membership { whole_through: Some(mark.clone()), ..target.drive.standing() };
             if target.drive.stand(standing).await.is_ok() {
                 self.slots[target.drive.slot()].set_whole(&target.drive, target.missed);
             }
@@ -345,7 +344,7 @@ impl Healer {
         for drive in self.voters().into_iter().filter(|drive| self.slots[drive.slot()].lagging().is_none()) {
             let standing = drive.standing();
             if standing.whole_through.as_ref() != Some(mark) {
-                drop(drive.stand(Standing { whole_through: Some(mark.clone()), ..standing }).await);
+                drop(drive.stand(Membership { whole_through: Some(mark.clone()), ..standing }).await);
             }
         }
     }

@@ -1,11 +1,13 @@
-//! Carries out the lifecycle of buckets: what is due expires, is deleted for good, or is aborted.
+//! Applies bucket lifecycle rules: expires objects, deletes noncurrent versions, moves data to tiers and aborts
+//! incomplete uploads.
 //!
-//! [`Expirer`] runs beside the clients of a store. It walks every bucket that has rules from its first key to its last, once
-//! a day and after the rules were changed, and leaves the drives to clients in between. `walk` finds what is due,
-//! `removal` removes it under the conditions by which it was due, `moves` sends bytes to tiers, `pass` keeps how far it is;
-//! `forecast` only counts, and `known` tells clients when an object expires.
+//! [`Expirer`] runs in the background and throttles itself while clients are active. It scans each bucket that has
+//! rules once a day, and after the rules change. `walk` finds the versions that are due, `removal` deletes them if they
+//! are still due, `moves` transitions data to tiers, and `pass` saves the progress. `forecast` is a dry run, and
+//! `known` computes the expiration date that clients see.
 //!
-//! What is guarded waits, and so does what a registered consumer of the bucket does not have yet.
+//! A version is skipped while it is under retention or legal hold, or while a registered change feed consumer has not
+//! received it.
 mod forecast;
 mod known;
 mod moves;
@@ -46,31 +48,31 @@ const BESIDE_CLIENTS: usize = 4;
 /// Versions removed one after the other before clients are looked for.
 const ROUNDS: usize = 16;
 
-/// Carries out the lifecycle of all buckets of one store.
+/// The background task that applies the lifecycle rules of all buckets in a store.
 pub struct Expirer {
     objects: Objects,
     /// How far each bucket is, by name, as this process knows it. It alone writes that.
     passes: Mutex<BTreeMap<String, LifecyclePass>>,
 }
 
-/// The rules of a bucket, and who wrote them when.
+/// A bucket's lifecycle rules, with the time and origin of their last change.
 pub(super) struct SetRules {
     pub(super) rules: Lifecycle,
     pub(super) stamp: Stamp,
 }
 
 impl Expirer {
-    /// For the buckets of `objects`.
+    /// Creates an expirer for the buckets of `objects`.
     pub fn new(objects: Objects) -> Self {
         Expirer { objects, passes: Mutex::default() }
     }
 
-    /// Works until `stop` is cancelled. It may be dropped at any time.
+    /// Applies lifecycle rules until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
         let work = async {
             loop {
                 let is_busy = self.take_turns(TURN).await.unwrap_or_else(|err| {
-                    tracing::debug!(%err, "The lifecycle of the buckets is carried out later.");
+                    tracing::debug!(%err, "Lifecycle processing failed and will be retried.");
                     false
                 });
                 if !is_busy {
@@ -81,7 +83,7 @@ impl Expirer {
         stop.run_until_cancelled(work).await;
     }
 
-    /// Works on each bucket that has something due, for about as long as `turn`. Returns whether some pass is not at its end.
+    /// Processes each bucket that has work due, for about `turn` each. Returns whether any scan is unfinished.
     ///
     /// # Errors
     /// [`Error::Unavailable`]: the buckets cannot be listed.
@@ -94,7 +96,9 @@ impl Expirer {
         for bucket in self.objects.buckets().await? {
             match self.tend(&bucket, turn).await {
                 Ok(is_left) => is_busy |= is_left,
-                Err(err) => tracing::debug!(bucket = bucket.name, %err, "A lifecycle is carried out later."),
+                Err(err) => {
+                    tracing::debug!(bucket = bucket.name, %err, "Lifecycle processing of a bucket failed and will be retried.")
+                }
             }
         }
         Ok(is_busy)
@@ -210,7 +214,7 @@ impl Expirer {
         let uploads = match self.objects.uploads(&bucket.name, "").await {
             // One that this program cannot read keeps none of the objects.
             Err(Error::Corrupt(why)) => {
-                tracing::warn!(bucket = bucket.name, why, "Unfinished uploads are not aborted.");
+                tracing::warn!(bucket = bucket.name, why, "Lifecycle cannot abort incomplete multipart uploads.");
                 pass.postponed += 1;
                 return Ok(());
             }
@@ -243,10 +247,10 @@ impl Expirer {
 }
 
 impl Inner {
-    /// The rules of a bucket; `None`: it has none.
+    /// Reads a bucket's lifecycle rules, or returns `None` if it has none.
     ///
     /// # Errors
-    /// [`Error::Unavailable`]; [`Error::Corrupt`]: they cannot be read, and none is carried out.
+    /// [`Error::Unavailable`], or [`Error::Corrupt`] if the rules cannot be parsed, in which case none is applied.
     pub(super) async fn lifecycle_of(&self, bucket: &Bucket) -> Result<Option<SetRules>, Error> {
         let document = self.bucket_document_of(bucket, DocumentKind::Lifecycle).await?;
         let Some((text, stamp)) = document.and_then(|document| Some((document.text?, document.stamp))) else {

@@ -1,7 +1,7 @@
-//! Object lock of versions: sets, changes and lifts retention and legal hold.
+//! Sets, changes and removes the Object Lock retention and legal hold of a version.
 //!
-//! `version/guard.rs` decides what is allowed; this file writes it to the drives. The lock of a bucket is in
-//! `bucket/lock.rs`.
+//! `version/guard.rs` decides what is allowed, and this file writes the result to the drives. A bucket's Object Lock
+//! configuration is in `bucket/lock.rs`.
 use super::bucket::lock::check_is_future;
 use super::{Error, Objects};
 use crate::version::guard::{GuardRefusal, Retention};
@@ -11,14 +11,15 @@ use crate::version::{Guards, Hlc, Stamp, Version, VersionId};
 const RACES_MAX: usize = 16;
 
 impl Objects {
-    /// Sets the retention of a version (`version: None`: the latest; `retention: None`: removes it) and returns the id
-    /// of the version. `bypass`: the user may shorten and lift governance retention.
+    /// Sets the retention of a version, or removes it for `retention: None`, and returns the version's ID.
+    /// `version: None` selects the latest version. `bypass` allows shortening or removing governance retention.
     ///
     /// # Errors
-    /// - [`Error::Guarded`]: it would weaken the current retention; nothing was changed.
-    /// - [`Error::Invalid`]: its end is in the past. [`Error::LockMissing`]: object lock is off.
-    /// - [`Error::NoSuchKey`], [`Error::NoSuchVersion`], [`Error::DeleteMarker`]: nothing to retain.
-    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives; it may still take effect.
+    /// - [`Error::Guarded`]: the change would weaken the current retention. Nothing was changed.
+    /// - [`Error::Invalid`]: the retention ends in the past.
+    /// - [`Error::LockMissing`]: the bucket does not have Object Lock.
+    /// - [`Error::NoSuchKey`], [`Error::NoSuchVersion`], [`Error::DeleteMarker`]: there is no such object.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available. The change may still take effect.
     pub async fn set_retention(
         &self,
         bucket: &str,
@@ -102,6 +103,6 @@ impl Objects {
                 return Ok(id);
             }
         }
-        Err(Error::Unavailable("the null version is written all the time".into()))
+        Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
     }
 }

@@ -1,20 +1,21 @@
-//! The neighbour of a store: it reads versions that this store does not hold yet.
+//! The interface through which the store proxies a read to another site, for a version that has not been replicated
+//! here yet.
 //!
-//! Implemented by the replicator, which knows other stores; this store knows none. Only S3 reads ask it, never writes,
-//! and never for a version that is known here to be deleted.
+//! The replicator implements it, because the store knows no other stores. It is only used for S3 reads, and never for a
+//! version that is known to be deleted here.
 use super::{Body, Error};
 use crate::version::{Version, VersionId};
 use async_trait::async_trait;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Reads some of the bytes of a remote version; the range is within the object.
+/// A function that streams a byte range of a version at another site. The range must lie within the object.
 pub type ReadRange = Arc<dyn Fn(Range<u64>) -> Body + Send + Sync>;
 
 /// A version that another store holds.
 #[derive(Clone)]
 pub struct RemoteVersion {
-    /// Where it is, in words for the client.
+    /// The version's location, as text for the client.
     pub place: String,
     pub version: Version,
     pub read: ReadRange,
@@ -23,13 +24,13 @@ pub struct RemoteVersion {
 /// Reads versions from other stores.
 #[async_trait]
 pub trait Neighbour: Send + Sync + 'static {
-    /// Finds the version with this id, or the latest of the key. `None`: nobody has it, can be reached or may be
-    /// asked. The implementation limits the time.
+    /// Finds a version, or the latest version of the key, at other sites. Returns `None` if no site that can be queried
+    /// has it. The implementation must apply a timeout.
     ///
     /// # Errors
-    /// [`Error::Incomplete`]: this store has lost data, and not everybody who may hold the version could be asked.
+    /// [`Error::Incomplete`] if this store has lost data and a site that may have the version is unreachable.
     async fn find(&self, bucket: &str, key: &str, version: Option<VersionId>) -> Result<Option<RemoteVersion>, Error>;
-    /// Whether this store has lost data and does not have all of it back. Then a key that is deleted here may have a
+    /// Whether this store has lost data and has not finished resyncing it. If so, a key that is deleted here may have a
     /// newer version elsewhere.
     fn is_incomplete(&self) -> bool {
         false

@@ -1,6 +1,7 @@
-//! Null versions in replicated buckets: applies those of other sites, and records those that a client replaces here.
+//! Null versions in replicated buckets: applies those from other sites, and records those that a local client
+//! overwrites.
 //!
-//! `version/null.rs` decides which null version stays and which one is displaced; this file does the reading and writing.
+//! `version/null.rs` decides which of two null versions wins, and this file does the reads and writes.
 use super::apply::{Applied, BytesSource, Protect};
 use super::ballot::{NewId, RecordDraft};
 use super::blob::BlobSet;
@@ -11,7 +12,7 @@ use crate::version::{Origin, Stamp, Version, VersionId, merge};
 
 /// How often the null version is compared again because somebody wrote it in between.
 const RACES_MAX: usize = 16;
-const RACE: &str = "the null version that was compared";
+const RACE: &str = "null version unchanged since it was compared";
 
 impl Objects {
     /// Applies a null version of another site. No content is lost: the one that loses is kept under its derived ID.
@@ -69,7 +70,7 @@ impl Objects {
                 stored => return stored.map(|()| Applied::Applied),
             }
         }
-        Err(Error::Unavailable("the null version is being modified concurrently".into()))
+        Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
     }
 
     /// Copies the null version to its displaced form. `false`: somebody replaced the null version in the meantime.
@@ -111,8 +112,8 @@ impl Inner {
         Ok(self.rewrite_null(bucket, held, &join, traceparent).await?.then_some(Applied::Applied))
     }
 
-    /// Applies the tags, access list and guards of `change` to the null version, if its ID is the one derived from that
-    /// version. `None`: it is not.
+    /// Applies the tags, ACL and Object Lock state of `change` to the null version, if `change` has the ID derived from
+    /// that null version. Returns `None` otherwise.
     pub(super) async fn apply_to_null(
         &self,
         bucket: &Bucket,
@@ -128,7 +129,7 @@ impl Inner {
                 return Ok(Some(applied));
             }
         }
-        Err(Error::Unavailable("the null version is being modified concurrently".into()))
+        Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
     }
 
     /// Writes a draft for a client, as [`Inner::write`] does.
@@ -143,8 +144,8 @@ impl Inner {
         Box::pin(self.replace_null(bucket, draft, self.origin.clone())).await
     }
 
-    /// Writes a null version, and then the tombstone of the one before it in the name of `by`. The other order could delete
-    /// the old content although the new one is never written.
+    /// Writes a null version, and then a tombstone for its predecessor with the origin `by`. In the opposite order, a
+    /// crash could delete the old content without storing the new.
     pub(super) async fn replace_null(
         &self,
         bucket: &Bucket,

@@ -1,4 +1,4 @@
-//! [`Objects`]: the object layer over one set of drives, and the state its operations share.
+//! [`Objects`]: the handle to the object layer of one drive set, and the state that its operations share.
 use super::backpressure::Backpressure;
 use super::blob::UnreadBytes;
 use super::bucket::BucketCache;
@@ -6,10 +6,10 @@ use super::collect::Leftover;
 use super::delivery::DeliveryCache;
 use super::flags::PendingFlags;
 use super::heal::Misses;
+use super::last_errors::LastErrors;
 use super::lifecycle::KnownLifecycles;
 use super::pins::Pins;
 use super::tier::Tiers;
-use super::troubles::Troubles;
 use super::turns::Turns;
 use super::{Fences, Neighbour};
 use crate::clock::{Clock, ClockDoubt, HlcClock};
@@ -33,7 +33,7 @@ use tokio::time::timeout;
 #[derive(Clone)]
 pub struct Objects(pub(crate) Arc<Inner>);
 
-/// What all operations share.
+/// The state that all operations of the object layer share.
 pub(crate) struct Inner {
     /// The drives of the set, by slot.
     pub(crate) drives: Vec<Arc<dyn Drive>>,
@@ -41,43 +41,43 @@ pub(crate) struct Inner {
     /// The erasure code of new blobs.
     pub(super) code: Result<Arc<Code>, code::Error>,
     pub(crate) clock: HlcClock,
-    /// Name of this store in every version born in it.
+    /// The origin that this store records in the versions that it creates.
     pub(crate) origin: Origin,
     /// Map epoch that new operations carry. It rises when a new drive joins.
     epoch: AtomicU64,
-    /// Changes the feed showed lately; without them readers would only get more duplicates.
+    /// Recently delivered changes, used to suppress duplicates in the change feed.
     pub(crate) sightings: Mutex<Sightings>,
-    /// Stretches of the logs in which nothing waits for a reader.
+    /// Log ranges that are known to contain no backlog for a reader.
     pub(crate) quiet: Mutex<QuietSpans>,
     pub(crate) metrics: Arc<Metrics>,
-    /// Reads and writes of clients since the start. Healing makes room for them.
+    /// The number of client reads and writes since startup. Healing uses it to yield to clients.
     pub(super) requests: AtomicU64,
-    /// The writes under way.
+    /// The tracker of in-flight writes and of the drives that miss them.
     pub(super) misses: Misses,
-    /// Writes that are committed, which not all drives know yet.
+    /// Committed writes whose `acked` flags have not reached all drives yet.
     pub(super) pending_flags: PendingFlags,
     /// Blobs that are being read or written.
     pub(super) pins: Pins,
     /// Whether new shard files are worth caching.
     pub(super) unread: UnreadBytes,
-    /// Holds writes back while the collector makes room for them.
+    /// Delays writes while garbage collection frees space.
     pub(super) backpressure: Backpressure,
-    /// What uploads and transfers that ended left behind.
+    /// System objects of finished uploads and transfers that are waiting to be deleted.
     pub(super) leftovers: Mutex<Vec<Leftover>>,
-    /// For changes that the first request of a kind makes to a document.
+    /// Serializes concurrent requests that need the same change to a system object.
     pub(super) turns: Turns,
-    /// Buckets already read.
+    /// The cache of bucket metadata.
     pub(crate) buckets: BucketCache,
-    /// Their lifecycles, for what clients are told.
+    /// The cache of lifecycle rules, for the expiration dates that clients see.
     pub(super) lifecycles: KnownLifecycles,
-    /// Where buckets are replicated to, and how far that has come.
+    /// The cache of replication destinations and consumer progress.
     pub(super) deliveries: DeliveryCache,
-    /// The master keys that seal what is encrypted.
+    /// The master keys for server-side encryption.
     pub(crate) keys: Keyring,
-    /// Where the bytes of old versions may go.
+    /// The configured storage tiers.
     pub(crate) tiers: Tiers,
-    /// Why inventories cannot be written.
-    pub(crate) inventory_troubles: Troubles,
+    /// The last error of each inventory report that cannot be written.
+    pub(crate) inventory_troubles: LastErrors,
     /// Bounds the bytes kept for slow drives, in KiB.
     stragglers: Arc<Semaphore>,
     fences: Arc<Fences>,
@@ -85,7 +85,7 @@ pub(crate) struct Inner {
     accounts_trouble: Mutex<Option<String>>,
     /// Why receivers refuse the events of buckets, by receiver and bucket.
     event_troubles: Mutex<BTreeMap<(String, String), String>>,
-    /// Reads versions that are not here yet.
+    /// The proxy for reading versions that have not been replicated here yet.
     pub(crate) neighbour: OnceLock<Arc<dyn Neighbour>>,
 }
 
@@ -98,9 +98,9 @@ const STRAGGLER_KIB: usize = 4;
 const SETTLE_MAX: Duration = Duration::from_secs(5);
 
 impl Objects {
-    /// The object layer over one set of drives. `origin` names this store in every version born here.
+    /// Creates the object layer over a set of drives. `origin` identifies this store in the versions that it creates.
     ///
-    /// The clock starts above every reading that the drives ever promised.
+    /// The hybrid logical clock starts above every ballot that the drives have ever promised.
     pub fn new(drives: Vec<Arc<dyn Drive>>, parity: usize, clock: Arc<dyn Clock>, origin: Origin) -> Self {
         let ceiling = drives.iter().map(|d| d.ceiling()).max().unwrap_or(Hlc::ZERO);
         let epoch = drives.iter().map(|d| d.epoch()).max().unwrap_or(1);
@@ -131,7 +131,7 @@ impl Objects {
             deliveries: DeliveryCache::default(),
             keys: Keyring::default(),
             tiers: Tiers::default(),
-            inventory_troubles: Troubles::default(),
+            inventory_troubles: LastErrors::default(),
             stragglers: Arc::new(Semaphore::new(STRAGGLERS_KIB)),
             fences: Arc::default(),
             accounts_trouble: Mutex::default(),
@@ -140,7 +140,7 @@ impl Objects {
         }))
     }
 
-    /// The name this store gives to every version born in it.
+    /// Returns the origin that this store records in the versions that it creates.
     pub fn origin(&self) -> &Origin {
         &self.0.origin
     }
@@ -150,7 +150,7 @@ impl Objects {
         &self.0.drives
     }
 
-    /// What this store counts.
+    /// Returns the store's metrics.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.0.metrics
     }
@@ -160,18 +160,18 @@ impl Objects {
         self.0.clock.now_millis()
     }
 
-    /// Why the clock of this machine is not believed at the moment; `None`: it is.
+    /// Returns why the system clock is currently distrusted, or `None` if it is trusted.
     pub fn clock_doubt(&self) -> Option<ClockDoubt> {
         self.0.clock.doubt()
     }
 
-    /// Why clients may not write yet; `None`: they may.
+    /// Returns why S3 writes are currently paused, or `None` if they are allowed.
     pub fn writes_wait(&self) -> Option<String> {
         let doubt = self.clock_doubt().filter(|doubt| matches!(doubt, ClockDoubt::Jumped { .. }));
         doubt.map(|doubt| doubt.to_string())
     }
 
-    /// Waits until slow drives have what was answered without them, but no longer than a working disk may take.
+    /// Waits for slow drives to finish writes that were already acknowledged without them, up to a timeout.
     pub async fn settle(&self) {
         let all = self.0.stragglers.acquire_many(STRAGGLERS_KIB as u32);
         drop(timeout(SETTLE_MAX, all).await);
@@ -182,21 +182,21 @@ impl Objects {
         &self.0.keys
     }
 
-    /// Buckets whose clients are turned away at the S3 front door.
+    /// Returns the bucket fences that failover drills have set.
     pub fn fences(&self) -> &Arc<Fences> {
         &self.0.fences
     }
 
-    /// What a person must mend in the accounts of the store; `None`: nothing.
+    /// Returns a problem with the store's accounts that an operator must fix, if there is one.
     pub fn accounts_trouble(&self) -> Option<String> {
         self.0.accounts_trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
-    /// Keeps what is wrong with the accounts, so that the health of the store shows it.
+    /// Sets or clears the problem with the accounts that the health report shows.
     pub fn set_accounts_trouble(&self, trouble: Option<String>) {
         *self.0.accounts_trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
     }
 
-    /// Why each receiver refuses events, a sentence each; empty: none does.
+    /// Returns one error message for each notification target that is not accepting events.
     pub fn event_troubles(&self) -> Vec<String> {
         let held = self.0.event_troubles.lock().unwrap_or_else(PoisonError::into_inner);
         let mut of_receivers: BTreeMap<&str, (&str, Vec<&str>)> = BTreeMap::new();
@@ -204,11 +204,15 @@ impl Objects {
             of_receivers.entry(receiver).or_insert((why, Vec::new())).1.push(bucket);
         }
         let said = |(receiver, (why, buckets)): (&str, (&str, Vec<&str>))| {
-            format!("the receiver {receiver} refuses events of {}, which wait: {why}", buckets.join(", "))
+            format!(
+                "notification target {receiver} is not accepting events from {}; the events stay queued: {why}",
+                buckets.join(", ")
+            )
         };
         of_receivers.into_iter().map(said).collect()
     }
-    /// Notes whether a receiver refuses events of a bucket (`why`), and logs when that begins and ends for a receiver.
+    /// Records whether a notification target rejects a bucket's events (`why`), and logs when the target fails or
+    /// recovers.
     pub(crate) fn note_event_trouble(&self, receiver: &str, bucket: &str, why: Option<&str>) {
         let mut held = self.0.event_troubles.lock().unwrap_or_else(PoisonError::into_inner);
         let refuses = |held: &BTreeMap<(String, String), String>| held.keys().any(|(name, _)| name == receiver);
@@ -219,19 +223,26 @@ impl Objects {
             None => drop(held.remove(&name)),
         }
         match (before, why) {
-            (false, Some(why)) => tracing::warn!(receiver, bucket, why, "A receiver refuses events. They wait."),
-            (true, None) if !refuses(&held) => tracing::info!(receiver, "The receiver takes events again."),
+            (false, Some(why)) => tracing::warn!(
+                receiver,
+                bucket,
+                why,
+                "A notification target is not accepting events. They stay queued."
+            ),
+            (true, None) if !refuses(&held) => {
+                tracing::info!(receiver, "The notification target is accepting events again.")
+            }
             _ => {}
         }
         self.0.metrics.receiver_refuses(receiver, refuses(&held));
     }
 
-    /// A reading of the clock by which everything that is written here is dated.
+    /// Returns a reading of the hybrid logical clock that timestamps this store's writes.
     pub(crate) fn clock_reading(&self) -> Hlc {
         self.0.clock.present()
     }
 
-    /// Asks `neighbour` from now on for versions that are not here. Only the first call counts.
+    /// Sets the proxy for reading versions that have not been replicated here yet. Only the first call has an effect.
     pub fn set_neighbour(&self, neighbour: Arc<dyn Neighbour>) {
         let _ = self.0.neighbour.set(neighbour);
     }
@@ -242,23 +253,26 @@ impl Inner {
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Acquire)
     }
-    /// Operations that begin from now on are of this epoch.
+    /// Makes new operations use this epoch.
     pub(super) fn enter_epoch(&self, epoch: u64) {
         self.epoch.fetch_max(epoch, Ordering::AcqRel);
     }
 
-    /// The collector will delete this.
+    /// Queues leftover system objects for the garbage collector.
     pub(super) fn leave(&self, leftover: Leftover) {
         self.leftovers.lock().unwrap_or_else(PoisonError::into_inner).push(leftover);
     }
 
-    /// A stamp of this store.
+    /// Creates a stamp with this store's origin.
     pub(super) fn stamp(&self, hlc: Hlc) -> Stamp {
         Stamp::new(hlc, self.origin.clone())
     }
 
-    /// Runs `work` after the request is answered: slow drives, lazy flags. `bytes` is what it keeps in memory.
-    /// Nothing may depend on its end: a kill cuts it off like a lost message, and a stop waits only for a while.
+    /// Runs `work` in the background after the response, such as writes to slow drives or `acked` flags. `bytes` is the
+    /// memory that it holds.
+    ///
+    /// Correctness must not depend on its completion: a crash drops it like a lost message, and a shutdown only waits
+    /// briefly.
     pub(crate) fn background(&self, bytes: usize, work: impl Future<Output = ()> + Send + 'static) {
         let kib = u32::try_from(STRAGGLER_KIB + bytes / 1024).unwrap_or(u32::MAX);
         let Ok(permit) = self.stragglers.clone().try_acquire_many_owned(kib) else { return };

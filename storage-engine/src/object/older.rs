@@ -1,9 +1,9 @@
-//! Reads the versions of one key in pages, newest first, so that a list of them costs by its length and not by the
-//! history of the key.
+//! Paginated quorum reads of the versions of one key, newest first. The cost of a listing depends on its page size, not
+//! on the length of the key's history.
 //!
-//! Each drive of a read quorum gives the versions that were born in a stretch of time. What one drive shows and another does
-//! not (it missed the version, or has it as deleted for good) is asked for by its id, so that each version is decided from all
-//! that the quorum holds of it.
+//! Each drive of a read quorum returns the versions created in a time range. If one drive omits a version that another
+//! returns, because it missed the write or has a tombstone, the version is fetched by ID. Each version is thus resolved
+//! from everything that the quorum stores about it.
 use super::resolve::{Extent, ask_some};
 use super::{Error, Inner, Objects};
 use crate::drive::{Drive, OlderVersions};
@@ -14,16 +14,16 @@ use crate::version::{Hlc, Version, VersionId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Some versions of a key.
+/// One page of the versions of a key.
 pub(crate) struct VersionsPage {
-    /// Decided, greatest order first; some may be purged.
+    /// The committed records, newest first. Some may be tombstones.
     pub(crate) records: Vec<Record>,
-    /// The next page is read from here; `None`: there is none.
+    /// Where the next page begins, or `None` if this is the last.
     pub(crate) next: Option<Hlc>,
 }
 
 impl Objects {
-    /// As [`Objects::versions`], but most of those born before `since` are left out.
+    /// Like [`Objects::versions`], but omits most versions that were created before `since`.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -43,7 +43,7 @@ impl Objects {
 }
 
 impl Inner {
-    /// About `limit` versions of a key that were born at `from` or before.
+    /// Returns about `limit` versions of a key that were created at or before `from`.
     ///
     /// # Errors
     /// [`Error::Unavailable`] when fewer than a read quorum of drives answer.

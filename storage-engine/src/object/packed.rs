@@ -1,10 +1,12 @@
-//! Packed tombstones: what a store still knows of deleted versions that another site may have, after its drives forgot them.
+//! Tombstone packs: a compact archive of deleted versions that another site may still have, kept after the drives have
+//! dropped their records.
 //!
-//! Clients never read them. Comparisons and arriving versions do, so a peer that comes back with old data is told of the
-//! deletes and brings nothing back. `docs/decisions/tombstones.md` has the reasons.
+//! S3 clients never read them. Comparisons and incoming replicas do, so a site that returns with old data learns of the
+//! deletes and cannot resurrect anything. See `docs/decisions/tombstones.md`.
 //!
-//! Each pack is a document that covers a range of places. It is named by the end of that range, so the first document behind a
-//! place is the pack for it. Tombstones are packed before their records go, so readers look at records first.
+//! Each pack is a system object that covers a range of (key, version ID) pairs. It is named after the end of its range,
+//! so a lookup takes the first pack at or after the pair. Tombstones are packed before their records are dropped, so
+//! readers check the records first.
 mod pack;
 
 use super::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
@@ -33,7 +35,7 @@ fn documents_of(bucket: BucketId) -> String {
     format!("{PACKS}{}/", bucket.0.as_simple())
 }
 
-/// What the record of a version and its packed tombstone say together.
+/// Merges the stored record of a version with its packed tombstone.
 pub(super) fn joined(held: Option<Version>, packed: Option<Version>) -> Option<Version> {
     match (held, packed) {
         (Some(held), Some(mut packed)) if held.birth.is_none() => {
@@ -49,7 +51,8 @@ pub(super) fn joined(held: Option<Version>, packed: Option<Version>) -> Option<V
 }
 
 impl Inner {
-    /// Packs tombstones of which nothing is later than `floor`. On return they are durable, and their records may go.
+    /// Archives tombstones that are no newer than `floor` in packs. On return they are durable, and their records may
+    /// be dropped.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Full`]; it is safe to repeat.
@@ -107,7 +110,7 @@ impl Inner {
                 return Ok(stored);
             }
         }
-        Err(Error::Unavailable("a pack of tombstones cannot be found".into()))
+        Err(Error::Unavailable("cannot find the tombstone pack for the key; retry the request".into()))
     }
 
     async fn first_pack_behind(&self, bucket: BucketId, place: &str) -> Result<StoredPack, Error> {
@@ -121,7 +124,7 @@ impl Inner {
                 let SystemDocument { key, order, mut content } = document;
                 let read: Result<Vec<Bytes>, _> = self.read_blobs(record, 0..content.size_bytes).try_collect().await;
                 let pack = Pack::from_bytes(&read.map_err(|err| Error::Unavailable(err.to_string()))?.concat());
-                let pack = pack.ok_or_else(|| Error::Corrupt(format!("document {key:?}")))?;
+                let pack = pack.ok_or_else(|| Error::Corrupt(format!("system object {key:?}")))?;
                 let range = content.fields.remove(FROM).unwrap_or_default()..key[prefix.len()..].to_owned();
                 return Ok(StoredPack { pack, range, seen: Some(order) });
             }
@@ -138,7 +141,8 @@ impl Inner {
         }
     }
 
-    /// The packed tombstone of a version. `born`: its date, if that is known; a new version needs no search.
+    /// Looks up the packed tombstone of a version. `born` is its creation time, if known, which lets recent versions
+    /// skip the search.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::NoSuchBucket`].
@@ -157,7 +161,8 @@ impl Inner {
         Ok(Box::pin(self.pack_at(bucket.id, &place)).await?.pack.0.remove(&place))
     }
 
-    /// Adds the packed tombstones to a stretch that began behind `after`. It ends earlier if they are more than `limit`.
+    /// Adds the packed tombstones to a key range that was read after `after`. The range is cut short if there are more
+    /// than `limit`.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::NoSuchBucket`].

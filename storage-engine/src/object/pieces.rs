@@ -1,8 +1,10 @@
-//! Pieces of large versions from other sites. Each piece is durable by itself, so that a transfer that was cut off can
-//! resume. Nothing of them is visible until [`Objects::apply_pieces`] names their blobs in the record of the version.
+//! Receives large versions from other sites in chunks (called pieces in the code).
 //!
-//! A piece is a document, like a part of an upload (`multipart`). The pieces of an applied version are deleted soon, for
-//! the version names their blobs; those of a version that never arrived are deleted by age.
+//! Each chunk is durable on its own, so an interrupted transfer can resume. Nothing is visible until
+//! [`Objects::apply_pieces`] commits a record that references the chunks' blobs.
+//!
+//! A chunk is a system object, like a part of a multipart upload. These system objects are deleted soon after the
+//! version is committed. The chunks of abandoned transfers are deleted by age.
 mod layout;
 
 pub use layout::PieceLayout;
@@ -21,10 +23,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 impl Objects {
-    /// Stores one piece; it is durable on return. Safe to repeat. `crc64nvme` is the checksum of its bytes.
+    /// Durably stores one chunk of a large version. It is idempotent. `crc64nvme` is the checksum of the chunk's data.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: there is no such piece. [`Error::BadDigest`], [`Error::Body`]: nothing was written.
+    /// [`Error::Invalid`] if the chunk number is out of range. After [`Error::BadDigest`] or [`Error::Body`], nothing
+    /// was written.
     pub async fn put_piece(
         &self,
         bucket: &str,
@@ -34,7 +37,8 @@ impl Objects {
         crc64nvme: u64,
         body: Body,
     ) -> Result<(), Error> {
-        let range = layout.range(number).ok_or_else(|| Error::Invalid(format!("there is no piece {number}")))?;
+        let range =
+            layout.range(number).ok_or_else(|| Error::Invalid(format!("transfer chunk {number} is out of range")))?;
         let bucket = self.0.bucket_by_name(bucket).await?;
         let said = BASE64.encode(crc64nvme.to_be_bytes());
         let expect = BodyClaims {
@@ -55,7 +59,7 @@ impl Objects {
         self.0.put_document(&piece_key(bucket.id, version, number), &piece).await.map(|_| ())
     }
 
-    /// The pieces of a version that are durable here, by number.
+    /// Returns the numbers of the version's transfer chunks that are stored durably.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -64,12 +68,12 @@ impl Objects {
         Ok(self.0.held_pieces(bucket.id, version, stored_in(&bucket, layout)).await?.into_keys().collect())
     }
 
-    /// As [`Objects::apply`], with the bytes that [`Objects::put_piece`] stored.
+    /// Like [`Objects::apply`], but takes the data from the chunks that [`Objects::put_piece`] stored.
     ///
-    /// [`Applied::NeedsBody`]: pieces are missing; [`Objects::pieces`] lists those that are here.
+    /// Returns [`Applied::NeedsBody`] if chunks are missing. [`Objects::pieces`] lists those that are stored.
     ///
     /// # Errors
-    /// [`Error::BadDigest`]: together the pieces are not the version; they are deleted.
+    /// [`Error::BadDigest`] if the assembled chunks do not match the version. They are then deleted.
     pub async fn apply_pieces(
         &self,
         bucket: &str,
@@ -85,8 +89,8 @@ impl Objects {
         Ok(applied)
     }
 
-    /// Deletes the pieces of versions that were not applied and whose youngest piece was written before
-    /// `before_millis`; returns how many.
+    /// Deletes the chunks of unfinished transfers whose newest chunk was written before `before_millis`, and returns
+    /// how many.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -120,7 +124,7 @@ fn is_applied(document: &SystemDocument) -> bool {
 }
 
 impl Inner {
-    /// Deletes the pieces of versions that were applied, and of buckets that are not among `buckets`.
+    /// Deletes the transfer chunks of versions that were committed, and of buckets that are not in `buckets`.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -133,7 +137,7 @@ impl Inner {
         self.forget_where(PREFIX, &is_over).await.map(drop)
     }
 
-    /// Deletes the pieces of a version that was applied.
+    /// Deletes the transfer chunks of a version that was committed.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -189,7 +193,7 @@ impl Inner {
         let mut held = BTreeMap::new();
         for document in self.documents(&prefix).await? {
             let number = document.key.strip_prefix(&prefix).and_then(|n| n.parse().ok());
-            let number: u32 = number.ok_or_else(|| Error::Corrupt(format!("a piece of version {version}")))?;
+            let number: u32 = number.ok_or_else(|| Error::Corrupt(format!("a transfer chunk of version {version}")))?;
             // A piece of another size belongs to another layout and does not count, nor does a plain one of an encrypted version.
             let bytes = layout.range(number).map(|range| range.end - range.start);
             let is_encrypted = document.content.data.blobs.iter().all(|blob| blob.seal.is_some());
@@ -200,7 +204,8 @@ impl Inner {
         Ok(held)
     }
 
-    /// Assembles the bytes of a birth from its pieces; `None`: some are missing. `encryption`: how it is stored here.
+    /// Assembles a version's data from its transfer chunks, or returns `None` if some are missing. `encryption` is how
+    /// this store encrypts it.
     pub(super) async fn gather_pieces(
         &self,
         bucket: &Bucket,
@@ -212,7 +217,11 @@ impl Inner {
         let layout = stored_in(bucket, layout.encrypted(birth.is_sealed_by_store()));
         let bucket = bucket.id;
         if layout.size_bytes() != birth.sent_bytes() {
-            return Err(Error::Invalid(format!("a cut of {} bytes for {}", layout.size_bytes(), birth.sent_bytes())));
+            return Err(Error::Invalid(format!(
+                "the transfer layout covers {} bytes, but the version has {}",
+                layout.size_bytes(),
+                birth.sent_bytes()
+            )));
         }
         let held = self.held_pieces(bucket, version, layout).await?;
         if held.len() < layout.count() as usize {
@@ -238,10 +247,10 @@ impl Inner {
             for document in held.values() {
                 self.swap_document(&document.key, Some(&document.order), None).await?;
             }
-            return Err(Error::BadDigest("crc64nvme of the pieces together".into()));
+            return Err(Error::BadDigest("crc64nvme of the assembled chunks".into()));
         }
         // Marked before the version names their blobs; from then on they are deleted only when it surely does.
-        let first = held.values().next().expect("a cut has a piece at least");
+        let first = held.values().next().expect("a transfer has at least one chunk");
         let mut content = first.content.clone();
         content.fields.insert(APPLIED.into(), "yes".into());
         self.swap_document(&first.key, Some(&first.order), Some(&content)).await?;

@@ -1,7 +1,7 @@
-//! PUT: a body becomes a version.
+//! PutObject: stores a request body as a new version.
 //!
-//! The body is on the drives and verified before a version names it; the version counts once a write
-//! quorum holds it. Called by the S3 front door.
+//! The data is written to the drives and verified before a record references it. The version is committed once a write
+//! quorum has stored that record.
 use super::ballot::{NewId, RecordDraft, Test};
 use super::blob::{Owner, Sealing, StoredBody};
 use super::condition::conditions_hold;
@@ -15,18 +15,18 @@ use crate::version::{
 use crate::wire::Fields;
 use std::collections::BTreeMap;
 
-/// Everything of a new object but its bytes.
+/// The metadata and options of a new object: everything except its data.
 #[derive(Default)]
 pub struct NewObject {
     pub headers: BTreeMap<String, String>,
     pub metadata: BTreeMap<String, String>,
     pub tags: BTreeMap<String, String>,
-    /// Its access control list; absent: it belongs to the owner of the bucket and is private.
+    /// The object's ACL. If absent, the object is private and belongs to the bucket owner.
     pub access: Option<String>,
-    /// The user who writes it; kept with uploads in parts.
+    /// The user who writes the object. It is stored with multipart uploads.
     pub writer: Option<String>,
     pub protection: Protection,
-    /// `None`: as the bucket has it.
+    /// The requested encryption, or `None` to use the bucket's default.
     pub encryption: Option<Encryption>,
     pub expect: BodyClaims,
     pub conditions: Conditions,
@@ -34,7 +34,7 @@ pub struct NewObject {
     pub traceparent: Option<String>,
 }
 
-/// The version that a PUT made.
+/// The version that a PUT created.
 #[derive(Clone, Debug)]
 pub struct WrittenVersion {
     pub version: Version,
@@ -48,12 +48,12 @@ impl Objects {
     /// If the future is dropped, or fails with [`Error::Unavailable`], the version may still appear, once.
     ///
     /// # Errors
-    /// - [`Error::BadDigest`], [`Error::Body`]: nothing was written.
-    /// - [`Error::LockMissing`], [`Error::Invalid`]: the bucket does not take the protection asked for.
-    /// - [`Error::PreconditionFailed`], [`Error::NoSuchKey`] (If-Match of an absent key), [`Error::QuotaReached`]: nothing
-    ///   was written.
-    /// - [`Error::Keys`]: it cannot be encrypted; nothing was written.
-    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives; try again.
+    /// - [`Error::BadDigest`], [`Error::Body`]: the body is invalid. Nothing was written.
+    /// - [`Error::LockMissing`], [`Error::Invalid`]: the bucket does not allow the requested retention or legal hold.
+    /// - [`Error::PreconditionFailed`], [`Error::NoSuchKey`] (If-Match on a missing key), [`Error::QuotaReached`]:
+    ///   nothing was written.
+    /// - [`Error::Keys`]: the object cannot be encrypted. Nothing was written.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available; retry.
     ///
     /// # Source
     /// ETag and conditions: Amazon S3 API Reference, `PutObject`.
@@ -138,10 +138,11 @@ impl Objects {
 }
 
 impl Inner {
-    /// How the store seals bytes that must be encrypted like this; `None`: it does not, or only a client has the key.
+    /// Returns how the store encrypts data with this encryption setting. It is `None` for unencrypted data and for
+    /// SSE-C.
     ///
     /// # Errors
-    /// [`Error::Keys`]; [`Error::Invalid`] for a method that only later versions know.
+    /// [`Error::Keys`], or [`Error::Invalid`] for a method that only newer releases support.
     pub(super) async fn sealing<'a>(
         &self,
         encryption: Option<&Encryption>,
@@ -157,14 +158,14 @@ impl Inner {
                 Box::pin(self.admit_master_key(name)).await?;
                 Ok(Some(Sealing::ByStore(owner, Some(name.clone()))))
             }
-            Some(EncryptionMethod::Later(_)) => {
-                Err(Error::Invalid("its encryption is not known to this version of the store; upgrade it".into()))
-            }
+            Some(EncryptionMethod::Later(_)) => Err(Error::Invalid(
+                "this release does not support the version's encryption method; upgrade the store".into(),
+            )),
         }
     }
 }
 
-/// The encryption of a version that this key of a client seals.
+/// Returns the encryption setting of a version that is encrypted with this customer-provided key.
 pub(super) fn encryption_of(key: &CustomerKey) -> Encryption {
     Encryption::by_customer(key.check(entropy::secret()))
 }
@@ -177,7 +178,7 @@ pub(super) fn new_id(versioning: Versioning) -> NewId {
     }
 }
 
-/// A version without bytes: a delete marker, and the birth of a purge of null.
+/// Creates a version without data: a delete marker, or the record that deletes a null version.
 pub(super) fn marker(key: &str, order: Order, base: Option<Order>) -> Version {
     let mut version = Version::blank(key, order.version_id);
     version.birth = Some(Birth { base, ..Birth::blank(order, VersionKind::DeleteMarker) });

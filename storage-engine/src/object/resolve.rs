@@ -1,10 +1,11 @@
-//! Reads a key from R drives and decides what is not decided yet (rules 18 to 24).
+//! Quorum reads of a key, with read repair: undecided writes are committed or aborted before a result is returned
+//! (commit protocol rules 18 to 24).
 //!
-//! It runs the state machines of `quorum/reader.rs`. Too few drives is an error, never an absence. Every operation
-//! that reads a key uses this file.
+//! Every operation that reads a key uses this file, which drives the state machines in `quorum/reader.rs`. If too few
+//! drives answer, the result is an error and never "not found".
 //!
-//! Of a key with many versions the drives first return only the newest one and what was asked for. If it turns out not to
-//! count, everything is read.
+//! For a key with many versions, the drives first return only the newest version and the requested one. All versions
+//! are read if the newest turns out to be aborted or deleted.
 use super::{Error, Inner};
 use crate::drive::{self, Drive};
 use crate::quorum::participant::{DriveOp, KeyView};
@@ -12,7 +13,7 @@ use crate::quorum::reader::{
     AttemptFate, AttemptResolver, Challenge, KeyReader, LossVerdict, ReadScope, ReadStep, agreed,
 };
 use crate::quorum::writer::TallyState;
-use crate::record::{BucketId, Coded, Record};
+use crate::record::{BucketId, EncodedRecord, Record};
 use crate::version::VersionId;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeSet;
@@ -24,14 +25,14 @@ const ROUNDS_MAX: usize = 32;
 
 /// How long a young undecided attempt is only watched before it is forced: its writer is most likely alive and about
 /// to finish, and a fence would make it start again.
-const PATIENCE_MILLIS: u64 = 100;
+const WRITER_TIMEOUT_MILLIS: u64 = 100;
 
-/// The newest version that S3 may show, delete markers included.
+/// Returns the newest version that is visible in S3, which may be a delete marker.
 pub(crate) fn newest(records: &[Record]) -> Option<&Record> {
     records.iter().find(|r| r.version.is_live())
 }
 
-/// Whether these views left out nothing that could be newer than what was decided from them.
+/// Whether these partial views omit nothing that could be newer than the records resolved from them.
 pub(crate) fn cover(views: &[(usize, KeyView)], decided: &[Record]) -> bool {
     let order = newest(decided).and_then(|r| r.version.birth.as_ref()).map(|birth| &birth.order);
     views.iter().all(|(_, view)| view.covers(order))
@@ -43,25 +44,26 @@ fn versions_in(views: &[(usize, KeyView)]) -> BTreeSet<VersionId> {
 }
 
 impl Inner {
-    /// The decided records of the key with all components, greatest order first; purged versions and those without a
-    /// birth included.
+    /// Reads all committed records of a key with their later changes, newest first. It includes tombstones, and
+    /// versions of which only later changes have arrived.
     ///
     /// # Errors
     /// [`Error::Unavailable`]: fewer than R drives answered, or an attempt cannot be decided now.
     pub(crate) async fn read_key(&self, bucket: BucketId, key: &str) -> Result<Vec<Record>, Error> {
-        Ok(self.read_for(ReadScope::All, bucket, key).await?.into_iter().map(Coded::into_record).collect())
+        Ok(self.read_for(ReadScope::All, bucket, key).await?.into_iter().map(EncodedRecord::into_record).collect())
     }
 
-    /// The newest version that S3 may show, delete markers included; `None`: there is none.
+    /// Reads the newest version that is visible in S3, which may be a delete marker. Returns `None` if there is none.
     ///
     /// # Errors
     /// As [`Inner::read_key`], but older attempts that cannot be decided do not matter.
-    pub(crate) async fn read_latest(&self, bucket: BucketId, key: &str) -> Result<Option<Coded>, Error> {
+    pub(crate) async fn read_latest(&self, bucket: BucketId, key: &str) -> Result<Option<EncodedRecord>, Error> {
         let records = self.read_for(ReadScope::Latest, bucket, key).await?;
         Ok(records.into_iter().find(|r| r.version.is_live()))
     }
 
-    /// One version, even if it is purged or has no birth yet, and whether it is the newest live one.
+    /// Reads one version, even if it is a tombstone or only its later changes have arrived, and tells whether it is the
+    /// latest.
     ///
     /// # Errors
     /// As [`Inner::read_key`], but other versions that cannot be decided do not matter.
@@ -70,13 +72,14 @@ impl Inner {
         bucket: BucketId,
         key: &str,
         id: VersionId,
-    ) -> Result<Option<(Coded, bool)>, Error> {
+    ) -> Result<Option<(EncodedRecord, bool)>, Error> {
         let records = self.read_for(ReadScope::Version(id), bucket, key).await?;
         let latest = records.iter().find(|r| r.version.is_live()).is_some_and(|r| r.id() == id);
         Ok(records.into_iter().find(|r| r.id() == id).map(|r| (r, latest)))
     }
 
-    /// One version, from all drives that answer, so that what the drives in `slots` hold of it is decided too.
+    /// Reads one version from all drives that answer, so that any undecided state on the drives in `slots` is resolved
+    /// too.
     ///
     /// # Errors
     /// As [`Inner::read_one`]; also where one of those drives does not answer.
@@ -101,7 +104,7 @@ impl Inner {
         Ok(records.into_iter().find(|record| record.id() == id))
     }
 
-    async fn read_for(&self, scope: ReadScope, bucket: BucketId, key: &str) -> Result<Vec<Coded>, Error> {
+    async fn read_for(&self, scope: ReadScope, bucket: BucketId, key: &str) -> Result<Vec<EncodedRecord>, Error> {
         // The store reads its own documents without any client, too.
         self.requests.fetch_add(u64::from(bucket != BucketId::SYSTEM), Ordering::Relaxed);
         let extent = match scope {
@@ -116,7 +119,7 @@ impl Inner {
             return Ok(records.to_vec());
         }
         let records = Box::pin(self.decide_first_views(scope, bucket, key, views)).await?;
-        Ok(records.into_iter().map(Coded::from).collect())
+        Ok(records.into_iter().map(EncodedRecord::from).collect())
     }
 
     async fn decide_first_views(
@@ -134,8 +137,8 @@ impl Inner {
         self.decide_newest(scope, bucket, key, views).await
     }
 
-    /// As [`Inner::decide_views_for`], from views that may leave out older versions. Everything is read if one of those
-    /// may be the newest that counts.
+    /// Like [`Inner::decide_views_for`], but for views that may omit older versions. It reads all versions if an
+    /// omitted one could be the latest.
     pub(crate) async fn decide_newest(
         &self,
         scope: ReadScope,
@@ -152,7 +155,8 @@ impl Inner {
         self.decide_views_for(scope, bucket, key, views).await
     }
 
-    /// The decided records of a key, from the replies of R drives (one view per drive), deciding only what is wanted.
+    /// Resolves the committed records of a key from a read quorum of views, one per drive. Only the requested versions
+    /// are resolved.
     ///
     /// # Errors
     /// As [`Inner::read_key`].
@@ -165,7 +169,7 @@ impl Inner {
     ) -> Result<Vec<Record>, Error> {
         let read = self.quorum.read();
         if views.len() < read {
-            return Err(Error::Unavailable(format!("{} of {read} drives", views.len())));
+            return Err(Error::Unavailable(format!("too few drives answered ({} of the {read} needed)", views.len())));
         }
         // Of a key with many versions, fresh replies are about those that are being decided.
         let extent = match views.iter().any(|(_, view)| view.rest.is_some()) {
@@ -208,7 +212,7 @@ impl Inner {
                 },
             }
         }
-        Err(Error::Unavailable("the key changes faster than it can be read".into()))
+        Err(Error::Unavailable("the key is being modified concurrently; retry the request".into()))
     }
 
     async fn fresh_views(&self, bucket: BucketId, key: &str, extent: &Extent) -> Result<Vec<KeyView>, Error> {
@@ -223,13 +227,13 @@ impl Inner {
         let views: Vec<KeyView> = answers.into_iter().filter_map(|(_, view)| view.ok()).collect();
         let read = self.quorum.read();
         if views.len() < read {
-            Err(Error::Unavailable(format!("{} of {read} drives", views.len())))
+            Err(Error::Unavailable(format!("too few drives answered ({} of the {read} needed)", views.len())))
         } else {
             Ok(views)
         }
     }
 
-    /// The views of `wanted` drives; for each drive that fails another one is asked.
+    /// Reads a key from `wanted` drives, falling back to another drive for each one that fails.
     pub(super) async fn views(
         &self,
         bucket: BucketId,
@@ -247,7 +251,7 @@ impl Inner {
         self.drives[start..].iter().chain(&self.drives[..start])
     }
 
-    /// Rules 22 and 23: decides one attempt, whoever wrote it.
+    /// Commits or aborts one undecided write attempt, whoever started it (rules 22 and 23).
     ///
     /// # Errors
     /// [`Error::Unavailable`]: too few drives to know.
@@ -267,8 +271,8 @@ impl Inner {
             if let Some(fate) = resolver.fate() {
                 return self.conclude(record, fate).await;
             }
-            if self.clock.now_millis().saturating_sub(record.ballot.millis()) > PATIENCE_MILLIS
-                || pause > PATIENCE_MILLIS
+            if self.clock.now_millis().saturating_sub(record.ballot.millis()) > WRITER_TIMEOUT_MILLIS
+                || pause > WRITER_TIMEOUT_MILLIS
             {
                 return self.force_decision(resolver, record, answered).await;
             }
@@ -307,7 +311,7 @@ impl Inner {
         if !record.blobs.is_empty() {
             forward.missing |= u32::try_from(all_slots & !resolver.holders_with_shard()).unwrap_or(u32::MAX);
         }
-        let forward = Coded::from(forward);
+        let forward = EncodedRecord::from(forward);
         let (holders, without_shard) = (resolver.holders(), u64::from(forward.missing));
         let watch = (ask == Challenge::Forward).then(|| self.misses.watch());
         let mut asked = self.ask_some(
@@ -339,7 +343,7 @@ impl Inner {
     }
 
     /// Rule 24: commits an attempt that may have been acked by drives which were replaced since.
-    async fn adopt(&self, record: &Record, decided: Coded) -> Result<AttemptFate, Error> {
+    async fn adopt(&self, record: &Record, decided: EncodedRecord) -> Result<AttemptFate, Error> {
         let views = self.all_views(record.bucket, record.key(), &Extent::All).await?;
         // Conditional writes that were made only because this attempt was not there.
         let rivals = views.iter().flat_map(|view| &view.records).filter(|rival| {
@@ -349,7 +353,11 @@ impl Inner {
         // Not every drive has the flag of one that was acked.
         match rivals.map(|rival| rival.acked).max() {
             Some(true) => return self.conclude(record, AttemptFate::Aborted).await,
-            Some(false) => return Err(Error::Unavailable("a later conditional write must be decided first".into())),
+            Some(false) => {
+                return Err(Error::Unavailable(
+                    "a later conditional write to the key is still undecided; retry the request".into(),
+                ));
+            }
             None => {}
         }
         let watch = self.misses.watch();
@@ -384,7 +392,7 @@ impl Inner {
     }
 }
 
-/// The answers of `wanted` drives; for each drive that fails the next one is asked.
+/// Collects answers from `wanted` drives, falling back to the next drive for each one that fails.
 ///
 /// # Errors
 /// [`Error::Unavailable`]: fewer answered.
@@ -409,12 +417,15 @@ where
         }
     }
     if answers.len() < wanted {
-        return Err(Error::Unavailable(format!("{} of {wanted} drives: {why}", answers.len())));
+        return Err(Error::Unavailable(format!(
+            "too few drives answered ({} of the {wanted} needed): {why}",
+            answers.len()
+        )));
     }
     Ok(answers)
 }
 
-/// How much of a key is read.
+/// Which versions of a key are read.
 #[derive(Clone, Debug)]
 pub(super) enum Extent {
     All,

@@ -1,7 +1,7 @@
-//! Reads keys in order from a read quorum of drives; the base of every list.
+//! Ordered key scans over a read quorum of drives, on which all listings are built.
 //!
-//! Merges the sorted pages of R drives and decides each key as a read would. Fewer than R drives is an error, never a
-//! shorter list. Delimiters, pages and S3 are unknown here.
+//! It merges the sorted pages of the drives and resolves each key as a read would. If too few drives answer, the result
+//! is an error and never a shorter list. Delimiters and S3 pagination are handled in `list.rs`.
 use super::resolve::{Extent, ask_some};
 use super::{Error, Inner, Objects};
 use crate::drive::{Drive, Head, Heads};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// Keys decided at the same time: enough to hide the latency of the few that need more requests.
 const SETTLES_AT_ONCE: usize = 16;
 
-/// How much is read of each key.
+/// Which versions of each key a scan reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
     /// Every version.
@@ -26,37 +26,39 @@ pub(crate) enum Depth {
     Few,
 }
 
-/// A key with its decided records, newest first; purged versions and those without a birth included.
+/// A key with its committed records, newest first. It includes tombstones, and versions of which only later changes
+/// have arrived.
 #[derive(Default)]
 pub(crate) struct ScannedKey {
     pub(crate) key: String,
     pub(crate) records: Vec<Record>,
-    /// There may be older versions.
+    /// Whether the key may have older versions than those returned.
     pub(crate) has_more: bool,
 }
 
 /// A range of keys with their records.
 pub(crate) struct Scan {
-    /// Keys ascending.
+    /// The keys in ascending order.
     pub(crate) keys: Vec<ScannedKey>,
-    /// Complete up to this key; `None`: up to the end.
+    /// The last key that the scan covers, or `None` if it reaches the end.
     pub(crate) through: Option<String>,
 }
 
-/// All that is held of a range of keys, including tombstones and versions without a birth.
+/// The full state of a range of keys, including tombstones and versions of which only later changes have arrived.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Stretch {
-    /// Keys ascending; the order within a key is undefined.
+    /// The versions, sorted by key. The order within a key is unspecified.
     pub versions: Vec<Version>,
-    /// Complete up to this key; `None`: up to the end.
+    /// The last key that the result covers, or `None` if it reaches the end of the bucket.
     pub through: Option<String>,
 }
 
 impl Objects {
-    /// All that is held of about `limit` keys with `prefix` after `after`, whole keys only.
+    /// Returns the full state of about `limit` keys that begin with `prefix` and sort after `after`. A key is never
+    /// split between results.
     ///
     /// # Errors
-    /// [`Error::NoSuchBucket`], [`Error::Unavailable`]; the range is never shortened instead.
+    /// [`Error::NoSuchBucket`] or [`Error::Unavailable`]. A partial range is never returned.
     pub async fn stretch(
         &self,
         bucket: &str,
@@ -73,8 +75,8 @@ impl Objects {
 }
 
 impl Inner {
-    /// Keys with `prefix` after `after`, about `limit` of them: fewer where drives differ, but never none while there
-    /// are more.
+    /// Scans about `limit` keys that begin with `prefix` and sort after `after`. It returns fewer if the drives differ,
+    /// but at least one while any remain.
     ///
     /// # Errors
     /// [`Error::Unavailable`] when fewer than a read quorum of drives answer.
@@ -88,7 +90,7 @@ impl Inner {
     ) -> Result<Scan, Error> {
         let page = async |drive: Arc<dyn Drive>| (drive.slot(), drive.scan(bucket, prefix, after, limit).await);
         let pages = ask_some(&self.drives, self.quorum.read(), page).await?;
-        let merged = merge(&pages, limit).ok_or_else(|| Error::Unavailable("the index of a drive is damaged".into()));
+        let merged = merge(&pages, limit).ok_or_else(|| Error::Unavailable("the index of a drive is corrupt".into()));
         let (mut scan, open) = merged?;
         let settle =
             async |(at, key, views): OpenKey| Ok::<_, Error>((at, self.settle_key(depth, bucket, key, views).await?));

@@ -1,4 +1,4 @@
-//! Tags and access control list of a version: each is replaced as a whole, and the last writer wins.
+//! Updates the tags and the ACL of a version. Each is replaced as a whole, and the last writer wins.
 use super::ballot::{NewId, RecordDraft};
 use super::blob::BlobSet;
 use super::{Bucket, Error, Inner, Objects};
@@ -13,8 +13,8 @@ impl Objects {
     /// Replaces the tags of a version (`None`: the latest) and returns the id of the version.
     ///
     /// # Errors
-    /// - [`Error::NoSuchKey`], [`Error::NoSuchVersion`], [`Error::DeleteMarker`]: nothing to tag.
-    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives; it may still take effect.
+    /// - [`Error::NoSuchKey`], [`Error::NoSuchVersion`], [`Error::DeleteMarker`]: there is no such object.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available. The change may still take effect.
     pub async fn set_tags(
         &self,
         bucket: &str,
@@ -53,7 +53,10 @@ impl Objects {
         if seen.id.is_null() {
             let now = self.open(bucket, &seen.key, Some(seen.id)).await?;
             if order(now.version()) != order(seen) {
-                return Err(Error::Conflict(format!("the object {} was written anew meanwhile", seen.key)));
+                return Err(Error::Conflict(format!(
+                    "object {} was overwritten during the request; retry the request",
+                    seen.key
+                )));
             }
         }
         let set = |stamp, version: &mut Version| {
@@ -90,14 +93,15 @@ impl Objects {
                 return Ok(id);
             }
         }
-        Err(Error::Unavailable("the null version is written all the time".into()))
+        Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
     }
 }
 
 impl Inner {
-    /// Writes the null version again with the same order and bytes but a changed component, if it still is `seen`;
-    /// else returns `false`. The components of a null version do not join on their own: they belong to one write of
-    /// it.
+    /// Rewrites the null version with the same order and data but changed tags, ACL or locks. Returns `false` if it is
+    /// no longer `seen`.
+    ///
+    /// Changes to a null version cannot be merged separately, because they belong to one specific write of it.
     pub(super) async fn rewrite_null(
         &self,
         bucket: &Bucket,
@@ -105,7 +109,7 @@ impl Inner {
         change: &(dyn Fn(Hlc, &mut Version) + Sync),
         traceparent: Option<String>,
     ) -> Result<bool, Error> {
-        const RACE: &str = "the null version that was read";
+        const RACE: &str = "null version unchanged since it was read";
         let make = |hlc: Hlc, _, _| {
             let mut version = seen.version.clone();
             change(hlc.max(seen.version.max_hlc().next()), &mut version);

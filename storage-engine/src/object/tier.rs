@@ -1,8 +1,8 @@
-//! Tiers: colder stores outside that hold the bytes of old versions instead of the drives.
+//! Storage tiers: external stores that hold the data of old versions in place of the local drives.
 //!
-//! The record of such a version does not change, so other sites and the change feed notice nothing. A document of the store
-//! (`copy`) says where the bytes are. `transition` moves them, `read` reads them there, `restore` brings a copy back for some
-//! days, and `keeper` deletes what nobody needs any more. `chunk` is their layout in the tier.
+//! Tiering does not change a version's record, so it is invisible to the change feed and to other sites. A system
+//! object (`copy`) records where the data is. `transition` moves data to a tier, `read` reads it from there, `restore`
+//! makes a temporary local copy, and `keeper` deletes unreferenced data. `chunk` defines the layout in the tier.
 mod chunk;
 mod copy;
 mod keeper;
@@ -14,7 +14,7 @@ pub(crate) use copy::ColdId;
 pub use copy::{ColdCopy, Restore};
 pub use keeper::TierKeeper;
 
-use super::troubles::Troubles;
+use super::last_errors::LastErrors;
 use super::{Error, Objects};
 use crate::lifecycle::Lifecycle;
 use async_trait::async_trait;
@@ -23,7 +23,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-/// A store outside, such as a bucket at an S3 endpoint. The process that runs the store knows how to reach it.
+/// An external store for tiered data, such as a bucket at an S3 endpoint. The process that embeds the engine implements
+/// it.
 #[async_trait]
 pub trait Tier: Send + Sync + 'static {
     /// Writes an object. On return it is durable.
@@ -39,7 +40,7 @@ pub trait Tier: Send + Sync + 'static {
 pub(crate) struct Tiers {
     by_class: OnceLock<BTreeMap<String, Arc<dyn Tier>>>,
     restores: restore::RestoreQueue,
-    pub(crate) troubles: Troubles,
+    pub(crate) troubles: LastErrors,
 }
 
 impl Tiers {
@@ -53,7 +54,7 @@ impl Tiers {
 
     fn get(&self, class: &str) -> Result<&Arc<dyn Tier>, Error> {
         let tier = self.by_class.get().and_then(|tiers| tiers.get(class));
-        tier.ok_or_else(|| self.failed(class, "it holds objects, but store.tiers lacks it; put it back"))
+        tier.ok_or_else(|| self.failed(class, "objects are stored in this tier, but it is missing from store.tiers; add it to the configuration again"))
     }
 
     /// Writes an object and reads its end again: a 200 alone does not show that the tier keeps bytes and gives them back.
@@ -62,7 +63,11 @@ impl Tiers {
         tier.put(name, bytes.clone()).await.map_err(|why| self.failed(class, &why))?;
         let from = bytes.len().saturating_sub(64);
         let end = tier.get(name, from as u64..bytes.len() as u64).await.map_err(|why| self.failed(class, &why))?;
-        if end == bytes[from..] { Ok(()) } else { Err(self.failed(class, "it returns other bytes than it was given")) }
+        if end == bytes[from..] {
+            Ok(())
+        } else {
+            Err(self.failed(class, "the data read back differs from the data written"))
+        }
     }
 
     async fn delete(&self, class: &str, name: &str) -> Result<(), Error> {
@@ -83,16 +88,16 @@ impl Objects {
         let _ = self.0.tiers.by_class.set(tiers);
     }
 
-    /// Checks that each transition of these rules names a tier.
+    /// Checks that every transition in these rules names a configured tier.
     ///
     /// # Errors
-    /// [`Error::Invalid`], with the tiers that there are.
+    /// [`Error::Invalid`], which lists the configured tiers.
     pub(crate) fn check_tiers(&self, rules: &Lifecycle) -> Result<(), Error> {
         let Some(class) = rules.classes().find(|class| !self.0.tiers.has(class)) else { return Ok(()) };
         let remedy = match self.0.tiers.classes().collect::<Vec<_>>().join(", ") {
             none if none.is_empty() => "Declare it under store.tiers in the configuration".to_owned(),
-            some => format!("It has: {some}"),
+            some => format!("Configured tiers: {some}"),
         };
-        Err(Error::Invalid(format!("The storage class {class:?} is no tier of this store. {remedy}.")))
+        Err(Error::Invalid(format!("The storage class {class:?} is not a configured tier. {remedy}.")))
     }
 }

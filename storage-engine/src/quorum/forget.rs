@@ -1,17 +1,19 @@
-//! Which deleted versions may be forgotten: commit protocol, rule 29. Pure.
+//! Decides which tombstones can be garbage-collected (commit protocol rule 29).
 //!
-//! The order of steps keeps deleted versions deleted:
-//! 1. Every drive of the set promises to take no attempt up to a ballot, the floor.
-//! 2. All writes that began before are over, and every drive holds what the others hold.
-//! 3. Every drive keeps the floor for ever. From then on no attempt up to it can come to any drive, in any way.
-//! 4. All drives show what they hold of a deleted version. If none of them holds anything that is live, each forgets it.
+//! These steps, in this order, ensure that a deleted version is never resurrected:
 //!
-//! `object/heal/forget.rs` takes these steps. A drive forgets only what [`KeyView::may_forget`] allows by its own records.
+//! 1. Every drive promises to refuse new writes up to a ballot, the GC floor.
+//! 2. All earlier writes finish, and all drives catch up with each other.
+//! 3. Every drive persists the floor. From then on, no write at or below it can reach any drive, even through healing.
+//! 4. All drives report what they store of a deleted version. If none has a live record, each drops the version.
+//!
+//! `object/heal/forget.rs` runs these steps. A drive only drops what [`KeyView::may_forget`] allows, based on its own
+//! records.
 use super::participant::KeyView;
 use crate::record::BucketId;
 use crate::version::{Ballot, Version, VersionId};
 
-/// A version that is deleted and may be forgotten.
+/// A deleted version whose tombstone can be garbage-collected.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeletedVersion {
     pub bucket: BucketId,
@@ -19,15 +21,15 @@ pub struct DeletedVersion {
     pub id: VersionId,
 }
 
-/// Whether nobody can see this version any more. Delete markers are versions too, which people see; but the store's own
-/// documents are deleted by them.
+/// Whether a version is deleted and no longer visible. A delete marker is a visible version, except in the system
+/// bucket, where it marks a deleted system object.
 pub fn is_deleted(bucket: BucketId, version: &Version) -> bool {
     version.purged().is_some() || (bucket == BucketId::SYSTEM && version.is_delete_marker())
 }
 
 impl KeyView {
-    /// Whether everything that is held of a version says that it is deleted, and none of it is above `floor`, which the
-    /// drive keeps. Also true where nothing is held.
+    /// Whether a version's records can be dropped: all of them show it as deleted, and none is above the GC floor
+    /// `floor`. Also `true` if there are none.
     pub fn may_forget(&self, bucket: BucketId, id: VersionId, floor: Ballot) -> bool {
         let held = || self.records.iter().filter(|r| r.id() == id);
         let is_low = self.gc_floor >= floor
@@ -43,7 +45,7 @@ impl KeyView {
         is_low && is_over
     }
 
-    /// Whether an attempt that is not held was forgotten, or never was and never will be.
+    /// Whether a write attempt that the drive does not store was garbage-collected, or else can never be accepted.
     pub(super) fn has_forgotten(&self, id: VersionId, ballot: Ballot) -> bool {
         ballot <= self.gc_floor && self.held(id, ballot).is_none()
     }

@@ -1,9 +1,9 @@
-//! [`Recent`]: a cache of decoded records, shared by the drives of a process. Pure but for its locks.
+//! [`Recent`]: a cache of decoded records that all drives of a process share.
 //!
-//! All drives hold the same bytes of a record, so a read quorum and the feed read each record many times. Equal bytes
-//! are decoded once and share the result. The cache is keyed by the bytes and not by drive, so it can never show a
-//! state that a drive does not hold.
-use super::{Coded, Record};
+//! All drives store identical bytes for a record, so quorum reads and the change feed see each record many times.
+//! Identical bytes are decoded only once. The cache is keyed by those bytes, so it can never return a state that a
+//! drive does not hold.
+use super::{EncodedRecord, Record};
 use crate::wire;
 use bytes::Bytes;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,27 +15,28 @@ const PLACES: usize = 1_024;
 /// most.
 const BYTES_MAX: usize = 4 << 10;
 
-/// Decoded records, each in the slot given by the hash of its bytes.
+/// A direct-mapped cache of decoded records, indexed by the hash of their bytes.
 #[derive(Clone)]
 pub struct Recent(Arc<[Mutex<Option<Decoded>>]>);
 
-/// A record, and the bytes that it came from.
+/// A decoded record together with its encoding.
 #[derive(Clone)]
 pub struct Decoded {
-    pub record: Coded,
+    pub record: EncodedRecord,
     pub bytes: Bytes,
     /// The record was flagged acked after it was decoded.
     is_flagged: bool,
 }
 
 impl Decoded {
-    /// Decodes a record, and flags it if it is `acked`. That spares the copy which [`Coded::flagged`] makes.
+    /// Decodes a record and sets its flag if `acked` is true, which avoids the copy that [`EncodedRecord::flagged`]
+    /// makes.
     ///
     /// # Errors
-    /// [`wire::Error`] when the bytes are no record.
+    /// [`wire::Error`] if the bytes are malformed.
     pub fn new(bytes: &[u8], acked: bool) -> Result<Decoded, wire::Error> {
         if !acked {
-            let record = Coded::from_bytes(bytes)?;
+            let record = EncodedRecord::from_bytes(bytes)?;
             return Ok(Decoded { bytes: record.bytes().clone(), record, is_flagged: false });
         }
         let mut record = Record::from_bytes(bytes)?;
@@ -55,10 +56,10 @@ impl Recent {
         Recent((0..places).map(|_| Mutex::default()).collect())
     }
 
-    /// As [`Decoded::new`].
+    /// Returns the cached record for these bytes, or decodes them like [`Decoded::new`].
     ///
     /// # Errors
-    /// [`wire::Error`] when the bytes are no record.
+    /// [`wire::Error`] if the bytes are malformed.
     pub fn read(&self, bytes: &[u8], acked: bool) -> Result<Decoded, wire::Error> {
         if bytes.len() > BYTES_MAX {
             return Decoded::new(bytes, acked);

@@ -1,15 +1,15 @@
-//! Counts failed logins per client and access key, so that guessing a secret takes forever.
+//! Throttles failed authentication per client address and access key, to slow down brute-force attacks.
 //!
-//! After too many failures each further wrong signature of the pair is answered late, until the window is over. A right
-//! one never is: one process with an old secret must not lock out the others behind its address. The counts are in memory
-//! only: a restart clears them.
+//! After too many failures, further invalid signatures from that pair are answered with a delay until the window ends.
+//! Valid signatures are never delayed, so one client with an outdated secret cannot lock out others at the same
+//! address. The counts are kept in memory and reset by a restart.
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a wrong signature waits for its answer after too many of them.
+/// The delay for responses to invalid signatures, once a client has had too many failures.
 pub const PENALTY: Duration = Duration::from_secs(2);
 /// Failures are counted per this period.
 const WINDOW: Duration = Duration::from_secs(60);
@@ -23,7 +23,7 @@ struct FailureCount {
     failures: u32,
 }
 
-/// The recent failures.
+/// The recent authentication failures, by client address and access key.
 pub struct Failures {
     most: u32,
     counts: Mutex<BTreeMap<(IpAddr, String), FailureCount>>,
@@ -35,7 +35,7 @@ impl Failures {
         Failures { most, counts: Mutex::default() }
     }
 
-    /// How long wrong signatures of this client with this key are still answered late; `None`: they are not.
+    /// Returns how much longer this client and access key are throttled, or `None` if they are not.
     pub fn wait(&self, client: IpAddr, access_key: &str, now: Instant) -> Option<Duration> {
         let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts.get(&(client, short(access_key)))?;
@@ -43,7 +43,7 @@ impl Failures {
         (count.failures >= self.most && !left.is_zero()).then_some(left)
     }
 
-    /// Counts a wrong signature.
+    /// Counts an invalid signature.
     pub fn failed(&self, client: IpAddr, access_key: &str, now: Instant) {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let pair = (client, short(access_key));

@@ -1,5 +1,5 @@
-//! Configurations of which a bucket has several, each under an id: inventories and request metrics. One document of the bucket
-//! holds all of a kind, as JSON.
+//! Bucket configurations that are addressed by an ID: inventories and request metrics. All configurations of one type
+//! are stored together as JSON.
 use super::door::FrontDoor;
 use super::error::custom;
 use crate::object::DocumentKind;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 const COUNT_MAX: usize = 100;
 const ID_BYTES_MAX: usize = 64;
 
-/// The configurations in the text of a document.
+/// Parses a stored set of configurations, keyed by their IDs.
 pub fn read<T: DeserializeOwned>(text: Option<&str>) -> BTreeMap<String, T> {
     text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
@@ -32,18 +32,25 @@ pub async fn one<T: DeserializeOwned>(door: &FrontDoor, bucket: &str, kind: Docu
     all(door, bucket, kind).await?.remove(id).ok_or_else(absent)
 }
 
-/// Checks the id, which a request names in its query and again in its document.
+/// Validates a configuration ID, and checks that the query string and the request body agree on it.
 pub fn check_id(id: &str, in_document: &str) -> S3Result<()> {
     let is_plain = id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     if !is_plain || !(1..=ID_BYTES_MAX).contains(&id.len()) {
-        return Err(s3_error!(InvalidArgument, "An id has 1 to {ID_BYTES_MAX} letters, digits, dots, - and _."));
+        return Err(s3_error!(
+            InvalidArgument,
+            "The configuration ID must be 1 to {ID_BYTES_MAX} letters, digits, dots, hyphens or underscores."
+        ));
     }
-    if id == in_document { Ok(()) } else { Err(s3_error!(InvalidArgument, "The document has another Id than {id}.")) }
+    if id == in_document {
+        Ok(())
+    } else {
+        Err(s3_error!(InvalidArgument, "The Id in the request body does not match the id parameter, {id}."))
+    }
 }
 
 pub async fn set(door: &FrontDoor, bucket: &str, kind: DocumentKind, id: &str, value: impl Serialize) -> S3Result<()> {
     if all::<Value>(door, bucket, kind).await?.keys().filter(|other| *other != id).count() >= COUNT_MAX {
-        let why = format!("A bucket has at most {COUNT_MAX} such configurations; delete one.");
+        let why = format!("A bucket can have at most {COUNT_MAX} configurations of this type. Delete one first.");
         return Err(custom("TooManyConfigurations", StatusCode::BAD_REQUEST, why));
     }
     let value = json!(value);

@@ -1,7 +1,7 @@
-//! Answers browsers by the CORS configuration of a bucket: preflight requests, and the headers by which a page may
-//! read the answer to the request itself. What a request may do is decided by its signature.
+//! Applies a bucket's CORS configuration: answers preflight requests and adds CORS headers to other responses. CORS
+//! grants no permissions; requests are still authorized as usual.
 //!
-//! The configuration is read for every request with an origin, so that a change takes effect at once.
+//! The configuration is read for every request that has an Origin header, so a change takes effect immediately.
 //!
 //! Source: Amazon S3 User Guide, "How does Amazon S3 evaluate the CORS configuration on a bucket?"; Fetch Standard,
 //! "CORS protocol".
@@ -28,7 +28,7 @@ struct CorsRequest<'a> {
     headers: Vec<String>,
 }
 
-/// Answers OPTIONS. `path`: with the bucket in it.
+/// Answers a CORS preflight (OPTIONS) request. `path` must begin with the bucket.
 ///
 /// # Errors
 /// 400 if it is not a preflight request, 403 if no rule allows the request, 503 if the configuration cannot be read.
@@ -50,8 +50,8 @@ pub async fn answer(objects: &Objects, parts: &Parts, path: &str) -> S3Result<Ht
     Ok(response)
 }
 
-/// The headers that let a page read the answer to this request; none if no rule allows it or the configuration cannot
-/// be read.
+/// Returns the CORS headers for the response to a request. They are empty if no rule allows it or the configuration
+/// cannot be read.
 pub async fn of_answer(objects: &Objects, parts: &Parts, path: &str) -> HeaderMap {
     let Some(origin) = text(&parts.headers, "origin") else { return HeaderMap::new() };
     match Box::pin(rules(objects, path)).await {
@@ -61,7 +61,7 @@ pub async fn of_answer(objects: &Objects, parts: &Parts, path: &str) -> HeaderMa
         }
         Ok(None) => HeaderMap::new(),
         Err(err) => {
-            tracing::debug!(%err, "A bucket's CORS cannot be read; a page cannot read this answer.");
+            tracing::debug!(%err, "Cannot read a bucket's CORS configuration. The response is sent without CORS headers.");
             HeaderMap::new()
         }
     }

@@ -1,6 +1,7 @@
-//! Describes buckets and creates them from the settings of another store's bucket, for the store's replicator.
+//! Reads a bucket's settings, and creates a bucket from the settings of another store's bucket, on behalf of the
+//! replicator.
 //!
-//! It belongs to the S3 module because it validates settings as the S3 API does, and because a policy must be changed
+//! It is part of the `s3` module because it validates settings as the S3 API does, and because a policy change must go
 //! through the cache that authorizes requests.
 mod digest;
 pub mod settings;
@@ -170,9 +171,10 @@ impl Provisioner {
             None => Default::default(),
         };
         Ok(if block.block_public_policy == Some(true) {
-            Err("it is public, and the bucket has BlockPublicPolicy")
+            Err("the policy is public, and the bucket has BlockPublicPolicy enabled")
         } else if change.source.restricts_public_policy && block.restrict_public_buckets != Some(true) {
-            Err("it is public, and only the source bucket has RestrictPublicBuckets; set that here first")
+            Err("the policy is public, and only the source bucket has RestrictPublicBuckets; enable that setting \
+                 on this bucket first")
         } else {
             Ok(())
         })
@@ -237,7 +239,9 @@ fn encryption_setting(default: &DefaultEncryption) -> Result<EncryptionSetting, 
         EncryptionMethod::Store => None,
         EncryptionMethod::Named(name) => Some(name.clone()),
         EncryptionMethod::Customer(_) | EncryptionMethod::Later(_) => {
-            return Err(Error::Invalid("a later version set the default encryption of this bucket; upgrade".into()));
+            return Err(Error::Invalid(
+                "the bucket's default encryption was set by a newer release; upgrade this store".into(),
+            ));
         }
     };
     Ok(EncryptionSetting { key, uses_bucket_key: default.uses_bucket_key })

@@ -1,32 +1,33 @@
-//! Null versions that meet through replication. Pure.
+//! Conflict resolution between null versions from different sites.
 //!
-//! A key has one null version, but every site may have written its own before versioning was enabled. Where two of them
-//! meet, the one with the greater order stays the null version. The other one is *displaced*: it is kept as an ordinary
-//! version whose ID is derived from its key and order, so all sites choose the same ID without talking to each other.
+//! A key has only one null version, but each site may have written its own before versioning was enabled. When two
+//! meet, the newer one remains the null version. The older one is *displaced*: it is kept as a regular version whose ID
+//! is derived from its key and order, so all sites choose the same ID without coordination.
 //!
-//! The derived ID also names one particular write of the null version, which `null` cannot. Later changes that another site
-//! makes to that write (tags, retention, its deletion) are replicated under it.
+//! The derived ID also identifies one specific write of the null version, which `null` cannot. Later changes to that
+//! write, such as tags, retention or deletion, are replicated under this ID.
 use super::expiry::finish_id;
 use super::{Birth, Order, Purges, Stamp, Version, VersionId};
 use sha2::{Digest as _, Sha256};
 use std::cmp::Ordering;
 
-/// What a store does with a null version that arrives.
+/// What a store does with a null version that arrives from another site.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Arrival {
-    /// It is the write that is held already: join the two.
+    /// The store already has this write, so the two states are merged.
     Join,
-    /// It becomes the null version. `keep` is the version that it displaces, which must be stored first.
+    /// The arriving version becomes the null version. `keep` is the displaced one, which must be stored first.
     Replace { keep: Option<Version> },
-    /// The held null version stays, and the arriving one is stored in this displaced form.
+    /// The existing null version stays, and the arriving one is stored in this displaced form.
     Displace(Version),
-    /// The held null version stays, and it has overwritten or deleted the arriving one.
+    /// The existing null version stays, and the arriving one is discarded because it was already overwritten or
+    /// deleted.
     Drop,
 }
 
-/// Decides what happens when `arriving` meets the null version that is `held`.
+/// Resolves the conflict between an `arriving` null version and the one that the store has (`held`).
 ///
-/// Only a permanent delete removes what is held, and only if its author can have seen it.
+/// The existing version is only removed by a permanent delete whose author can have seen it.
 pub fn arrival(held: Option<&Version>, arriving: &Version) -> Arrival {
     let Some(theirs) = &arriving.birth else { return Arrival::Drop };
     let Some((held, ours)) = held.and_then(|held| Some((held, held.birth.as_ref()?))) else {
@@ -89,7 +90,7 @@ impl Version {
         Some(Version { purges, later_guards, ..Version::blank(&self.key, self.displaced_id()?) })
     }
 
-    /// The tags, access list and guards of this version, as a change to the null version `null`.
+    /// Returns this version's tags, ACL and Object Lock state as a change to the null version `null`.
     pub fn as_change_to(&self, null: &Version) -> Version {
         Version { id: null.id, birth: null.birth.clone(), purges: Purges::default(), ..self.clone() }
     }

@@ -1,4 +1,5 @@
-//! The order of versions: (HLC, origin, version id). Pure.
+//! Version IDs, hybrid logical clock (HLC) timestamps, and the total order of versions: by HLC, then origin, then
+//! version ID.
 use super::Version;
 use crate::wire::{self, Borrowed, Fields};
 use std::cmp::Ordering;
@@ -13,7 +14,7 @@ use uuid::Uuid;
 pub struct Hlc(u64);
 
 impl Hlc {
-    /// The reading below every other.
+    /// The lowest possible reading.
     pub const ZERO: Hlc = Hlc(0);
     /// The first reading of a millisecond.
     pub const fn from_millis(millis: u64) -> Self {
@@ -23,7 +24,7 @@ impl Hlc {
     pub const fn from_bits(bits: u64) -> Self {
         Hlc(bits)
     }
-    /// The 64 bits of the reading; their order is the order of readings.
+    /// Returns the reading as 64 bits, which sort in the same order as readings.
     pub const fn bits(self) -> u64 {
         self.0
     }
@@ -51,19 +52,19 @@ impl fmt::Debug for Hlc {
     }
 }
 
-/// The number of one attempt to write; local to a store and no part of the order of versions.
+/// The Paxos-style ballot of one write attempt. It is local to a store and does not affect the order of versions.
 pub type Ballot = Hlc;
 
-/// Where a version was born: opaque to the store, at most 32 bytes.
+/// The site that created or modified a version. It is opaque to the store, and at most 32 bytes long.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Origin(std::sync::Arc<str>);
 
 impl Origin {
-    /// An origin by its name.
+    /// Creates an origin from its name.
     pub fn new(name: &str) -> Self {
         Origin(name.into())
     }
-    /// The name.
+    /// Returns the origin's name.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -84,7 +85,7 @@ impl fmt::Display for Origin {
 pub struct VersionId(Uuid);
 
 impl VersionId {
-    /// The version of a bucket without versioning.
+    /// The ID of the null version, which is written while versioning is not enabled.
     pub const NULL: VersionId = VersionId(Uuid::nil());
     /// An id from a UUID made by `entropy`.
     pub const fn from_uuid(id: Uuid) -> Self {
@@ -113,9 +114,9 @@ impl fmt::Debug for VersionId {
         fmt::Display::fmt(self, f)
     }
 }
-/// The text is no version id.
+/// The error for text that is not a valid version ID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a version id is `null` or 32 hexadecimal digits")]
+#[error("invalid version ID: expected `null` or 32 hexadecimal digits")]
 pub struct InvalidVersionId;
 impl FromStr for VersionId {
     type Err = InvalidVersionId;
@@ -131,20 +132,21 @@ impl FromStr for VersionId {
     }
 }
 
-/// Position of a version among the versions of its key, equal on every site. Orders are compared everywhere, so fields
-/// of a later format are not kept in here but by the owner ([`Borrowed::take_within`]).
+/// The position of a version among the versions of its key, which is the same at every site.
+///
+/// Orders are compared often, so unknown fields are kept by the enclosing type instead ([`Borrowed::take_within`]).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Order {
-    /// When it was born.
+    /// When the version was created.
     pub hlc: Hlc,
-    /// Where it was born.
+    /// The site that created the version.
     pub origin: Origin,
-    /// Its id.
+    /// The version's ID.
     pub version_id: VersionId,
 }
 
 impl Order {
-    /// The order as fields.
+    /// Encodes the order as tagged fields.
     pub fn to_fields(&self) -> Fields {
         let mut f = Fields::default();
         self.put(&mut f);
@@ -155,7 +157,7 @@ impl Order {
         f.put(2, &self.origin.as_str());
         f.put_bytes(3, self.version_id.as_bytes());
     }
-    /// An order from its fields.
+    /// Decodes an order from tagged fields.
     ///
     /// # Errors
     /// [`wire::Error`] when a field is missing or of another type.
@@ -174,18 +176,19 @@ impl Order {
 /// Takes a version id out of field `key`.
 pub(crate) fn version_id(f: &mut Fields, key: u32) -> Result<VersionId, wire::Error> {
     let bytes = f.take_bytes(key)?.ok_or(wire::Error::Missing(key))?;
-    let bytes: [u8; 16] = bytes.try_into().map_err(|_| wire::Error::Malformed("a version id has 16 bytes".into()))?;
+    let bytes: [u8; 16] =
+        bytes.try_into().map_err(|_| wire::Error::Malformed("invalid version ID: expected 16 bytes".into()))?;
     Ok(VersionId::from_bytes(bytes))
 }
 
-/// When and where one component of a version was last set.
+/// When and where a mutable part of a version, such as its tags, was last set.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Stamp {
-    /// When.
+    /// The HLC timestamp of the change.
     pub hlc: Hlc,
-    /// Where.
+    /// The site that made the change.
     pub origin: Origin,
-    /// Fields of a later format.
+    /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
@@ -193,7 +196,7 @@ pub struct Stamp {
 const REMOVES_MARKER: u32 = 3;
 
 impl Stamp {
-    /// A stamp of this format.
+    /// Creates a stamp for a change at `hlc` by `origin`.
     pub fn new(hlc: Hlc, origin: Origin) -> Self {
         Stamp { hlc, origin, unknown: Fields::default() }
     }
@@ -209,7 +212,7 @@ impl Stamp {
     pub fn removes_marker(&self) -> bool {
         self.unknown.clone().take(REMOVES_MARKER).is_ok_and(|flag| flag == Some(true))
     }
-    /// The earlier of two stamps; of equal ones, with the unknown fields of both.
+    /// Returns the earlier of two stamps. If they are equal, their unknown fields are merged.
     pub(super) fn earlier(mut self, other: Stamp) -> Stamp {
         match (self.hlc, &self.origin).cmp(&(other.hlc, &other.origin)) {
             Ordering::Less => self,
@@ -220,14 +223,14 @@ impl Stamp {
             }
         }
     }
-    /// The stamp as fields.
+    /// Encodes the stamp as tagged fields.
     pub fn to_fields(&self) -> Fields {
         let mut f = self.unknown.clone();
         f.put(1, &self.hlc.bits());
         f.put(2, &self.origin.as_str());
         f
     }
-    /// A stamp from its fields.
+    /// Decodes a stamp from tagged fields.
     ///
     /// # Errors
     /// [`wire::Error`] when a field is missing or of another type.

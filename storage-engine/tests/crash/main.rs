@@ -1,6 +1,6 @@
-//! The content of a drive after power cuts, torn writes, full disks and a lost index.
+//! Crash tests of a single drive: power loss, torn writes, full disks and a lost index.
 //!
-//! Every test runs the code of a real drive. Only its files may be simulated (`drive/memory/disk.rs`).
+//! Every test runs the real drive code. Only the file system may be simulated (`drive/memory/disk.rs`).
 mod compaction;
 mod folders;
 mod format;
@@ -20,7 +20,7 @@ use storage_engine::drive::superblock::Superblock;
 use storage_engine::drive::{Drive, DroppedBlob, Error, Heads, Logged, OpenError, open_store};
 use storage_engine::quorum::forget::DeletedVersion;
 use storage_engine::quorum::participant::{DriveOp, DriveRequest, DriveVerdict, Effect, KeyView, VersionState};
-use storage_engine::record::{Blob, BucketId, Coded, Record};
+use storage_engine::record::{Blob, BucketId, EncodedRecord, Record};
 use storage_engine::version::{Ballot, Birth, Hlc, Order, Origin, Part, Stamp, Tags, Version, VersionId, VersionKind};
 use storage_engine::wire::Fields;
 use uuid::Uuid;

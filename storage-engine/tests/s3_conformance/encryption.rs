@@ -1,4 +1,4 @@
-//! Server-side encryption as S3 clients see it, and that nothing of it is plain on the drives.
+//! Tests of server-side encryption through the S3 API, including that no plaintext reaches the drives.
 use crate::client::{Answer, Call, Store};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -17,7 +17,7 @@ async fn store() -> Store {
     .await
 }
 
-/// Whether any file below the folder contains these bytes.
+/// Whether any file below the directory contains these bytes.
 fn holds(folder: &Path, bytes: &[u8]) -> bool {
     std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).any(|path| match path.is_dir() {
         true => holds(&path, bytes),

@@ -1,21 +1,21 @@
-//! What a failover drill does to buckets of this store. `api/drill.rs` carries it out.
+//! Private API requests and replies for the steps of a failover drill. `api/drill.rs` executes them.
 use super::tag;
 use crate::version::VersionId;
 use crate::wire::{self, Fields};
 use bytes::Bytes;
 
-/// One step of a drill on a bucket.
+/// One step of a failover drill on a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DrillRequest {
-    /// Makes a drill bucket, with versioning.
+    /// Creates a temporary drill bucket with versioning enabled.
     Make,
-    /// Removes a drill bucket with every version. Safe to repeat; a missing bucket is no error.
+    /// Deletes a drill bucket with all its versions. It succeeds if the bucket does not exist.
     Remove,
     Put {
         key: String,
         bytes: Bytes,
     },
-    /// Deletes the key by a delete marker.
+    /// Deletes the key by adding a delete marker.
     Delete {
         key: String,
     },
@@ -23,14 +23,16 @@ pub enum DrillRequest {
     Read {
         key: String,
     },
-    /// Removes every version under the prefix of a drill; a version kept by retention or legal hold is hidden by a
-    /// delete marker. Safe to repeat; a missing bucket is no error.
+    /// Deletes every version under a drill's prefix. A version under retention or legal hold is hidden with a delete
+    /// marker instead. It succeeds if the bucket does not exist.
     Clear {
         prefix: String,
     },
-    /// Turns clients of the bucket away at the S3 front door for at most `ttl_millis`: those that write, with
-    /// `shuts_reads` all. 0 lifts the fence of this drill. Returns once earlier writes are answered; with
-    /// `shuts_reads` at once, because a lost site would not wait either.
+    /// Rejects S3 writes to the bucket for at most `ttl_millis`, and reads too if `shuts_reads` is set. A TTL of 0
+    /// lifts this drill's fence.
+    ///
+    /// The call waits for in-flight writes to finish. With `shuts_reads` it returns immediately, to simulate the sudden
+    /// loss of a site.
     Fence {
         drill: String,
         shuts_reads: bool,
@@ -38,17 +40,17 @@ pub enum DrillRequest {
     },
 }
 
-/// The result of such a step.
+/// The result of a drill step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DrillReply {
     Nothing,
-    /// The version that was made.
+    /// The ID of the version that was created.
     Made(VersionId),
     Read(Bytes),
 }
 
 impl DrillRequest {
-    /// Adds the fields of the request.
+    /// Encodes the request into `f`.
     pub(super) fn put(&self, f: &mut Fields) {
         let (kind, key) = match self {
             DrillRequest::Make => (1, None),
@@ -70,7 +72,7 @@ impl DrillRequest {
         }
     }
 
-    /// The request in these fields.
+    /// Decodes a request from `f`.
     pub(super) fn take(f: &mut Fields) -> Result<DrillRequest, wire::Error> {
         Ok(match f.need::<u8>(tag::ACT)? {
             1 => DrillRequest::Make,
@@ -87,7 +89,7 @@ impl DrillRequest {
                 shuts_reads: f.need(tag::SHUTS_READS)?,
                 ttl_millis: f.need(tag::TTL_MILLIS)?,
             },
-            other => return Err(wire::Error::Malformed(format!("act {other} is unknown"))),
+            other => return Err(wire::Error::Malformed(format!("unknown drill action {other}"))),
         })
     }
 }

@@ -1,21 +1,22 @@
-//! Requests about the pieces of large versions. A transfer that was cut off resumes with the pieces that are missing.
-//! `object/pieces.rs` keeps the pieces.
+//! Private API requests for the resumable transfer of a large version in chunks (called pieces in the code).
+//!
+//! An interrupted transfer resumes by sending only the missing chunks. `object/pieces.rs` stores them.
 use super::tag;
 use crate::object::PieceLayout;
 use crate::version::order::version_id;
 use crate::version::{Version, VersionId};
 use crate::wire::{self, Fields};
 
-/// An operation on the pieces of one large version.
+/// An operation on the transfer chunks of one large version.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PieceRequest {
-    /// Stores one piece, whose bytes follow the request; it is durable when the reply is sent.
+    /// Stores one chunk, whose data follows the request. The chunk is durable when the reply is sent.
     Put { id: VersionId, layout: PieceLayout, number: u32, crc64nvme: u64 },
-    /// Asks which pieces are durable.
+    /// Lists the chunks that are stored durably.
     Held { id: VersionId, layout: PieceLayout },
-    /// Assembles the version from its pieces.
+    /// Assembles the version from its chunks and commits it.
     Apply { version: Box<Version>, layout: PieceLayout, traceparent: Option<String> },
-    /// Deletes the pieces of versions that never arrived, where the youngest piece is older than this time (Unix ms).
+    /// Deletes the chunks of abandoned transfers whose newest chunk is older than this time (Unix ms).
     Forget { before_millis: u64 },
 }
 
@@ -32,7 +33,7 @@ impl PieceRequest {
         }
     }
 
-    /// Adds the fields of the request.
+    /// Encodes the request into `f`.
     pub(super) fn put(&self, f: &mut Fields) {
         match self {
             PieceRequest::Put { id, layout, number, crc64nvme } => {
@@ -50,7 +51,7 @@ impl PieceRequest {
         }
     }
 
-    /// The request with this operation name and these fields; `None`: no request has this name.
+    /// Decodes the request for `operation` from `f`. Returns `None` if it is not a chunk operation.
     pub(super) fn take(operation: &str, f: &mut Fields) -> Result<Option<PieceRequest>, wire::Error> {
         Ok(Some(match operation {
             "PutPiece" | "PutEncryptedPiece" => PieceRequest::Put {
@@ -85,7 +86,9 @@ fn put_layout(f: &mut Fields, layout: PieceLayout) {
 fn take_layout(f: &mut Fields) -> Result<PieceLayout, wire::Error> {
     let (size, piece) = (f.need(tag::SIZE_BYTES)?, f.need(tag::PIECE_BYTES)?);
     let is_encrypted = f.take(tag::ENCRYPTED)?.unwrap_or_default();
-    PieceLayout::new(size, piece)
-        .map(|layout| layout.encrypted(is_encrypted))
-        .ok_or_else(|| wire::Error::Malformed(format!("{size} bytes are not cut into pieces of {piece}")))
+    PieceLayout::new(size, piece).map(|layout| layout.encrypted(is_encrypted)).ok_or_else(|| {
+        wire::Error::Malformed(format!(
+            "invalid transfer layout: {size} bytes cannot be split into chunks of {piece} bytes"
+        ))
+    })
 }

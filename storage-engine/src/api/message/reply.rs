@@ -1,4 +1,4 @@
-//! Replies, and the events that follow them, <-> bytes.
+//! Encodes and decodes private API replies, and the change feed events that follow them.
 use super::{ApiAnswer, ApiReply, documents, row, tag};
 use crate::api::{BucketInfo, DeadBytes, DriveHealth, RemoteRead, ShownCertificate, StoreHealth};
 use crate::drive::{Healing, HealingStage};
@@ -23,7 +23,7 @@ type UsageRow = (String, u64, u64, Option<u64>, Option<u64>);
 type ConsumerRow = (String, String, u64, u64, Option<u64>, u64, bool);
 
 impl ApiReply {
-    /// The reply as bytes.
+    /// Encodes the reply.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut f = self.unknown.clone();
         let kind: u32 = match &self.answer {
@@ -169,10 +169,10 @@ impl ApiReply {
         f.to_bytes()
     }
 
-    /// An answer from its bytes.
+    /// Decodes a reply.
     ///
     /// # Errors
-    /// [`wire::Error`] when this build does not know the answer.
+    /// [`wire::Error`] if the reply is malformed or its type is unknown.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
         let mut f = Fields::parse(bytes)?;
         let answer = match f.need::<u32>(tag::KIND)? {
@@ -253,7 +253,7 @@ impl ApiReply {
             30 => ApiAnswer::Provision(Box::new(tag::take_json(&mut f)?)),
             20 => ApiAnswer::Accounts(tag::take_json(&mut f)?),
             21 => ApiAnswer::Lifecycle(Box::new(tag::take_json(&mut f)?)),
-            other => return Err(wire::Error::Malformed(format!("answer {other} is unknown"))),
+            other => return Err(wire::Error::Malformed(format!("unknown reply type {other}"))),
         };
         Ok(ApiReply { answer, unknown: f })
     }
@@ -274,7 +274,7 @@ fn consumer(row: ConsumerRow) -> ConsumerUsage {
     ConsumerUsage { bucket, name, waits, moved_millis, keeps_versioning }
 }
 
-/// One of the events that follow [`ApiAnswer::Changes`].
+/// Encodes one of the change feed events that follow [`ApiAnswer::Changes`].
 pub fn event_to_bytes(event: &FeedEvent) -> Vec<u8> {
     let mut f = Fields::default();
     f.put_bytes(tag::VERSION, &event.version.to_bytes());
@@ -283,10 +283,10 @@ pub fn event_to_bytes(event: &FeedEvent) -> Vec<u8> {
     f.to_bytes()
 }
 
-/// An event from its bytes; unknown fields are dropped.
+/// Decodes a change feed event, dropping unknown fields.
 ///
 /// # Errors
-/// [`wire::Error`] when they are not an event.
+/// [`wire::Error`] if the bytes are malformed.
 pub fn event_from_bytes(bytes: &[u8]) -> Result<FeedEvent, wire::Error> {
     let mut f = Fields::parse(bytes)?;
     Ok(FeedEvent {
@@ -310,6 +310,6 @@ fn applied(number: u32) -> Result<Applied, wire::Error> {
         2 => Ok(Applied::AlreadyPresent),
         3 => Ok(Applied::Superseded),
         4 => Ok(Applied::NeedsBody),
-        other => Err(wire::Error::Malformed(format!("outcome {other} is unknown"))),
+        other => Err(wire::Error::Malformed(format!("unknown outcome code {other}"))),
     }
 }

@@ -1,5 +1,5 @@
-//! Field numbers of the private API, and the values that several messages contain. A number has the same meaning in
-//! every operation and is never reused.
+//! The field numbers of the private API, and encoders for values that several messages share. A field number has the
+//! same meaning in every operation and is never reused.
 use crate::feed::Cursor;
 use crate::version::order::version_id;
 use crate::version::{Version, VersionId};
@@ -68,9 +68,9 @@ pub const INVENTORY_TROUBLES: u32 = 83;
 pub const BORN_SINCE: u32 = 81;
 pub const DEAD_BYTES: u32 = 84;
 
-/// A value with names for its fields, as text.
+/// Stores a value in the text field, encoded as JSON.
 pub(super) fn put_json<T: Serialize>(f: &mut Fields, value: &T) {
-    f.put(TEXT, &serde_json::to_string(value).expect("its keys are texts"));
+    f.put(TEXT, &serde_json::to_string(value).expect("all map keys are strings"));
 }
 pub(super) fn take_json<T: DeserializeOwned>(f: &mut Fields) -> Result<T, wire::Error> {
     serde_json::from_str(&f.need::<String>(TEXT)?).map_err(|err| wire::Error::Malformed(err.to_string()))
@@ -103,7 +103,7 @@ pub(super) fn take_range(f: &mut Fields) -> Result<Option<Range<u64>>, wire::Err
             let range = start..f.need(END)?;
             let is_backwards = range.start > range.end;
             if is_backwards {
-                Err(wire::Error::Malformed("a range that ends before it starts".into()))
+                Err(wire::Error::Malformed("invalid byte range: the end is before the start".into()))
             } else {
                 Ok(Some(range))
             }

@@ -1,38 +1,38 @@
-//! [`Heads`]: a page of keys as one drive holds them, not decoded yet. Pure.
+//! [`Heads`]: a page of keys from one drive's index, still in encoded form.
 //!
-//! Drives almost always hold the same bytes of a key. So a list compares their bytes and decodes them once.
+//! Drives almost always hold identical bytes for a key, so a listing compares the encoded entries and decodes only one.
 use super::{key, rows};
 use crate::quorum::participant::KeyView;
 use crate::record::Record;
 use crate::version::Ballot;
 
-/// Keys in order, each with its newest versions.
+/// A sorted page of keys, each with its newest versions in encoded form.
 #[derive(Clone, Debug, Default)]
 pub struct Heads {
     /// The name and the attempts of each key, one after another.
     bytes: Vec<u8>,
     /// Where the name of each key ends, and where its attempts do.
     ends: Vec<(usize, usize)>,
-    /// Attempts at or below this ballot may have been deleted.
+    /// The drive's GC floor. Attempts at or below this ballot may have been garbage-collected.
     pub gc_floor: Ballot,
 }
 
-/// One key of a page. Equal ones say the same, whichever drives they are from.
+/// The encoded head entry of one key. Equal entries describe the same state, even if they come from different drives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head<'a> {
-    /// The name of its row; names sort as their keys do.
+    /// The entry's row key. Row keys sort in the same order as object keys.
     pub name: &'a [u8],
     attempts: &'a [u8],
 }
 
 impl Heads {
-    /// An empty page that takes so many usual keys without growing.
+    /// Creates an empty page with capacity for `keys` typical keys.
     pub(super) fn with_room_for(keys: usize) -> Heads {
         let keys = keys.min(1_000);
         Heads { bytes: Vec::with_capacity(keys * 512), ends: Vec::with_capacity(keys), ..Heads::default() }
     }
 
-    /// Adds the row of the next key; `None`: it is damaged.
+    /// Appends the head entry of the next key. Returns `None` if it is corrupt.
     pub(super) fn push(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
         let attempts = key::without_feed(value)?;
         self.bytes.extend_from_slice(name);
@@ -55,15 +55,16 @@ impl Heads {
 }
 
 impl Head<'_> {
-    /// Its key; `None`: it is damaged.
+    /// Decodes the object key. Returns `None` if the entry is corrupt.
     pub fn key(&self) -> Option<String> {
         rows::key_of(self.name)
     }
-    /// What is held of it; of a key with many versions the newest one and the null version. `None`: it is damaged.
+    /// Decodes the key's state, which for a key with many versions has only the newest and the null version. Returns
+    /// `None` if the entry is corrupt.
     pub fn view(&self) -> Option<KeyView> {
         key::read_view(self.attempts)
     }
-    /// Its record, if the drive holds one and nothing else.
+    /// Returns the key's record, if the drive stores exactly one record and nothing else for it.
     pub fn only_record(&self) -> Option<Record> {
         key::read_only_record(self.attempts)
     }

@@ -1,4 +1,4 @@
-//! Reads the versions of a key with many of them in pages, newest first.
+//! Paginated index reads for a key with many versions, newest version first.
 use super::key::{self, IndexedKey};
 use super::rows::{self, IndexRow};
 use super::table::RowValue;
@@ -13,18 +13,19 @@ const ROWS_AT_FIRST: usize = 16;
 /// Most rows that are read at a time.
 const PAGE_ROWS: usize = 256;
 
-/// Versions of a key, from some time back.
+/// A page of a key's versions, going back from a given time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OlderVersions {
-    /// All that is held of them. `rest` is set if it leaves out others.
+    /// The full state of the versions in this page. Its `rest` is set if other versions were omitted.
     pub view: KeyView,
-    /// It has every version that may be live and was born at this time or later; `None`: every older one as well.
+    /// The page has every possibly live version created at or after this time. `None` means that no older versions
+    /// remain.
     pub through: Option<Hlc>,
 }
 
 impl Index {
-    /// Versions of a key that were born at this time or before and may be live, the newest first, about `limit` of them, each
-    /// with all that is held of it. Of a key that is not spread, everything.
+    /// Loads about `limit` possibly live versions of a key that were created at or before the given time, newest first.
+    /// For a key with few versions it loads all of them.
     pub fn load_older(
         &self,
         bucket: BucketId,
@@ -59,7 +60,7 @@ impl Index {
             let page = self.table.range(&next, &end, wanted)?;
             for (name, _) in &page {
                 let Some(IndexRow::Born(at, id)) = IndexRow::read(&name[prefix.len()..]) else {
-                    return Err(Error::Damaged("a birth".into()));
+                    return Err(Error::Damaged("a version timestamp entry".into()));
                 };
                 // Those born at the same time stay together: their order is not that of the rows.
                 if ids.len() >= limit && last.is_some_and(|last| at < last) {
@@ -78,7 +79,7 @@ impl Index {
     /// These versions of a spread key. Most of them stand side by side, because ids rise with time, so that rows are read
     /// in pages; a page is short where others stand between them.
     fn some_versions(&self, prefix: &[u8], ids: &BTreeSet<VersionId>) -> Result<Vec<VersionState>, Error> {
-        let damaged = || Error::Damaged("a key with many versions".into());
+        let damaged = || Error::Damaged("a version entry of a key".into());
         let Some(last) = ids.last() else { return Ok(Vec::new()) };
         let end = rows::after_prefix(&rows::version(prefix, *last));
         let (mut found, mut wanted, mut rows_at_once) = (Vec::<RowValue>::new(), ids.range(..), ROWS_AT_FIRST);

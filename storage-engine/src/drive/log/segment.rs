@@ -1,9 +1,8 @@
-//! The bytes of the commit log: segment headers and records. Pure. `storage-engine/README.md` has the tables.
-//!
+//! The on-disk format of the commit log: segment headers and records. `storage-engine/README.md` documents the layout.
 use super::records::Records;
 use crate::drive::Lsn;
 use crate::quorum::participant::{Effect, VersionState};
-use crate::record::{BucketId, Coded};
+use crate::record::{BucketId, EncodedRecord};
 use crate::version::{Hlc, VersionId};
 use crate::wire::plain::{Plain, put_number, put_sized};
 use crate::wire::{self, Fields};
@@ -12,9 +11,9 @@ use crc_fast::CrcAlgorithm::Crc32Iscsi;
 use minicbor::bytes::ByteVec;
 use uuid::Uuid;
 
-/// Bytes of a record's header.
+/// The size of a log record's header.
 pub const HEADER: usize = 28;
-/// Bytes of a segment's header. It has a sector of its own, so that a torn first record cannot damage it.
+/// The size of a segment's header. It fills a whole sector, so a torn first record cannot damage it.
 pub const SEGMENT_HEADER: u64 = 512;
 /// First bytes of a record, "IREC".
 pub const MAGIC: [u8; 4] = *b"IREC";
@@ -23,18 +22,18 @@ const SEGMENT_VERSION: u32 = 1;
 /// Longest payload that a reader accepts; a record with 10,000 parts and all inline shards is smaller.
 pub const PAYLOAD_MAX: usize = 48 << 20;
 
-/// One change as the log holds it.
+/// A change to one key, as stored in the commit log.
 #[derive(Clone, Debug)]
 pub struct LogEntry {
     /// Bucket of the key.
     pub bucket: BucketId,
-    /// The key it changes.
+    /// The object key that is changed.
     pub key: String,
-    /// What changes.
+    /// The change to apply.
     pub effect: Effect,
 }
 
-/// Where the shards of an encoded entry are, relative to the buffer it was written into.
+/// The locations of an encoded entry's inline shards, relative to the buffer that it was written to.
 #[derive(Clone, Debug, Default)]
 pub struct ShardPlaces {
     /// Each inline shard: blob, offset, length.
@@ -56,7 +55,7 @@ pub struct RecordHeader {
     pub length: usize,
     /// The position of the record in the log.
     pub lsn: Lsn,
-    /// How many records right before it were not yet synced when it was written.
+    /// The number of directly preceding records that were not yet synced when this one was written.
     pub unsynced: u32,
     /// Kind of the payload.
     pub kind: u8,
@@ -64,7 +63,7 @@ pub struct RecordHeader {
 }
 
 impl RecordHeader {
-    /// Reads a header; `None`: the bytes are not one.
+    /// Decodes a record header. Returns `None` if the bytes are not a valid header.
     pub fn read(bytes: &[u8]) -> Option<RecordHeader> {
         if bytes.len() < HEADER || bytes[..4] != MAGIC || bytes[21..24] != [0; 3] {
             return None;
@@ -109,7 +108,8 @@ pub fn segment_header(incarnation: Uuid, first: Lsn) -> Vec<u8> {
     bytes
 }
 
-/// Reads a segment header: its first lsn. `None`: it is damaged or of another incarnation.
+/// Decodes a segment header and returns its first LSN. Returns `None` if it is corrupt or belongs to another drive
+/// incarnation.
 pub fn read_segment_header(bytes: &[u8], incarnation: Uuid) -> Option<Lsn> {
     let crc = u32_at(bytes.get(..40)?, 36);
     let whole = bytes[..8] == SEGMENT_MAGIC
@@ -179,14 +179,14 @@ pub fn encode(records: &mut Records, incarnation: Uuid, lsn: Lsn, unsynced: u32,
     placed
 }
 
-/// Reads a payload. The offsets in the result are relative to its start.
+/// Decodes a record's payload. The offsets in the result are relative to its start.
 ///
 /// # Errors
-/// [`wire::Error`] when it is not an entry, or one of a later format.
+/// [`wire::Error`] if the payload is malformed or has a newer format.
 pub fn decode(kind: u8, payload: &[u8]) -> Result<(LogEntry, ShardPlaces), wire::Error> {
-    let short = || wire::Error::Malformed("the entry ends early".into());
+    let short = || wire::Error::Malformed("the log record is truncated".into());
     if kind == SHORT_PUT || kind == SHORT_RESTATE {
-        return take_short(kind, payload).ok_or_else(|| wire::Error::Malformed("no short entry".into()));
+        return take_short(kind, payload).ok_or_else(|| wire::Error::Malformed("invalid short-form log record".into()));
     }
     let (first, len) = next_block(payload, 0).ok_or_else(short)?;
     let head = &payload[first..first + len];
@@ -206,18 +206,22 @@ pub fn decode(kind: u8, payload: &[u8]) -> Result<(LogEntry, ShardPlaces), wire:
         let effect = if kind == ABORT { Effect::Abort { version, ballot } } else { Effect::Ack { version, ballot } };
         return Ok((LogEntry { bucket: BucketId(bucket), key, effect }, placed));
     }
-    let record = Coded::from_bytes(head)?;
+    let record = EncodedRecord::from_bytes(head)?;
     let (bucket, key) = (record.bucket, record.key().to_owned());
     let effect = match kind {
         JOIN => Effect::Join { record },
         PUT => Effect::Put { record, shards: take_shards(payload, first + len, &mut placed)? },
-        other => return Err(wire::Error::Malformed(format!("a log record of kind {other}, of a later format"))),
+        other => {
+            return Err(wire::Error::Malformed(format!(
+                "unknown log record kind {other}; a newer release may have written it"
+            )));
+        }
     };
     Ok((LogEntry { bucket, key, effect }, placed))
 }
 
 /// Whether the record has its short form, and at most the shard of its one blob comes with it.
-fn has_short_kind(record: &Coded, shards: &[(Uuid, Bytes)]) -> bool {
+fn has_short_kind(record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> bool {
     record.has_short_form()
         && shards.len() <= 1
         && shards.iter().all(|(id, shard)| *id == record.blobs[0].id && !shard.is_empty())
@@ -226,7 +230,7 @@ fn has_short_kind(record: &Coded, shards: &[(Uuid, Bytes)]) -> bool {
 fn take_short(kind: u8, payload: &[u8]) -> Option<(LogEntry, ShardPlaces)> {
     let mut rest = Plain(payload);
     let restated = if kind == SHORT_RESTATE { Some((rest.number()?, rest.number()? != 0)) } else { None };
-    let record = Coded::from_bytes(rest.sized()?).ok()?;
+    let record = EncodedRecord::from_bytes(rest.sized()?).ok()?;
     let blob = Some(record.blobs.first()?.id).filter(|_| !rest.0.is_empty());
     let placed =
         ShardPlaces { shards: Vec::from_iter(blob.map(|id| (id, payload.len() - rest.0.len(), rest.0.len()))) };
@@ -252,7 +256,7 @@ fn list_shards(out: &mut Vec<u8>, shards: &[(Uuid, Bytes)]) {
 }
 
 fn take_shards(payload: &[u8], at: usize, placed: &mut ShardPlaces) -> Result<Vec<(Uuid, Bytes)>, wire::Error> {
-    let short = || wire::Error::Malformed("the entry ends early".into());
+    let short = || wire::Error::Malformed("the log record is truncated".into());
     let (list, list_len) = next_block(payload, at).ok_or_else(short)?;
     let mut fields = Fields::parse(&payload[list..list + list_len])?;
     let mut at = list + list_len;
@@ -283,9 +287,9 @@ fn state_fields(entry: &LogEntry, state: &VersionState) -> Fields {
 fn state(id: VersionId, mut f: Fields) -> Result<VersionState, wire::Error> {
     let (records, acked): (Vec<ByteVec>, Vec<bool>) = (f.need(4)?, f.need(5)?);
     if records.len() != acked.len() {
-        return Err(wire::Error::Malformed("records without flags".into()));
+        return Err(wire::Error::Malformed("the log record has different numbers of versions and acked flags".into()));
     }
-    let records = records.iter().map(|bytes| Coded::from_bytes(bytes)).collect::<Result<Vec<_>, _>>()?;
+    let records = records.iter().map(|bytes| EncodedRecord::from_bytes(bytes)).collect::<Result<Vec<_>, _>>()?;
     let aborts: Vec<u64> = f.need(6)?;
     Ok(VersionState {
         id,

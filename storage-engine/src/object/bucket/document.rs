@@ -1,20 +1,21 @@
-//! Documents of a bucket, stored as their author wrote them: tags, CORS, lifecycle, policy, notifications.
+//! Stores bucket configurations, such as tags, CORS, lifecycle, policy and notifications, as opaque text. The `s3`
+//! module interprets them.
 //!
-//! Each is one text with the stamp of its writer. The last writer wins, on whatever site, and removing is a write like
-//! any other. A bucket that is made again has none. The S3 front door knows what a text means.
+//! Each configuration is a last-writer-wins register across sites, and deleting it counts as a write. A recreated
+//! bucket starts without configurations.
 use crate::object::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use crate::object::{Bucket, Error, Inner, Objects};
 use crate::record::BucketId;
 use crate::version::{Hlc, Order, Origin, Stamp};
 use std::collections::BTreeMap;
 
-/// Most bytes of one document; a lifecycle with 1,000 rules is smaller.
+/// The maximum size of one bucket configuration. A lifecycle configuration with 1,000 rules fits.
 pub const TEXT_BYTES_MAX: usize = 512 << 10;
 
-/// Makes the new text of a document from the old one; `None`: there is no document.
+/// Computes the new text of a bucket configuration from the old text. `None` means that it is not set.
 pub(crate) type EditText<'a> = &'a (dyn Fn(Option<&str>) -> Option<String> + Sync);
 
-/// The kinds of documents.
+/// The types of bucket configuration, such as CORS, lifecycle and policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DocumentKind {
     Tags,
@@ -30,7 +31,7 @@ pub enum DocumentKind {
 }
 
 impl DocumentKind {
-    /// Every kind.
+    /// All types of bucket configuration.
     pub const ALL: [DocumentKind; 10] = [
         DocumentKind::Tags,
         DocumentKind::Cors,
@@ -44,7 +45,7 @@ impl DocumentKind {
         DocumentKind::RequestMetrics,
     ];
 
-    /// Its name, in keys and on the wire.
+    /// Returns the type's name, as used in system object keys and on the wire.
     pub fn name(self) -> &'static str {
         match self {
             DocumentKind::Tags => "tags",
@@ -59,23 +60,23 @@ impl DocumentKind {
             DocumentKind::RequestMetrics => "request-metrics",
         }
     }
-    /// The kind of this name.
+    /// Looks up a configuration type by its name.
     pub fn named(name: &str) -> Option<DocumentKind> {
         DocumentKind::ALL.into_iter().find(|kind| kind.name() == name)
     }
-    /// Whether it may be sent to another site. What decides about access never is: otherwise a peer with access to one
-    /// prefix could rewrite it. Receivers of events belong to one site.
+    /// Whether this configuration may be replicated to another site. Access settings never are, because a peer with
+    /// access to one prefix could otherwise rewrite them. Notification targets are specific to a site.
     pub fn is_replicated(self) -> bool {
         matches!(self, DocumentKind::Tags | DocumentKind::Cors | DocumentKind::Lifecycle)
     }
 }
 
-/// A document as it was last written.
+/// The last written value of a bucket configuration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BucketDocument {
     pub kind: DocumentKind,
     pub stamp: Stamp,
-    /// `None`: removed.
+    /// The configuration's text, or `None` if it was deleted.
     pub text: Option<String>,
 }
 
@@ -97,7 +98,7 @@ fn key(bucket: BucketId, kind: DocumentKind) -> String {
 }
 
 impl Objects {
-    /// The text of a document; `None`: there is none.
+    /// Returns the text of a bucket configuration, or `None` if it is not set.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -106,7 +107,7 @@ impl Objects {
         Ok(self.0.stored_document(&bucket, kind).await?.and_then(|(document, _)| document.text))
     }
 
-    /// All documents of a bucket that other sites may get and that were ever written, including removed ones.
+    /// Returns all replicated configurations of a bucket that were ever set, including deleted ones.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -119,11 +120,12 @@ impl Objects {
         Ok(all)
     }
 
-    /// Sets a document, or removes it (`None`).
+    /// Sets a bucket configuration, or deletes it if the text is `None`.
     ///
     /// # Errors
-    /// [`Error::NoSuchBucket`]; [`Error::Invalid`] above [`TEXT_BYTES_MAX`]; [`Error::Unavailable`],
-    /// [`Error::Full`]: too few drives; it may still take effect.
+    /// - [`Error::NoSuchBucket`].
+    /// - [`Error::Invalid`]: the text exceeds [`TEXT_BYTES_MAX`].
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available. The change may still take effect.
     pub async fn set_bucket_document(
         &self,
         bucket: &str,
@@ -133,7 +135,7 @@ impl Objects {
         self.edit_bucket_document(bucket, kind, &|_| text.clone()).await
     }
 
-    /// Replaces the text of a document by what `edit` makes of it. Of two edits at the same time none is lost.
+    /// Updates a bucket configuration with `edit`, using compare-and-set so that no concurrent edit is lost.
     ///
     /// # Errors
     /// As [`Objects::set_bucket_document`].
@@ -151,7 +153,8 @@ impl Objects {
         self.0.change_document(bucket, kind, &write).await.map(|_| ())
     }
 
-    /// Joins a document that was written on another site. Returns whether it is now in effect.
+    /// Merges a bucket configuration from another site, where the last writer wins. Returns whether it is now in
+    /// effect.
     ///
     /// # Errors
     /// As [`Objects::set_bucket_document`].
@@ -163,7 +166,7 @@ impl Objects {
 }
 
 impl Inner {
-    /// The document as it was last written; `None`: it never was.
+    /// Returns the last written value of a bucket configuration, or `None` if it was never set.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -196,7 +199,7 @@ impl Inner {
             let held = self.stored_document(&bucket, kind).await?;
             let Some(document) = change(held.as_ref().map(|(document, _)| document)) else { return Ok(false) };
             if document.text.as_ref().is_some_and(|text| text.len() > TEXT_BYTES_MAX) {
-                let why = format!("the {} of a bucket has at most {TEXT_BYTES_MAX} bytes", kind.name());
+                let why = format!("the bucket's {} exceeds the limit of {TEXT_BYTES_MAX} bytes", kind.name());
                 return Err(Error::Invalid(why));
             }
             let seen = held.map(|(_, order)| order);
@@ -210,7 +213,10 @@ impl Inner {
                 Ok(_) => return self.confirm_bucket(&bucket).await.map(|()| true),
             }
         }
-        Err(Error::Unavailable(format!("the {} of bucket {name} is changed all the time", kind.name())))
+        Err(Error::Unavailable(format!(
+            "the {} of bucket {name} is being modified concurrently; retry the request",
+            kind.name()
+        )))
     }
 }
 
@@ -226,7 +232,7 @@ fn write(document: &BucketDocument) -> DocumentContent {
 
 fn read(kind: DocumentKind, held: &SystemDocument) -> Result<BucketDocument, Error> {
     let fields = &held.content.fields;
-    let broken = |what: &str| Error::Corrupt(format!("document {} ({what})", held.key));
+    let broken = |what: &str| Error::Corrupt(format!("system object {} ({what})", held.key));
     let hlc = fields.get(HLC).and_then(|bits| bits.parse().ok()).ok_or_else(|| broken(HLC))?;
     let origin = fields.get(ORIGIN).ok_or_else(|| broken(ORIGIN))?;
     let stamp = Stamp::new(Hlc::from_bits(hlc), Origin::new(origin));

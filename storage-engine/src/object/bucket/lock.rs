@@ -1,45 +1,46 @@
-//! Object lock of a bucket: the default retention of new versions.
+//! The Object Lock configuration of a bucket, including the default retention for new versions.
 //!
-//! Once object lock is on it stays on, and so does versioning: without it a null version could be overwritten.
-//! `version/guard.rs` decides what is allowed; `object/lock.rs` changes the guards of existing versions.
+//! Once Object Lock is enabled, neither it nor versioning can be turned off, because a locked null version could
+//! otherwise be overwritten. `version/guard.rs` decides what is allowed, and `object/lock.rs` changes the retention and
+//! legal hold of existing versions.
 //!
 //! Source: Amazon S3 User Guide, "Locking objects with Object Lock".
 use crate::object::Error;
 use crate::version::guard::{Retention, RetentionMode};
 use std::collections::BTreeMap;
 
-/// Longest default retention, as S3 has it.
+/// The longest default retention that S3 allows, in days.
 pub(super) const DAYS_MAX: u32 = 36_500;
 pub(super) const YEARS_MAX: u32 = 100;
 /// Days in a year of default retention; a leap year never ends it too early.
 const DAYS_A_YEAR: u64 = 366;
 const MILLIS_A_DAY: u64 = 86_400_000;
 
-/// The settings of object lock, where it is on.
+/// The Object Lock configuration of a bucket that has it enabled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BucketLock {
-    /// Retention of versions whose writer asks for none.
+    /// The retention for new versions that do not specify one.
     pub default_retention: Option<DefaultRetention>,
 }
 
-/// Retention from the birth of a version on.
+/// A bucket's default retention, counted from the creation of each version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DefaultRetention {
     pub mode: RetentionMode,
     pub period: Period,
 }
 
-/// A period in the unit it was given in, as S3 shows it again.
+/// A retention period in days or years. The unit is preserved, because S3 returns it as it was set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Period {
     Days(u32),
     Years(u32),
 }
 
-/// The guards a writer asks for.
+/// The retention and legal hold that a write requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Protection {
-    /// `None`: the default of the bucket.
+    /// The requested retention, or `None` to use the bucket's default.
     pub retention: Option<Retention>,
     pub legal_hold: bool,
 }
@@ -61,8 +62,10 @@ impl Period {
     }
 }
 
+/// Checks that a retention ends in the future.
+///
 /// # Errors
-/// [`Error::Invalid`] for a retention whose end is in the past.
+/// [`Error::Invalid`] if it ends in the past.
 pub(crate) fn check_is_future(retention: Option<Retention>, now_millis: u64) -> Result<(), Error> {
     match retention {
         Some(retention) if retention.until_millis <= now_millis => {
@@ -76,7 +79,7 @@ pub(crate) fn check_is_future(retention: Option<Retention>, now_millis: u64) -> 
 const LOCK: &str = "object_lock";
 const OFF: &str = "none";
 
-/// Object lock as fields of the bucket's document.
+/// Encodes the Object Lock configuration as fields of the bucket's system object.
 pub(super) fn put_fields(lock: Option<BucketLock>, fields: &mut BTreeMap<String, String>) {
     let Some(lock) = lock else { return };
     let text = lock.default_retention.map_or(OFF.to_owned(), |DefaultRetention { mode, period }| {
@@ -89,7 +92,7 @@ pub(super) fn put_fields(lock: Option<BucketLock>, fields: &mut BTreeMap<String,
     fields.insert(LOCK.to_owned(), text);
 }
 
-/// Reads object lock from the fields of a bucket's document. The error names the broken field.
+/// Decodes the Object Lock configuration from a bucket's system object. The error names the invalid field.
 pub(super) fn from_fields(fields: &BTreeMap<String, String>) -> Result<Option<BucketLock>, &'static str> {
     let Some(text) = fields.get(LOCK) else { return Ok(None) };
     if text == OFF {

@@ -1,5 +1,5 @@
-//! Brings drives up to date: follows the logs of the others from where the drives are whole, and gives them what they
-//! lack (rules 25, 26 and 28).
+//! Drive rebuild and catch-up: reads the other drives' logs from the position up to which a drive is in sync, and
+//! copies the records and shards that it lacks (commit protocol rules 25, 26 and 28).
 use super::Healer;
 use crate::drive::planted::{self, Planted};
 use crate::drive::{self, Drive, LogPlaces, Lsn};
@@ -30,13 +30,13 @@ const GRACE: Duration = Duration::from_millis(200);
 /// A drive that is being brought up to date.
 pub(super) struct Target {
     pub(super) drive: Arc<dyn Drive>,
-    /// It votes already, and only lacks what it missed.
+    /// Whether the drive already votes, and only needs the writes that it missed.
     pub(super) votes: bool,
-    /// It did not take a record.
+    /// Set if the drive failed to store a record.
     pub(super) lacks_records: AtomicBool,
-    /// Too few shards could be read to rebuild one for it. They may be back later.
+    /// Set if too few shards were readable to reconstruct one for this drive. They may be readable later.
     pub(super) lacks_shards: AtomicBool,
-    /// Writes that had ended without it when this began.
+    /// The drive's count of missed writes when this round of healing began.
     pub(super) missed: u64,
 }
 
@@ -46,7 +46,7 @@ impl Target {
         Target { drive, votes, lacks_records, lacks_shards, missed: 0 }
     }
 
-    /// Whether it took everything so far.
+    /// Whether the drive has stored everything that was sent to it so far.
     pub(super) fn has_all(&self) -> bool {
         !self.lacks_records.load(Ordering::Relaxed) && !self.lacks_shards.load(Ordering::Relaxed)
     }
@@ -68,11 +68,11 @@ struct Stretch<'a> {
 }
 
 impl Healer {
-    /// Gives the targets everything that the logs have between `from` and `heads`. `note` is told the part of the way that
-    /// is done, and the places that were reached, if the targets have everything up to there.
+    /// Copies everything in the logs between `from` and `heads` to the target drives. `note` receives the fraction that
+    /// is done and, if the targets are complete so far, the positions reached.
     ///
     /// # Errors
-    /// [`Error::Unavailable`]: too few drives, or something cannot be decided now.
+    /// [`Error::Unavailable`] if too few drives answer, or a write cannot be resolved now.
     pub(super) async fn fill(
         &self,
         targets: &[Target],
@@ -131,7 +131,9 @@ impl Healer {
             let before = position.clone();
             found.places.iter().for_each(|(slot, lsn)| position.set(*slot, *lsn));
             if position == before {
-                return Err(Error::Unavailable("a change cannot be decided with the drives that are there".into()));
+                return Err(Error::Unavailable(
+                    "too few drives are online to decide whether an interrupted write was committed".into(),
+                ));
             }
             // Drives log the same change at different places, so it can be met several times.
             found.settled.retain(|change| seen.insert((change.event.version.id, change.event.version.state_hash())));
@@ -174,7 +176,7 @@ impl Healer {
                         drive = target.drive.slot(),
                         key = change.record.key(),
                         why,
-                        "Version was not copied."
+                        "Cannot copy a version to the drive that is being healed."
                     );
                 }
             });
@@ -242,7 +244,7 @@ impl Healer {
                     copy.missing |= slot_bit;
                     target.lacks_shards.fetch_or(matches!(err, Error::Unavailable(_)), Ordering::Relaxed);
                     if !self.is_outdated(record).await {
-                        tracing::warn!(drive = drive.slot(), key = record.key(), %err, "Shard cannot be rebuilt.");
+                        tracing::warn!(drive = drive.slot(), key = record.key(), %err, "Cannot rebuild a shard.");
                     }
                 }
             }
@@ -286,7 +288,9 @@ impl Healer {
         let request = DriveRequest { epoch: self.objects.0.epoch(), bucket, key: key.to_owned(), op };
         match drive.call(request).await {
             // The version was purged or guarded meanwhile: the drive knows more than the log that was read.
-            Ok(reply) if matches!(reply.verdict, DriveVerdict::Epoch { .. }) => Err("a new epoch has begun".into()),
+            Ok(reply) if matches!(reply.verdict, DriveVerdict::Epoch { .. }) => {
+                Err("the drive set changed (new epoch)".into())
+            }
             Ok(_) => Ok(()),
             Err(err) => Err(err.to_string()),
         }

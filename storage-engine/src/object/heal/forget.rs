@@ -1,7 +1,9 @@
-//! Lets the drives forget deleted versions: rule 29, whose reasons are in `quorum/forget.rs`.
+//! Garbage-collects tombstones from the drives (commit protocol rule 29). `quorum/forget.rs` explains why the steps are
+//! safe.
 //!
-//! What was never at another site is forgotten without a trace: uploads, their parts and pieces that are over, and versions of
-//! buckets that were never replicated. The tombstones of other buckets are packed first (`object/packed.rs`).
+//! Records that never left this site are dropped completely: finished multipart uploads and their parts, transfer
+//! chunks, and versions in buckets that were never replicated. Tombstones of replicated buckets are first archived in
+//! packs (`object/packed.rs`).
 use super::Healer;
 use crate::drive::{self, Drive, DriveSlot, Logged, Lsn};
 use crate::object::document::DocumentContent;
@@ -29,7 +31,7 @@ const PREFIXES: [&str; 7] = [COLD_COPIES, PACKS, "upload/", "part/", "piece/", "
 /// Documents that name deleted buckets with something left to forget.
 const FORMER: &str = "former-bucket/";
 
-/// How far forgetting is.
+/// The progress of tombstone garbage collection.
 #[derive(Default)]
 pub(super) struct Forgetting(Mutex<State>);
 
@@ -65,7 +67,7 @@ impl Forgetting {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-    /// A heal begins; returns its number.
+    /// Records the start of a healing round and returns its number.
     pub(super) fn begin_heal(&self) -> u64 {
         let mut state = self.state();
         state.heals.0 += 1;
@@ -78,22 +80,22 @@ impl Forgetting {
 }
 
 impl Healer {
-    /// Lets replicated buckets with object lock free what was purged so long ago. A guard that arrives from another site
-    /// after that finds no bytes here.
+    /// Lets replicated buckets with Object Lock free the data of versions that were permanently deleted at least `time`
+    /// ago. A lock that arrives from another site after that finds no data here.
     pub fn free_locked_after(&self, time: Duration) {
         self.forgetting.state().locked_for = Some(time);
     }
 
-    /// Takes the next step, and forgets what can be forgotten. To be called after [`heal`](Healer::heal). Returns how many
-    /// versions one of the drives forgot.
+    /// Runs the next step of tombstone garbage collection. Call it after [`heal`](Healer::heal). Returns how many
+    /// versions one of the drives dropped.
     ///
     /// # Errors
-    /// [`Error::Unavailable`]: some drive does not answer. What was forgotten by then is gone, the rest stays.
+    /// [`Error::Unavailable`] if a drive does not answer. Tombstones that were already dropped stay dropped.
     pub async fn forget(&self) -> Result<usize, Error> {
         self.forget_after(RAISE_EVERY, AGAIN_EVERY).await
     }
 
-    /// The same with other times.
+    /// Like [`Healer::forget`], but with custom intervals.
     ///
     /// # Errors
     /// As [`Healer::forget`].
@@ -137,7 +139,7 @@ impl Healer {
         Ok(count)
     }
 
-    /// The highest floor of the drives that vote.
+    /// Returns the highest GC floor among the voting drives.
     pub(super) async fn floor_of_voters(&self) -> Ballot {
         let voters = self.voters();
         let views = join_all(voters.iter().map(|drive| drive.read_newest(BucketId::SYSTEM, "", &[]))).await;
@@ -323,7 +325,7 @@ impl Healer {
 }
 
 impl Inner {
-    /// The bucket is being deleted, and what is left of its versions can be forgotten.
+    /// Records that the bucket is being deleted, so that its remaining tombstones can be garbage-collected.
     pub(in crate::object) async fn note_former(&self, bucket: BucketId) -> Result<(), Error> {
         let key = format!("{FORMER}{}", bucket.0.as_simple());
         self.put_document(&key, &DocumentContent::default()).await.map(drop)

@@ -1,15 +1,17 @@
-//! Which writes are under way, and what they leave behind. Every operation that sends records to the drives is watched
-//! here from its first request on; in the end it says which drives lack something of it, and those are healed.
+//! Tracks in-flight writes, and which drives missed them.
+//!
+//! Every operation that sends records to the drives is registered here before its first request. When it finishes, the
+//! drives that lack any part of it are scheduled for healing.
 use crate::drive::{Drive, HealingStage};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How long the slowest drives get to finish a write.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Watches all writes of the process.
+/// Tracks all in-flight writes of the process, and the drives that miss them.
 pub(crate) struct Misses {
     drives: Arc<[Arc<dyn Drive>]>,
     /// Shared by the writes that began since the last [`settle`](Misses::settle).
@@ -18,7 +20,7 @@ pub(crate) struct Misses {
     earlier: Mutex<Vec<Weak<()>>>,
 }
 
-/// One write that is being watched. If nobody says how it ended, every drive may lack it.
+/// A guard for one in-flight write. If it is dropped without a result, every drive is assumed to have missed the write.
 pub(crate) struct WriteWatch {
     drives: Arc<[Arc<dyn Drive>]>,
     has_ended: bool,
@@ -26,19 +28,19 @@ pub(crate) struct WriteWatch {
 }
 
 impl Misses {
-    /// Watches writes to these drives.
+    /// Creates a tracker for writes to these drives.
     pub(crate) fn new(drives: &[Arc<dyn Drive>]) -> Self {
         Misses { drives: drives.into(), period: Mutex::default(), earlier: Mutex::default() }
     }
 
-    /// Watches a write that begins now.
+    /// Starts tracking a write.
     pub(crate) fn watch(&self) -> WriteWatch {
         let period = self.period.lock().unwrap_or_else(PoisonError::into_inner).clone();
         WriteWatch { drives: self.drives.clone(), has_ended: false, _period: period }
     }
 
-    /// Waits until the writes that have begun are over, so that the drives which missed one know it. If it is cut off, the
-    /// next one waits for them.
+    /// Waits for the writes that have started so far to finish, so that all their misses are recorded. If the call is
+    /// cancelled, the next one waits for them.
     pub(super) async fn settle(&self) {
         let earlier = || self.earlier.lock().unwrap_or_else(PoisonError::into_inner);
         let period = std::mem::take(&mut *self.period.lock().unwrap_or_else(PoisonError::into_inner));
@@ -50,7 +52,7 @@ impl Misses {
             if earlier().is_empty() {
                 return;
             }
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > WRITE_TIMEOUT {
                 earlier().clear();
                 return self.drives.iter().for_each(|drive| drive.note_miss(HealingStage::Compared));
             }
@@ -60,7 +62,7 @@ impl Misses {
 }
 
 impl WriteWatch {
-    /// The write has ended; `lacking`: the drives that have not all of it, one bit per slot.
+    /// Marks the write as finished. `lacking` is a bitmask of the slots whose drives lack some of it.
     pub(crate) fn done(mut self, lacking: u64) {
         self.has_ended = true;
         let lacks = |drive: &&Arc<dyn Drive>| lacking & (1 << drive.slot()) != 0;

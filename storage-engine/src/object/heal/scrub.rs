@@ -1,11 +1,11 @@
-//! Scrubbing: everything on a drive is read again once in so many days, and what was damaged meanwhile is mended.
+//! Scrubbing: periodically reads all data on a drive to detect and repair bit rot.
 //!
-//! A pass follows the log of the drive. It verifies the shards of the records there, and writes damaged pieces again, made
-//! from the other drives. Then it checks the log itself. If that is damaged elsewhere, its index could not be rebuilt any
-//! more, and the drive is filled anew.
+//! A pass follows the drive's log, verifies the shards of each record, and reconstructs damaged blocks from the other
+//! drives. It then verifies the log itself. If the log is damaged elsewhere, the index could no longer be recovered
+//! from it, so the whole drive is rebuilt.
 use super::Healer;
 use crate::drive::slot::Occupant;
-use crate::drive::{self, Drive, DriveSlot, Lsn, OpenError, ScrubPlace, Standing};
+use crate::drive::{self, Drive, DriveSlot, Lsn, Membership, OpenError, ScrubPlace};
 use crate::object::Bucket;
 use crate::object::blob::RebuildError;
 use crate::record::{BucketId, Record};
@@ -40,7 +40,7 @@ impl From<drive::Error> for Ended {
 }
 
 impl Healer {
-    /// Reads a drive again and again. One pass takes `days`.
+    /// Scrubs a drive continuously, with one pass every `days` days.
     pub(super) async fn keep_scrubbed(&self, slot: &Arc<DriveSlot>, days: u32) {
         loop {
             sleep(TURN).await;
@@ -62,26 +62,30 @@ impl Healer {
                 ScrubPlace { reached: through, ..place }
             }
         };
-        drive.stand(Standing { scrub, ..drive.standing() }).await.is_ok()
+        drive.stand(Membership { scrub, ..drive.standing() }).await.is_ok()
     }
 
-    /// Checks what the log of a drive has after record `after` up to record `through`, and mends it. `false`: something
-    /// does not answer, or the drive is filled anew.
+    /// Verifies and repairs the data of a drive's log records after LSN `after` up to `through`. Returns `false` if a
+    /// drive is unreachable, or if this drive must be rebuilt.
     pub async fn scrub(&self, slot: &Arc<DriveSlot>, after: Lsn, through: Lsn) -> bool {
         let Occupant::Voting { drive, .. } = slot.occupant() else { return false };
         match self.read_again(&*drive, after, through).await {
             Ok(()) => true,
             Err(Ended::Unreachable) => false,
             Err(Ended::Damaged(what)) if self.is_done() => {
-                tracing::warn!(drive = slot.slot(), what, "Drive is damaged. It is filled anew from the others.");
+                tracing::warn!(
+                    drive = slot.slot(),
+                    what,
+                    "Scrub found a damaged drive. It will be rebuilt from the other drives."
+                );
                 drive.close().await;
                 let joined = self.join(slot).await;
                 self.settle(slot, joined.and_then(|drive| drive.ok_or(what).map_err(OpenError::Lost)));
                 false
             }
             Err(Ended::Damaged(what)) => {
-                let advice = "It is filled anew once all other drives are whole and it is read again.";
-                tracing::error!(drive = slot.slot(), what, advice, "Drive is damaged.");
+                let advice = "The drive will be rebuilt at its next scrub, once all other drives are healthy.";
+                tracing::error!(drive = slot.slot(), what, advice, "Scrub found a damaged drive.");
                 true
             }
         }
@@ -124,7 +128,7 @@ impl Healer {
         now.is_ok_and(|now| now.is_none_or(|(now, _)| differs(&now)))
     }
 
-    /// Whether the drives may have freed its shards: it is deleted for good, or a tier has its bytes.
+    /// Whether the drives may have freed its shards: it is permanently deleted, or a tier has its bytes.
     async fn may_be_freed(&self, record: &Record) -> Result<bool, Ended> {
         Ok(record.version.purged().is_some() || self.inner().is_cold(record).await.map_err(|_| Ended::Unreachable)?)
     }
@@ -142,14 +146,14 @@ impl Healer {
             match self.inner().mend(blob, record.missing, drive).await {
                 Ok(0) => {}
                 Ok(pieces) => {
-                    tracing::warn!(drive = drive.slot(), key = record.key(), pieces, "Damaged shard was mended.");
+                    tracing::warn!(drive = drive.slot(), key = record.key(), pieces, "Scrub repaired a damaged shard.");
                     self.inner().metrics.mended(pieces);
                 }
                 Err(RebuildError::Target(error)) => return Err(error.into()),
                 Err(RebuildError::Source(_)) if self.is_outdated(record).await => return Ok(()),
                 Err(RebuildError::Source(_)) if self.inner().is_cold(record).await.unwrap_or(false) => return Ok(()),
                 Err(RebuildError::Source(error)) => {
-                    tracing::error!(drive = drive.slot(), key = record.key(), %error, "Damaged shard cannot be mended now.");
+                    tracing::error!(drive = drive.slot(), key = record.key(), %error, "Scrub found a damaged shard and cannot repair it now.");
                     self.inner().metrics.shard_lost();
                 }
             }

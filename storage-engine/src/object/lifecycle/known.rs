@@ -1,4 +1,5 @@
-//! The rules of buckets as they were last read, to tell clients when an object expires. Nothing is removed by them.
+//! A cache of each bucket's lifecycle rules, used to tell clients when an object expires. Deletion never relies on this
+//! cache.
 use super::SetRules;
 use crate::lifecycle::Lifecycle;
 use crate::object::bucket::CACHED_BUCKETS_MAX;
@@ -8,7 +9,7 @@ use crate::version::Version;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The rules of buckets. Every change of them in this process forgets them.
+/// A cache of the buckets' lifecycle rules. Every change of the rules in this process invalidates it.
 #[derive(Default)]
 pub(in crate::object) struct KnownLifecycles(Mutex<Known>);
 
@@ -20,7 +21,7 @@ struct Known {
 }
 
 impl KnownLifecycles {
-    /// The rules of a bucket were changed, or may have been.
+    /// Invalidates the cached rules of a bucket, after they were or may have been changed.
     pub(in crate::object) fn forget(&self, bucket: BucketId) {
         let mut known = self.lock();
         known.generation += 1;
@@ -34,8 +35,8 @@ impl KnownLifecycles {
 }
 
 impl Objects {
-    /// When the latest version of a key expires, in Unix milliseconds, and the id of the rule; `None`: never, or it is not
-    /// known now.
+    /// Returns when the latest version of a key expires, in Unix milliseconds, and the ID of the rule. Returns `None`
+    /// if it never expires or the rules are unavailable.
     pub async fn expiry(&self, bucket: &str, version: &Version) -> Option<(u64, String)> {
         let rules = self.known_lifecycle(bucket).await.ok()?;
         let (at, rule) = rules.expiry(version)?;

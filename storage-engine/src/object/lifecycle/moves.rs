@@ -1,4 +1,4 @@
-//! Carries out the transitions that are due among some keys.
+//! Runs the lifecycle transitions to storage tiers that are due for a batch of keys.
 use super::LifecyclePass;
 use crate::lifecycle::Transition;
 use crate::object::{Bucket, Error, Inner};
@@ -10,8 +10,8 @@ use tokio::time::Instant;
 const AT_ONCE: usize = 4;
 
 impl Inner {
-    /// Moves these versions to their tiers. `false`: the turn ended before the last one. The next turn reads the same keys
-    /// again, so what has to wait is only counted at the end.
+    /// Moves these versions to their storage tiers. Returns `false` if the time slice ended first. The next slice reads
+    /// the same keys again, so postponed versions are only counted at the end.
     pub(super) async fn move_all(
         &self,
         bucket: &Bucket,
@@ -40,7 +40,7 @@ impl Inner {
                         pass.moved += 1;
                     }
                     Err(err) => {
-                        tracing::debug!(bucket = bucket.name, %err, "A version moves to its tier later.");
+                        tracing::debug!(bucket = bucket.name, %err, "Transition of a version to a storage tier failed and will be retried.");
                         postponed += 1;
                     }
                 }

@@ -1,4 +1,4 @@
-//! How far the lifecycle of a bucket is carried out: a document of the store, so that a restart goes on where it was.
+//! The progress of a bucket's lifecycle scan. It is saved as a system object, so that the scan resumes after a restart.
 use super::removal::Removed;
 use super::walk::Place;
 use super::{AGAIN_MILLIS, SETTLE_MILLIS};
@@ -10,42 +10,44 @@ use crate::version::{Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One walk over a bucket.
+/// The progress and results of one lifecycle scan of a bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LifecyclePass {
     #[serde(skip)]
     pub(super) bucket: Option<BucketId>,
-    /// When the rules were set that it carries out.
+    /// When the rules that this scan applies were set.
     #[serde(skip)]
     pub(super) rules_set: Hlc,
-    /// Unix milliseconds. What was due by then goes. Zero: there was none yet.
+    /// The start of the scan in Unix milliseconds, or 0 if none has run. The scan handles everything that was due by
+    /// then.
     pub begun_millis: u64,
-    /// `None`: it is under way.
+    /// The end of the scan in Unix milliseconds, or `None` while it is running.
     pub ended_millis: Option<u64>,
-    /// Where it goes on; `None`: at its beginning or its end.
+    /// Where the scan resumes, or `None` at its start or end.
     pub place: Option<Place>,
-    /// Keys looked at.
+    /// The number of keys examined.
     pub keys: u64,
-    /// Objects that expired: hidden by a marker or, without versioning, deleted.
+    /// The number of objects that expired: they got a delete marker or, without versioning, were deleted.
     pub expired: u64,
-    /// Versions below the latest one, and markers with nothing below them, that were deleted for good.
+    /// The number of noncurrent versions and expired delete markers that were permanently deleted.
     pub purged: u64,
-    /// Uploads that were aborted.
+    /// The number of incomplete multipart uploads that were aborted.
     pub uploads: u64,
-    /// Bytes of all those versions.
+    /// The total size of the affected versions.
     pub bytes: u64,
-    /// Versions whose bytes went to a tier.
+    /// The number of versions that were moved to a storage tier.
     #[serde(skip_serializing_if = "is_zero")]
     pub moved: u64,
-    /// What is due but must not be deleted yet, because of a retention or a legal hold.
+    /// The number of due versions that a retention period or legal hold blocked.
     pub guarded: u64,
-    /// By consumer of the bucket, what is due but not yet at its end.
+    /// The number of due versions that were skipped because a change feed consumer has not received them, by consumer.
     pub lacking: BTreeMap<String, u64>,
-    /// When the next pass may begin, if the rules are new to this store; Unix milliseconds.
+    /// The earliest start of the next scan after the rules have changed, in Unix milliseconds.
     #[serde(skip)]
     pub(super) starts_millis: u64,
-    /// What could not be removed because too few drives answered, or because one key had too much of it.
+    /// The number of removals that were postponed because too few drives answered, or one key had too many due
+    /// versions.
     pub postponed: u64,
 }
 
@@ -66,10 +68,10 @@ impl LifecyclePass {
         }
     }
 
-    /// Notes rules that this store has not seen. Returns whether they are new to it.
+    /// Records the bucket's current rules, and returns whether they are new to this store.
     ///
-    /// Old rules that were never carried out were kept by an earlier version without effect, or come from another site: they
-    /// wait for the next midnight, so that somebody can look at what they would take.
+    /// Old rules that were never applied were either stored by a release that ignored them, or come from another site.
+    /// They only take effect at the next midnight, so that an operator can review what they would remove.
     pub(super) fn notes(&mut self, bucket: BucketId, rules: &Stamp, now_millis: u64) -> bool {
         if self.rules_set == rules.hlc {
             return false;
@@ -83,7 +85,7 @@ impl LifecyclePass {
         true
     }
 
-    /// When the next pass begins; `None`: this one goes on.
+    /// Returns when the next scan starts, or `None` if the current one is still running.
     pub(super) fn begins_at(&self) -> Option<u64> {
         if self.starts_millis > 0 {
             return Some(self.starts_millis);
@@ -185,7 +187,7 @@ fn document_key(bucket: BucketId) -> String {
 }
 
 impl Inner {
-    /// The last pass over a bucket.
+    /// Reads the saved state of a bucket's last lifecycle scan.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -199,7 +201,7 @@ impl Inner {
         self.put_document(&document_key(bucket), &pass.to_content()).await.map(drop)
     }
 
-    /// Deletes what is kept of buckets that are gone.
+    /// Deletes the saved scan state of buckets that no longer exist.
     ///
     /// # Errors
     /// [`Error::Unavailable`].

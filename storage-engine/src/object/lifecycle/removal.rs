@@ -1,9 +1,9 @@
-//! Removes one version that is due, if it still is.
+//! Expires one version, after checking again that it is still due.
 //!
-//! A marker, and the deletion of a null version, are written under the promise of a quorum, which also tells whether the
-//! version is still the latest and still covered by the rule. The purge of another version is a component that joins it and
-//! knows no promise: so the version is read right before it, and again afterwards. If it was changed in between so that no
-//! rule takes it any more, a guard that the purge had not seen makes that void, and the version lives.
+//! Delete markers and deletions of a null version are conditional writes, which verify that the version is still the
+//! latest and still matches the rule. Permanently deleting any other version is a merge, which cannot be conditional.
+//! So the version is read directly before and after the delete. If it changed in between and no longer matches a rule,
+//! the delete is cancelled by writing an Object Lock entry that it had not seen, and the version survives.
 use crate::lifecycle::{Due, Fate, Lifecycle};
 use crate::object::ballot::{NewId, RecordDraft, Test};
 use crate::object::blob::BlobSet;
@@ -17,14 +17,14 @@ use std::sync::{Mutex, PoisonError};
 
 /// How often a version whose time has changed meanwhile is tried again.
 const RACES_MAX: usize = 4;
-const RACE: &str = "the version that was due";
+const RACE: &str = "version unchanged since it became due";
 
-/// What became of a version that was due.
+/// The outcome of expiring a version that was due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::object) enum Removed {
     /// It expired: a marker hides it or, without versioning, it is deleted.
     Expired,
-    /// It was deleted for good.
+    /// It was permanently deleted.
     Purged,
     /// A delete marker was removed.
     Marker,
@@ -39,7 +39,7 @@ pub(in crate::object) enum Removed {
 }
 
 impl Removed {
-    /// Its name among the metrics; `None`: it is still there.
+    /// Returns the outcome's label in the metrics, or `None` if the version was not removed.
     pub(in crate::object) fn name(&self) -> Option<&'static str> {
         match self {
             Removed::Expired => Some("expired"),
@@ -51,7 +51,7 @@ impl Removed {
 }
 
 impl Inner {
-    /// Removes a version that is due, unless it must wait or is due no longer.
+    /// Removes a version that is due, unless it must be postponed or is no longer due.
     pub(in crate::object) async fn remove<'d>(
         &self,
         bucket: &Bucket,
@@ -79,7 +79,7 @@ impl Inner {
             Error::PreconditionFailed(RACE) => Removed::Changed,
             Error::Guarded(_) => Removed::Guarded,
             err => {
-                tracing::debug!(key = due.version.key, version_id = %due.version.id, %err, "A version expires later.");
+                tracing::debug!(key = due.version.key, version_id = %due.version.id, %err, "Expiration of a version failed and will be retried.");
                 Removed::Failed
             }
         })
@@ -184,7 +184,7 @@ impl Inner {
         if due.fate == Fate::Purge { self.check_purge(bucket, rules, due).await } else { Ok(Removed::Marker) }
     }
 
-    /// Whether the version that was just purged was due until then. If not, it lives again.
+    /// Checks that a version was still due when it was permanently deleted, and restores it if not.
     pub(in crate::object) async fn check_purge(
         &self,
         bucket: BucketId,
@@ -207,7 +207,7 @@ impl Inner {
         Ok(Removed::Changed)
     }
 
-    /// Deletes a version for good, in the name of no site.
+    /// Permanently deletes a version under the reserved lifecycle origin.
     ///
     /// # Errors
     /// [`Error::Guarded`], [`Error::Unavailable`], [`Error::Full`].
@@ -259,7 +259,7 @@ fn latest_due(rules: &Lifecycle, records: &[Record]) -> Option<Due> {
     rules.latest_due(records.iter().map(|record| &record.version)).filter(|due| due.fate == Fate::Expire)
 }
 
-/// Whether a version that is to be deleted for good still has the place and the tags by which it was due.
+/// Whether a version that is to be permanently deleted still has the place and the tags by which it was due.
 fn is_still_due(rules: &Lifecycle, due: &Due, now: &Version, is_latest: bool) -> bool {
     let is_covered = due.rule.is_none_or(|rule| rules.rules[rule].covers.has(now));
     is_covered && is_latest == (due.fate != Fate::Purge)

@@ -1,4 +1,5 @@
-//! [`TierKeeper`]: checks that the tiers work, carries out restores, and once a day sweeps all cold copies.
+//! [`TierKeeper`]: the background task that checks the health of the tiers, runs restores, and sweeps all tiered
+//! versions once a day.
 
 use super::{ColdCopy, ColdId, Restore};
 use crate::entropy;
@@ -20,7 +21,7 @@ const AGAIN: Duration = Duration::from_secs(30);
 const GRACE_MILLIS: u64 = 12 * 3_600_000;
 const RESTORES_AT_ONCE: usize = 4;
 
-/// Looks after the tiers of one store.
+/// The background task that maintains the storage tiers of one store.
 pub struct TierKeeper {
     objects: Objects,
     /// The object by which it checks a tier. Several stores may share one.
@@ -32,7 +33,7 @@ impl TierKeeper {
         TierKeeper { objects, canary: format!("canary-{}", entropy::id().as_simple()) }
     }
 
-    /// Works until `stop` is cancelled. It may be dropped at any time.
+    /// Maintains the tiers until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
         let tiers = &self.objects.0.tiers;
         let checks = async {
@@ -75,7 +76,7 @@ impl TierKeeper {
         }
     }
 
-    /// Carries out the restores that wait. `false`: some failed, and wait again.
+    /// Runs the pending restores. Returns `false` if any failed; those stay queued.
     pub async fn restore(&self) -> bool {
         let queue = &self.objects.0.tiers.restores;
         let fetch = async |id| (id, self.objects.fetch(id).await);
@@ -83,7 +84,7 @@ impl TierKeeper {
         let mut is_done = true;
         while let Some((id, fetched)) = fetches.next().await {
             if let Err(err) = fetched {
-                tracing::debug!(%id, %err, "A version is restored later.");
+                tracing::debug!(%id, %err, "Restore of a version from its tier failed and will be retried.");
                 queue.add(id);
                 is_done = false;
             }
@@ -91,8 +92,8 @@ impl TierKeeper {
         is_done
     }
 
-    /// Looks at every cold copy: deletes those of deleted versions, ends restores whose days are over, and repeats what a
-    /// restart or an absent drive left undone.
+    /// Checks every tiered version: deletes the data of deleted versions, removes expired restores, and finishes work
+    /// that a restart or an offline drive interrupted.
     ///
     /// # Errors
     /// [`Error::Unavailable`]: they cannot be listed.
@@ -105,7 +106,7 @@ impl TierKeeper {
             let keep_purged = buckets.iter().filter(|bucket| bucket.keeps_purged()).map(|bucket| bucket.id).collect();
             for document in &documents {
                 if let Err(err) = self.tend(document, &keep_purged).await {
-                    tracing::debug!(document = document.key, %err, "A cold copy is left to the next sweep.");
+                    tracing::debug!(document = document.key, %err, "Cannot check a tiered version; the next sweep will retry.");
                 }
             }
             let Some(through) = through else { return Ok(()) };

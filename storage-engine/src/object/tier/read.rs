@@ -1,4 +1,4 @@
-//! Reads the bytes of a version wherever they are: on the drives, in a tier, or in a restored copy.
+//! Reads a version's data from wherever it is stored: the drives, a storage tier, or a restored copy.
 use super::ColdCopy;
 use super::chunk::{Chunk, chunks};
 use crate::object::{Body, Error, Objects};
@@ -13,7 +13,7 @@ use std::ops::Range;
 const CHUNKS_AT_ONCE: usize = 2;
 
 impl Objects {
-    /// The bytes `range` of a record as they are stored, every block verified.
+    /// Streams a byte range of a record's data as stored, and verifies every block.
     pub(in crate::object) fn read_stored(&self, record: &Record, cold: Option<&ColdCopy>, range: Range<u64>) -> Body {
         match cold {
             None => self.0.read_blobs(record, range),
@@ -41,6 +41,6 @@ impl Objects {
     async fn read_chunk(self, class: String, chunk: Chunk) -> Result<Vec<Bytes>, Error> {
         let (tiers, name) = (&self.0.tiers, chunk.name());
         let stored = tiers.get(&class)?.get(&name, chunk.stored()).await.map_err(|why| tiers.failed(&class, &why))?;
-        chunk.verify(stored).ok_or_else(|| tiers.failed(&class, &format!("its object {name} is damaged")))
+        chunk.verify(stored).ok_or_else(|| tiers.failed(&class, &format!("object {name} in the tier is corrupt")))
     }
 }

@@ -1,5 +1,6 @@
-//! Restores: a copy of cold bytes on the drives, for some days. The document of the cold copy owns its blob, so it is healed
-//! and freed like any other.
+//! Restores tiered data to the local drives for a number of days.
+//!
+//! The restored blob belongs to the version's `ColdCopy` system object, so it is healed and freed like any other blob.
 use super::{ColdCopy, ColdId, Restore};
 use crate::lifecycle::midnight_after;
 use crate::object::document::{RACES_MAX, is_race};
@@ -8,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::Notify;
 
-/// Restores that wait for the keeper. After a restart it finds them in their documents.
+/// The restores that are waiting to run. After a restart, they are found again in their system objects.
 #[derive(Default)]
 pub(super) struct RestoreQueue {
     waiting: Mutex<BTreeSet<ColdId>>,
@@ -27,10 +28,11 @@ impl RestoreQueue {
 }
 
 impl Objects {
-    /// Asks for a copy on the drives until the midnight after so many days. One that is there gets this new end.
+    /// Requests a restored copy on the drives until the midnight after `days` days. An existing copy gets the new
+    /// expiry.
     ///
     /// # Errors
-    /// [`Error::Unavailable`], [`Error::Full`]: it may still take effect.
+    /// [`Error::Unavailable`] or [`Error::Full`]. The request may still take effect.
     pub async fn restore(&self, cold: &ColdCopy, days: u32) -> Result<(), Error> {
         let restore_until = Some(midnight_after(self.now_millis(), days));
         self.change_copy(cold.id, |copy| ColdCopy { restore_until, ..copy }).await?;
@@ -38,7 +40,7 @@ impl Objects {
         Ok(())
     }
 
-    /// Brings the bytes to the drives, if that is asked for and not done.
+    /// Copies tiered data back to the drives, if a restore is requested and not yet done.
     pub(super) async fn fetch(&self, id: ColdId) -> Result<(), Error> {
         let copy = self.0.cold_copy(Some(id)).await?;
         let Some(copy) = copy.filter(|copy| copy.restore() == Some(Restore::Ongoing)) else { return Ok(()) };
@@ -60,6 +62,6 @@ impl Objects {
                 swapped => return swapped.map(drop),
             }
         }
-        Err(Error::Unavailable("the restore is changed all the time".into()))
+        Err(Error::Unavailable("the restore status is being modified concurrently; retry the request".into()))
     }
 }

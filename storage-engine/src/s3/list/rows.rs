@@ -1,6 +1,8 @@
-//! The rows of a list as XML. The codec writes the rest of the document, and the gate puts the rows in.
+//! Writes the entries of a listing directly as XML. The `s3s` crate writes the rest of the response, and `gate.rs`
+//! inserts the entries.
 //!
-//! The codec would allocate a dozen values for each row, and write all delete markers apart from the versions between them.
+//! `s3s` would allocate a dozen values per entry, and would group delete markers separately instead of interleaving
+//! them with the versions.
 use super::{Names, Owners};
 use crate::object::{ListEntry, ListPage, Restore};
 use crate::s3::text::date;
@@ -14,7 +16,7 @@ use std::fmt::Write;
 const ROW_BYTES: usize = 384;
 const DATES: DateTimePrinter = DateTimePrinter::new().precision(Some(3));
 
-/// The rows of one page.
+/// The entries of one listing page, rendered as XML.
 #[derive(Clone)]
 pub struct ListRows(String);
 
@@ -37,14 +39,15 @@ impl ListRows {
         rows
     }
 
-    /// The answer that carries these rows to the gate.
+    /// Wraps `output` in a response that carries these entries to `gate.rs`.
     pub(super) fn within<T>(self, output: T) -> S3Response<T> {
         let mut response = S3Response::new(output);
         response.extensions.insert(self);
         response
     }
 
-    /// The document with the rows before its common prefixes, or at its end. What stands in names cannot look like a tag.
+    /// Inserts the entries into the response XML, before its common prefixes or at its end. Keys are escaped, so they
+    /// cannot be mistaken for tags.
     pub fn put_into(&self, document: &str) -> String {
         let (before, after) =
             document.split_at(document.find("<CommonPrefixes>").or(document.rfind("</")).unwrap_or(0));

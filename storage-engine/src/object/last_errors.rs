@@ -1,21 +1,21 @@
-//! [`Troubles`]: why work in the background fails at the moment. The health of the store shows it.
+//! [`LastErrors`]: the last error of each background task that is currently failing, for the store's health report.
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// One sentence for each thing that fails, by its name.
+/// The last error message of each failing background task, by name.
 #[derive(Default)]
-pub(crate) struct Troubles(Mutex<BTreeMap<String, String>>);
+pub(crate) struct LastErrors(Mutex<BTreeMap<String, String>>);
 
-impl Troubles {
-    /// Notes why something fails, or that it works (`None`). Logs when that changes.
+impl LastErrors {
+    /// Records a task's error, or its success for `None`. It logs when a task starts or stops failing.
     pub(crate) fn note(&self, name: &str, why: Option<String>) {
         let before = match &why {
             Some(why) => self.lock().insert(name.to_owned(), why.clone()),
             None => self.lock().remove(name),
         };
         match (before, why) {
-            (None, Some(why)) => tracing::warn!(name, why, "Work in the background fails. It is tried again."),
-            (Some(_), None) => tracing::info!(name, "Work in the background succeeds again."),
+            (None, Some(why)) => tracing::warn!(name, why, "A background task failed and will be retried."),
+            (Some(_), None) => tracing::info!(name, "A background task has recovered."),
             _ => {}
         }
     }

@@ -1,15 +1,15 @@
-//! [`Run`]: files whose names follow each other, and [`Merged`], which reads several runs as one.
-use super::file::{FileReader, RowFile, RowFiles};
+//! [`Run`], a sorted run of SSTables with disjoint key ranges, and [`Merged`], a merging iterator over several runs.
 use super::filter::StemHash;
+use super::sstable::{SsTable, SsTableReader, SsTables};
 use crate::drive::index::Error;
 use std::sync::Arc;
 
-/// Rows of about the same age. A row hides those with its name in older runs.
+/// A sorted run of SSTables with disjoint key ranges. Its rows shadow rows with the same key in older runs.
 #[derive(Clone, Default)]
 pub struct Run {
-    /// In the order of their names.
-    pub files: Vec<Arc<RowFile>>,
-    /// Rows below this name do not count: a merge has moved them to a newer run.
+    /// The run's SSTables, in key order.
+    pub files: Vec<Arc<SsTable>>,
+    /// Rows below this key are obsolete, because a compaction has moved them to a newer run.
     pub from: Vec<u8>,
 }
 
@@ -19,24 +19,24 @@ impl Run {
     }
 
     /// Its files from the first on that has a name which is not below `from`.
-    fn files_from(&self, from: &[u8]) -> &[Arc<RowFile>] {
+    fn files_from(&self, from: &[u8]) -> &[Arc<SsTable>] {
         &self.files[self.files.partition_point(|file| *file.last_name < *from)..]
     }
 
-    /// As [`RowFile::get`].
-    pub fn get(&self, files: &RowFiles, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
+    /// Looks up a row in the run. The result is as for [`SsTable::get`].
+    pub fn get(&self, files: &SsTables, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
         match self.files_from(name).first() {
             Some(file) if *file.first_name <= *name && *self.from <= *name => file.get(files, name, stem),
             _ => Ok(None),
         }
     }
 
-    /// Whether it may have rows with this stem.
-    pub fn may_have(&self, files: &RowFiles, stem: &[u8], hash: StemHash) -> Result<bool, Error> {
+    /// Whether the run may contain keys with this prefix, according to its Bloom filters.
+    pub fn may_have(&self, files: &SsTables, stem: &[u8], hash: StemHash) -> Result<bool, Error> {
         self.files_from(stem).first().map_or(Ok(false), |file| file.may_have(files, stem, hash))
     }
 
-    /// Gives up the rows below `from`.
+    /// Marks the rows below `from` as obsolete.
     pub fn cut(&mut self, from: &[u8]) {
         self.files = self.files_from(from).to_vec();
         self.from = from.max(&self.from).to_vec();
@@ -48,8 +48,8 @@ struct RunReader<'a> {
     /// Of two rows with one name, that with the lower age counts.
     age: usize,
     /// The file that is being read, and those after it.
-    files: &'a [Arc<RowFile>],
-    file: FileReader<'a>,
+    files: &'a [Arc<SsTable>],
+    file: SsTableReader<'a>,
 }
 
 impl RunReader<'_> {
@@ -58,22 +58,22 @@ impl RunReader<'_> {
     }
 }
 
-/// Stands on the lowest name of several runs, and shows its newest row.
+/// A merging iterator over several runs. It visits keys in order and returns the newest row for each.
 pub struct Merged<'a> {
-    files: &'a RowFiles,
+    files: &'a SsTables,
     /// The runs that have rows left, by the row they stand on.
     #[allow(clippy::vec_box)] // they change places with many rows, and a pointer is less to move
     readers: Vec<Box<RunReader<'a>>>,
 }
 
 impl<'a> Merged<'a> {
-    /// On the first name that is not below `from`. `runs`: the newest first.
-    pub fn seek(files: &'a RowFiles, runs: impl Iterator<Item = &'a Run>, from: &[u8]) -> Result<Self, Error> {
+    /// Creates an iterator at the first key that is at least `from`. `runs` must be ordered newest first.
+    pub fn seek(files: &'a SsTables, runs: impl Iterator<Item = &'a Run>, from: &[u8]) -> Result<Self, Error> {
         let mut merged = Merged { files, readers: Vec::new() };
         for (age, run) in runs.enumerate() {
             let from = from.max(&run.from);
             if let left @ [first, ..] = run.files_from(from) {
-                let file = FileReader::seek(files, first, from)?;
+                let file = SsTableReader::seek(files, first, from)?;
                 merged.readers.insert(0, Box::new(RunReader { age, files: left, file }));
                 merged.sort_in(0);
             }
@@ -81,12 +81,12 @@ impl<'a> Merged<'a> {
         Ok(merged)
     }
 
-    /// Name and value of the row; without a value it was removed. `None`: no row is left.
+    /// Returns the current key and value, or `None` at the end. A deleted row has no value.
     pub fn row(&self) -> Option<(&[u8], Option<&[u8]>)> {
         self.readers.first().map(|reader| (reader.file.row.name(), reader.file.row.value()))
     }
 
-    /// Goes to the next name.
+    /// Moves to the next key.
     pub fn advance(&mut self) -> Result<(), Error> {
         while matches!(&self.readers[..], [shown, hidden, ..] if shown.file.row.name() == hidden.file.row.name()) {
             self.advance_reader(1)?;
@@ -94,15 +94,15 @@ impl<'a> Merged<'a> {
         self.advance_reader(0)
     }
 
-    /// The file that begins with the row, if no other run has a name within it.
-    pub fn lone_file(&self) -> Option<&'a Arc<RowFile>> {
+    /// Returns the SSTable that starts at the current row, if no other run overlaps its key range.
+    pub fn lone_file(&self) -> Option<&'a Arc<SsTable>> {
         let (reader, others) = self.readers.split_first()?;
         let file = &reader.files[0];
         let is_alone = || others.first().is_none_or(|other| *other.file.row.name() > *file.last_name);
         (reader.file.row.name() == file.first_name && is_alone()).then_some(file)
     }
 
-    /// Goes to the first name after the [`lone_file`](Self::lone_file).
+    /// Moves to the first key after the [`lone_file`](Self::lone_file).
     pub fn skip_file(&mut self) -> Result<(), Error> {
         self.next_file(0)
     }
@@ -120,7 +120,7 @@ impl<'a> Merged<'a> {
         reader.files = &reader.files[1..];
         match reader.files.first() {
             Some(file) => {
-                reader.file = FileReader::seek(self.files, file, &[])?;
+                reader.file = SsTableReader::seek(self.files, file, &[])?;
                 self.sort_in(at);
             }
             None => drop(self.readers.remove(at)),

@@ -1,9 +1,10 @@
-//! [`Merge`]: makes one run of several, so that reads ask few runs and replaced rows go.
+//! [`Merge`]: size-tiered compaction. It combines several sorted runs into one, which speeds up reads and drops
+//! overwritten rows.
 //!
-//! It works in steps of one file. After each the old runs give up the names that the new one has, so a merge needs little
-//! free space however large its runs are, and may stop anywhere.
-use super::file::{FileWriter, RowFiles};
+//! Compaction proceeds one output file at a time. After each file, the input runs release the key range that the new
+//! run now covers. A merge therefore needs little free space, however large its runs are, and can stop after any step.
 use super::run::{Merged, Run};
+use super::sstable::{SsTableWriter, SsTables};
 use crate::drive::index::Error;
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,11 +12,12 @@ use std::sync::Arc;
 /// About what the smallest rows take in a file.
 const LEAST_ROW_BYTES: usize = 16;
 
-/// The runs that are merged, by their positions from the oldest. The new run stands right after them.
+/// A compaction in progress: the positions of its input runs, counted from the oldest. The output run directly follows
+/// them.
 pub struct Merge(Range<usize>);
 
 impl Merge {
-    /// Begins the merge that is due among the runs from position `first` on, if there is one.
+    /// Starts a compaction if one is due among the runs from position `first` on.
     pub fn begin(runs: &mut Vec<Run>, first: usize) -> Option<Merge> {
         let rows: Vec<u64> = runs.iter().map(Run::rows).collect();
         let merge = Merge(oldest_due(&rows, first)?..runs.len());
@@ -23,19 +25,19 @@ impl Merge {
         Some(merge)
     }
 
-    /// The position of the first run that is newer than all of its own.
+    /// Returns the position of the first run that is newer than this compaction's input and output runs.
     pub fn end(&self) -> usize {
         self.0.end + 1
     }
 
-    /// Moves the next rows to the new run, in a file with this number of about `file_bytes`. `true`: it has all, and the old
-    /// runs are gone. After an error the runs are unchanged.
-    pub fn step(&self, runs: &mut Vec<Run>, files: &RowFiles, number: u64, file_bytes: usize) -> Result<bool, Error> {
+    /// Moves the next rows to the output run, in SSTable `number` of about `file_bytes`. Returns `true` once the
+    /// compaction is complete and the input runs are removed. After an error, the runs are unchanged.
+    pub fn step(&self, runs: &mut Vec<Run>, files: &SsTables, number: u64, file_bytes: usize) -> Result<bool, Error> {
         // Nothing older is left to hide.
         let drops_removed = self.0.start == 0;
         let mut old = Merged::seek(files, runs[self.0.clone()].iter().rev(), &[])?;
-        let (mut new, mut kept) = (FileWriter::new(files, number), Vec::new());
-        // Rows that are dropped count too, or a step could keep the next layer waiting for long.
+        let (mut new, mut kept) = (SsTableWriter::new(files, number), Vec::new());
+        // Rows that are dropped count too, or a step could keep the next memtable waiting for long.
         let mut rows_left = file_bytes / LEAST_ROW_BYTES;
         while let Some((name, value)) = old.row() {
             // Many names rise with time, so large files often stay as they are.

@@ -1,10 +1,11 @@
-//! [`RowFile`]: rows in order, in a file that never changes.
+//! [`SsTable`]: an immutable file of sorted rows, with a two-level index.
 //!
-//! Rows stand in blocks. A page lists some blocks and has a filter of their stems; the top lists the pages. Only the top is
-//! always in memory, so a row costs two reads at most, and some hundred usual rows share one name in memory.
+//! Rows are stored in data blocks. An index page lists several blocks and has a Bloom filter of their key prefixes, and
+//! the top-level index lists the pages. Only the top-level index always stays in memory, at one key for several hundred
+//! typical rows. A lookup takes at most two reads.
 mod write;
 
-pub use write::FileWriter;
+pub use write::SsTableWriter;
 
 use super::block::{BlockReader, Malformed};
 use super::cache::Cache;
@@ -18,7 +19,7 @@ use rustix::io::Errno;
 use std::io;
 use std::sync::Arc;
 
-/// The folder of a drive that holds the files.
+/// The drive's subdirectory that contains the index.
 pub const FOLDER: &str = "index";
 /// Pages that a drive keeps in memory: at most 8 MiB, which list the keys and shards of a million objects.
 const CACHED_PAGES: usize = 2_048;
@@ -27,23 +28,24 @@ const CACHED_BLOCKS: usize = 512;
 /// Longer blocks are not kept: one with the record of an upload in thousands of parts has a megabyte.
 const CACHED_BYTES_MAX: u32 = 8 << 10;
 
-/// The files of one index, and what was read from them lately. Clones share that.
+/// Access to the SSTable files of one index, with a block cache that clones share.
 #[derive(Clone)]
-pub struct RowFiles {
+pub struct SsTables {
     pub disk: Arc<dyn Disk>,
     pages: Arc<Cache<Page>>,
     blocks: Arc<Cache<Vec<u8>>>,
-    /// Otherwise what the kernel does not have in memory is [`Error::Uncached`], and so is a long piece.
+    /// Whether reads may block on the disk. If not, a read that is long or misses the page cache fails with
+    /// [`Error::Uncached`].
     pub may_wait: bool,
 }
 
-impl RowFiles {
+impl SsTables {
     pub fn new(disk: Arc<dyn Disk>) -> Self {
         let (pages, blocks) = (Cache::with_slots(CACHED_PAGES).into(), Cache::with_slots(CACHED_BLOCKS).into());
-        RowFiles { disk, pages, blocks, may_wait: true }
+        SsTables { disk, pages, blocks, may_wait: true }
     }
 
-    /// Reads a piece of the file with this number and name, and verifies it.
+    /// Reads a section of an SSTable and verifies its checksum.
     pub fn read(&self, number: u64, name: &str, place: Place) -> Result<Vec<u8>, Error> {
         let len = place.len as usize;
         let mut bytes = match self.may_wait {
@@ -65,7 +67,7 @@ fn unreadable(name: &str, error: io::Error) -> Error {
     if is_bad || error.kind() == io::ErrorKind::NotFound { Error::Damaged(name.to_owned()) } else { error.into() }
 }
 
-/// CRC-32C of a piece, bound to its place so that a piece which lands elsewhere is noticed too.
+/// Computes the CRC-32C of a section, mixed with its file number and offset to detect misdirected writes.
 pub fn checksum(file: u64, offset: u32, piece: &[u8]) -> [u8; 4] {
     (crc_fast::checksum(Crc32Iscsi, piece) as u32 ^ (file as u32).reverse_bits() ^ offset).to_le_bytes()
 }
@@ -87,31 +89,31 @@ impl Page {
     }
 }
 
-/// One file with at least one row.
-pub struct RowFile {
+/// An immutable file with at least one row, sorted by key.
+pub struct SsTable {
     pub number: u64,
     pub name: String,
-    /// Its last piece.
+    /// The location of the top-level index, which is the last section of the file.
     pub top: Place,
     pub rows: u64,
-    /// How many of the rows only say that they were removed.
+    /// The number of rows that mark a deletion.
     pub removed: u64,
     pub first_name: Vec<u8>,
     pub last_name: Vec<u8>,
     pages: Contents,
 }
 
-impl RowFile {
-    pub fn open(files: &RowFiles, number: u64, top: Place) -> Result<RowFile, Error> {
+impl SsTable {
+    pub fn open(files: &SsTables, number: u64, top: Place) -> Result<SsTable, Error> {
         let name = file_name(number);
-        RowFile::with_top(number, top, &files.read(number, &name, top)?).ok_or(Error::Damaged(name))
+        SsTable::with_top(number, top, &files.read(number, &name, top)?).ok_or(Error::Damaged(name))
     }
 
-    fn with_top(number: u64, top: Place, bytes: &[u8]) -> Option<RowFile> {
+    fn with_top(number: u64, top: Place, bytes: &[u8]) -> Option<SsTable> {
         let mut rest = Plain(bytes);
         let (rows, removed, first_name) = (rest.number()?, rest.number()?, rest.sized()?.to_vec());
         let pages = Contents::read(rest)?;
-        Some(RowFile {
+        Some(SsTable {
             number,
             name: file_name(number),
             top,
@@ -123,13 +125,14 @@ impl RowFile {
         })
     }
 
-    /// Whether it may have rows with this stem. `from`: the first name that is of interest, and not above its last.
-    pub fn may_have(&self, files: &RowFiles, from: &[u8], stem: StemHash) -> Result<bool, Error> {
+    /// Whether the file may contain keys with this prefix, according to its Bloom filter. `from` is the lowest key of
+    /// interest, and must not exceed the file's last key.
+    pub fn may_have(&self, files: &SsTables, from: &[u8], stem: StemHash) -> Result<bool, Error> {
         Ok(self.page(files, self.pages.find(from))?.is_some_and(|page| page.stems.may_have(stem)))
     }
 
-    /// The row with this name: `Some(None)` if it was removed, `None` if this file does not know it.
-    pub fn get(&self, files: &RowFiles, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
+    /// Looks up a row. Returns `Some(None)` for a deleted row, and `None` if this file has no row with that key.
+    pub fn get(&self, files: &SsTables, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
         let page = self.page(files, self.pages.find(name))?;
         let page = page.filter(|page| stem.is_none_or(|stem| page.stems.may_have(stem)));
         let Some(place) = page.and_then(|page| page.blocks.place(page.blocks.find(name))) else { return Ok(None) };
@@ -138,13 +141,13 @@ impl RowFile {
         Ok((has_row && row.name() == name).then(|| row.into_value()))
     }
 
-    fn page(&self, files: &RowFiles, page: usize) -> Result<Option<Arc<Page>>, Error> {
+    fn page(&self, files: &SsTables, page: usize) -> Result<Option<Arc<Page>>, Error> {
         let Some(place) = self.pages.place(page) else { return Ok(None) };
         let read = || Page::read(&files.read(self.number, &self.name, place)?).ok_or_else(|| self.damaged());
         files.pages.get((self.number, page as u64), read).map(Some)
     }
 
-    fn block(&self, files: &RowFiles, place: Place) -> Result<Arc<Vec<u8>>, Error> {
+    fn block(&self, files: &SsTables, place: Place) -> Result<Arc<Vec<u8>>, Error> {
         let read = || files.read(self.number, &self.name, place);
         match place.len <= CACHED_BYTES_MAX {
             true => files.blocks.get((self.number, place.offset.into()), read),
@@ -157,22 +160,22 @@ impl RowFile {
     }
 }
 
-/// Stands on one row of a file.
-pub struct FileReader<'a> {
-    files: &'a RowFiles,
-    file: &'a RowFile,
+/// A cursor over the rows of one SSTable.
+pub struct SsTableReader<'a> {
+    files: &'a SsTables,
+    file: &'a SsTable,
     page: (usize, Arc<Page>),
     block: usize,
     pub row: BlockReader,
 }
 
-impl<'a> FileReader<'a> {
-    /// On the first row whose name is not below `from`, which is not above the last name of the file.
-    pub fn seek(files: &'a RowFiles, file: &'a RowFile, from: &[u8]) -> Result<Self, Error> {
+impl<'a> SsTableReader<'a> {
+    /// Creates a cursor at the first key that is at least `from`, which must not exceed the file's last key.
+    pub fn seek(files: &'a SsTables, file: &'a SsTable, from: &[u8]) -> Result<Self, Error> {
         let number = file.pages.find(from);
         let page = file.page(files, number)?.ok_or_else(|| file.damaged())?;
         let block = page.blocks.find(from);
-        let mut reader = FileReader { files, file, page: (number, page), block, row: BlockReader::default() };
+        let mut reader = SsTableReader { files, file, page: (number, page), block, row: BlockReader::default() };
         reader.enter_block(from)?;
         Ok(reader)
     }
@@ -185,7 +188,7 @@ impl<'a> FileReader<'a> {
         }
     }
 
-    /// Goes to the next row. `false`: there is none.
+    /// Moves to the next row. Returns `false` at the end of the file.
     pub fn advance(&mut self) -> Result<bool, Error> {
         if self.row.advance().map_err(|Malformed| self.file.damaged())? {
             return Ok(true);

@@ -1,7 +1,8 @@
-//! The manifest: which files make the runs of an index. The intact one with the greatest number counts.
+//! The LSM tree's manifest, which lists the SSTables of each sorted run. The valid manifest with the highest number is
+//! the current one.
 use super::contents::Place;
-use super::file::{FOLDER, RowFile, RowFiles, checksum};
 use super::run::Run;
+use super::sstable::{FOLDER, SsTable, SsTables, checksum};
 use crate::drive::index::Error;
 use crate::wire::plain::{Plain, put_number, put_sized};
 use std::collections::BTreeSet;
@@ -15,8 +16,8 @@ pub fn name(number: u64) -> String {
     format!("{FOLDER}/{number:08}.runs")
 }
 
-/// Makes these runs, whose files are synced, the durable state.
-pub fn store(files: &RowFiles, number: u64, runs: &[Run]) -> io::Result<()> {
+/// Durably writes a manifest that lists `runs`. Their files must already be synced.
+pub fn store(files: &SsTables, number: u64, runs: &[Run]) -> io::Result<()> {
     let mut bytes = MAGIC.to_vec();
     for run in runs.iter().filter(|run| !run.files.is_empty()) {
         put_sized(&mut bytes, &run.from);
@@ -29,11 +30,12 @@ pub fn store(files: &RowFiles, number: u64, runs: &[Run]) -> io::Result<()> {
     written.and_then(|()| files.disk.sync_folder(FOLDER)).inspect_err(|_| drop(files.disk.remove(&name(number))))
 }
 
-/// The number of the manifest that counts, and its runs; zero and none for an empty folder. Removes all other files.
+/// Loads the current manifest and deletes all files that it does not list. Returns its number and runs, or zero and no
+/// runs for an empty directory.
 ///
 /// # Errors
-/// The folder holds something, but no whole index.
-pub fn load(files: &RowFiles) -> Result<(u64, Vec<Run>), Error> {
+/// Fails if the directory is not empty but has no valid index.
+pub fn load(files: &SsTables) -> Result<(u64, Vec<Run>), Error> {
     let mut left: BTreeSet<String> = files.disk.list(FOLDER)?.iter().map(|file| format!("{FOLDER}/{file}")).collect();
     if left.is_empty() {
         return Ok((0, Vec::new()));
@@ -46,7 +48,7 @@ pub fn load(files: &RowFiles) -> Result<(u64, Vec<Run>), Error> {
     let numbers: BTreeSet<u64> = left.iter().filter_map(number_of).collect();
     // A power cut may have torn the newest; the files of the one before are then still there.
     let newest = numbers.into_iter().rev().find_map(|number| Some((number, read(files, number)?)));
-    let (number, runs) = newest.ok_or_else(|| Error::Damaged("its manifest".into()))?;
+    let (number, runs) = newest.ok_or_else(|| Error::Damaged("the manifest".into()))?;
     left.remove(&name(number));
     runs.iter().flat_map(|run| &run.files).for_each(|file| _ = left.remove(&file.name));
     left.iter().try_for_each(|name| files.disk.remove(name))?;
@@ -54,7 +56,7 @@ pub fn load(files: &RowFiles) -> Result<(u64, Vec<Run>), Error> {
 }
 
 /// `None`: it or one of its files cannot be read.
-fn read(files: &RowFiles, number: u64) -> Option<Vec<Run>> {
+fn read(files: &SsTables, number: u64) -> Option<Vec<Run>> {
     let len = files.disk.len(&name(number)).ok()??.checked_sub(4)?.try_into().ok()?;
     let bytes = files.read(number, &name(number), Place { offset: 0, len }).ok()?;
     let (mut rest, mut runs) = (Plain(bytes.strip_prefix(MAGIC)?), Vec::new());
@@ -62,7 +64,7 @@ fn read(files: &RowFiles, number: u64) -> Option<Vec<Run>> {
         let mut run = Run { from: rest.sized()?.to_vec(), files: Vec::new() };
         for _ in 0..rest.number()? {
             let (file, top) = (rest.number()?, Place { offset: rest.narrow()?, len: rest.narrow()? });
-            run.files.push(Arc::new(RowFile::open(files, file, top).ok()?));
+            run.files.push(Arc::new(SsTable::open(files, file, top).ok()?));
         }
         runs.push(run);
     }
