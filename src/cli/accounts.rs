@@ -42,6 +42,8 @@ pub enum UserVerb {
     Enable(Named),
     /// Remove a user with its keys. Its objects stay.
     Remove(Named),
+    /// Give a recreated user the buckets and grants of earlier users of the same name.
+    Inherit(Named),
     /// Give a user policies or groups.
     Attach(UserParts),
     /// Take policies or groups away from a user.
@@ -231,6 +233,9 @@ pub async fn user(verb: &UserVerb) -> u8 {
         UserVerb::Enable(of) => change_to(&of.request, Ok(disable(of, false)), "let in again").await,
         UserVerb::Remove(of) => {
             change_to(&of.request, Ok(AccountRequest::RemoveUser { user: of.name.clone() }), "removed").await
+        }
+        UserVerb::Inherit(of) => {
+            change_to(&of.request, Ok(AccountRequest::Inherit { user: of.name.clone() }), "inherited").await
         }
         UserVerb::Attach(of) => {
             let (to, policies, groups) = parts(of);

@@ -83,7 +83,9 @@ impl AddressClient {
     /// # Errors
     /// There is none, or it is larger.
     pub async fn get_json(&self, bytes_max: usize) -> anyhow::Result<Bytes> {
-        self.ask(Request::get(&self.url).header(ACCEPT, "application/json"), Bytes::new(), bytes_max).await
+        // A Kubernetes API server offers its signing keys only as a JWK set.
+        let accepted = "application/jwk-set+json, application/json";
+        self.ask(Request::get(&self.url).header(ACCEPT, accepted), Bytes::new(), bytes_max).await
     }
 
     /// `wanted`: so many bytes of the answer are read; 0: it says nothing.

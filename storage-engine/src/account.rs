@@ -6,10 +6,13 @@
 mod assume;
 mod follow;
 mod fresh;
+mod history;
 mod issuer;
 mod jwt;
 mod list;
 mod made;
+mod principal;
+mod recreated;
 mod roster;
 mod session;
 mod verbs;
@@ -19,14 +22,18 @@ pub use fresh::ReadAgain;
 pub use issuer::{ReadUrl, TokenError};
 pub use list::{AccountList, ListedGroup, ListedKey, ListedPolicy, ListedUser};
 pub use made::{Made, MadeGroup, MadeKey, MadePolicy, MadeUser, Secret};
+pub(crate) use principal::{Credentials, Principal};
+pub(crate) use recreated::RecreatedUsers;
 pub use roster::{Declaration, Roster};
 pub use verbs::{AccountAnswer, AccountRequest, GivenKey, Holder, NewKey};
 
 use crate::config::{self, SECRET_BYTES_MIN, Settings};
 use crate::entropy;
 use crate::object::{Error, Objects};
+use crate::version::Hlc;
 use issuer::IssuerKeys;
 use made::Kept;
+use recreated::Moment;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -60,8 +67,12 @@ pub struct Accounts {
 /// What the present state is made of.
 struct Parts {
     declared: Declaration,
-    /// What verbs made; `None`: it could not be read yet.
+    /// When `declared` took effect.
+    declared_at: Moment,
+    /// The managed accounts as they are stored; `None`: they could not be read yet.
     made: Option<Made>,
+    /// A write failed but may still take effect, so `made` must be read again.
+    is_uncertain: bool,
     /// Why the configuration was not taken when it was last read; `None`: it was.
     refused: Option<String>,
 }
@@ -71,7 +82,9 @@ impl Accounts {
     pub fn new(objects: Objects, declared: Declaration) -> Accounts {
         // Settings with problems are refused before; without users nobody is let in.
         let now = RwLock::new(Arc::new(Roster::new(&declared, &Made::default()).unwrap_or_default()));
-        let parts = Mutex::new(Parts { declared, made: None, refused: None });
+        let millis = objects.now_millis();
+        let declared_at = Moment { millis, hlc: Hlc::from_millis(millis).bits() };
+        let parts = Mutex::new(Parts { declared, declared_at, made: None, is_uncertain: false, refused: None });
         Accounts {
             objects,
             now,
@@ -111,23 +124,43 @@ impl Accounts {
         if parts.declared == declared {
             return Ok(false);
         }
-        let roster = Roster::new(&declared, parts.made.as_ref().unwrap_or(&Made::default()));
-        self.enter(roster.map_err(|problems| problems.join("; "))?);
-        parts.declared = declared;
+        let now = self.moment();
+        self.enter(roster_of(&declared, now, parts.made.clone().unwrap_or_default())?);
+        (parts.declared, parts.declared_at) = (declared, now);
         Ok(true)
     }
 
-    /// Reads what verbs made, unless it is known already.
+    /// Reads the managed accounts unless they are known, and records changes to the configured users in their history.
     ///
     /// # Errors
     /// Too few drives answered, or the document is damaged; those users are not let in yet.
     pub async fn read_made(&self) -> Result<(), Error> {
+        self.load().await?;
+        let is_recorded = {
+            let parts = self.parts();
+            parts.made.as_ref().is_none_or(|made| parts.with_configuration(made.clone()) == *made)
+        };
+        if !is_recorded && let Err(error) = self.change_made(|made| Ok((made.clone(), ()))).await {
+            tracing::warn!(%error, "Cannot record the names of the configured users; retrying.");
+        }
+        Ok(())
+    }
+
+    async fn load(&self) -> Result<(), Error> {
         let _turn = self.changing.lock().await;
-        if self.parts().made.is_none() {
+        let is_known = {
+            let parts = self.parts();
+            parts.made.is_some() && !parts.is_uncertain
+        };
+        if !is_known {
             let kept = Kept::read(&self.objects).await?;
             self.take(kept.made)?;
         }
         Ok(())
+    }
+
+    fn moment(&self) -> Moment {
+        Moment { millis: self.objects.now_millis(), hlc: self.objects.clock_reading().bits() }
     }
 
     /// Does what a person asks for. It counts when this returns.
@@ -136,7 +169,7 @@ impl Accounts {
     /// [`Error::Invalid`] with a sentence; [`Error::Unavailable`], [`Error::Full`]: too few drives; it may still take
     /// effect.
     pub async fn carry_out(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
-        self.read_made().await?;
+        self.load().await?;
         if request == AccountRequest::List {
             let parts = self.parts();
             let accounts = list::list(&parts.declared, parts.made.as_ref().unwrap_or(&Made::default()), self.place());
@@ -155,11 +188,13 @@ impl Accounts {
         let _turn = self.changing.lock().await;
         for _ in 0..RACES_MAX {
             let kept = Kept::read(&self.objects).await?;
-            let (made, done) = change(&kept.made).map_err(Error::Invalid)?;
+            let before = self.parts().with_configuration(kept.made.clone());
+            let (mut made, done) = change(&before).map_err(Error::Invalid)?;
+            made.record_changes(&before, self.moment());
+            let made = self.parts().with_configuration(made);
             let replaced = kept.replace(&self.objects, made).await;
             if replaced.is_err() {
-                // Nobody knows whether it took effect, so it is read again soon.
-                self.parts().made = None;
+                self.parts().is_uncertain = true;
             }
             if let Some(kept) = replaced? {
                 self.take(kept.made)?;
@@ -176,7 +211,11 @@ impl Accounts {
             return Err(why);
         }
         let mut made = before.clone();
-        let dice = verbs::Dice { access_key: entropy::access_key("ISTK"), secret_key: entropy::secret_key() };
+        let dice = verbs::Dice {
+            access_key: entropy::access_key("ISTK"),
+            secret_key: entropy::secret_key(),
+            user_id: entropy::id().as_simple().to_string(),
+        };
         let key = made.change(request.clone(), dice, self.objects.now_millis())?;
         if let Some(key) = &key {
             config::check_access_key(&key.access_key)?;
@@ -202,15 +241,19 @@ impl Accounts {
     /// Lets what verbs made count from now on.
     fn take(&self, made: Made) -> Result<(), Error> {
         let mut parts = self.parts();
-        let roster = Roster::new(&parts.declared, &made).map_err(|problems| Error::Invalid(problems.join("; ")))?;
-        self.enter(roster);
-        parts.made = Some(made);
+        self.enter(roster_of(&parts.declared, parts.declared_at, made.clone()).map_err(Error::Invalid)?);
+        (parts.made, parts.is_uncertain) = (Some(made), false);
         drop(parts);
         self.show_trouble();
         Ok(())
     }
 
-    fn enter(&self, roster: Roster) {
+    fn enter(&self, mut roster: Roster) {
+        // Cached bucket policies are read again whenever this pointer changes.
+        let recreated = self.now().recreated.clone();
+        if recreated == roster.recreated {
+            roster.recreated = recreated;
+        }
         *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(roster);
     }
 
@@ -233,6 +276,20 @@ impl Accounts {
         // Nothing panics while the lock is held, and every state is valid.
         self.parts.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+impl Parts {
+    /// `made` with the present configuration recorded in its history.
+    fn with_configuration(&self, mut made: Made) -> Made {
+        made.record_configuration(&self.declared, self.declared_at);
+        made
+    }
+}
+
+/// Builds the roster. A configuration takes effect at once, with the history that is stored shortly afterwards.
+fn roster_of(declared: &Declaration, declared_at: Moment, mut made: Made) -> Result<Roster, String> {
+    made.record_configuration(declared, declared_at);
+    Roster::new(declared, &made).map_err(|problems| problems.join("; "))
 }
 
 impl Declaration {

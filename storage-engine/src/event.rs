@@ -18,6 +18,7 @@ mod senders;
 mod tests;
 
 pub use book::EventBook;
+pub(crate) use listen::Audience;
 pub use listen::Wanted;
 pub use message::EventMessage;
 pub use rules::{Destination, Notifications, RuleError, SendRule};

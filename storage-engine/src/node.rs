@@ -240,6 +240,10 @@ impl StoreNode {
     pub fn provisioner(&self) -> Arc<s3::provision::Provisioner> {
         self.gate.provisioner.clone()
     }
+    /// Writes the inventories that are due.
+    pub fn inventory_writer(&self) -> InventoryWriter {
+        InventoryWriter::of(&self.gate)
+    }
     /// What this store counts.
     pub fn metrics(&self) -> Arc<Metrics> {
         self.objects.metrics().clone()
@@ -328,7 +332,7 @@ impl StoreNode {
         let events = async { tokio::join!(send_events, end_listening) };
         let keep_keys = self.keep_master_keys(&stop);
         let keep_quotas = self.keep_quotas(self.read_again.clone(), &stop);
-        let (tiers, inventories) = (TierKeeper::new(self.objects()), InventoryWriter::new(self.objects()));
+        let (tiers, inventories) = (TierKeeper::new(self.objects()), self.inventory_writer());
         let chores =
             async { tokio::join!(collector.run(&stop), expirer.run(&stop), tiers.run(&stop), inventories.run(&stop)) };
         tokio::join!(api, s3, heal, accounts, keep_audit, send_audit, events, keep_keys, keep_quotas, chores);

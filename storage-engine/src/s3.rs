@@ -84,7 +84,7 @@ pub fn gate(
     let metrics = objects.metrics().clone();
     let region: Arc<str> = settings.region.as_str().into();
     let domains = Domains::new(&settings.s3_domains);
-    let book = Arc::new(KnownRules::default());
+    let book = Arc::new(KnownRules::new(accounts.clone()));
     let first_user: Arc<str> = settings.users.first().map_or("isthmus", |user| &user.name).into();
     let guard = Guard {
         accounts: accounts.clone(),

@@ -151,9 +151,15 @@ impl Api {
 
     /// A token of a ServiceAccount.
     pub async fn token(&self, namespace: &str, account: &str) -> String {
+        self.token_for(namespace, account, &[]).await
+    }
+
+    /// A token of a ServiceAccount for these audiences; without any, for the API server.
+    pub async fn token_for(&self, namespace: &str, account: &str, audiences: &[&str]) -> String {
         let accounts: Objects<k8s_openapi::api::core::v1::ServiceAccount> =
             Objects::namespaced(self.client.clone(), namespace);
-        let request = k8s_openapi::api::authentication::v1::TokenRequest::default();
+        let request: k8s_openapi::api::authentication::v1::TokenRequest =
+            serde_json::from_value(json!({"metadata": {}, "spec": {"audiences": audiences}})).expect("a TokenRequest");
         let answer =
             accounts.create_token_request(account, &PostParams::default(), &request).await.expect("ask for a token");
         answer.status.expect("it was given").token

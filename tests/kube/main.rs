@@ -11,6 +11,7 @@ mod pg;
 mod process;
 mod sites;
 mod split;
+mod web_identity;
 
 use cluster::Api;
 use serde_json::json;

@@ -80,19 +80,21 @@ impl Accounts {
         let issuers = self.parts().declared.web_identities.clone();
         let (token, issuer) = issuer::read(token, &issuers)?;
         let now_millis = self.objects.now_millis();
-        let subject = self.issuer_keys.verify(issuer, &token, self.read_url.get(), now_millis).await?;
+        let mut subject = self.issuer_keys.verify(issuer, &token, self.read_url.get(), now_millis).await?;
+        // A claim of groups or roles also lists those that mean nothing to this store.
+        let roster = self.now();
+        let is_policy = |name: &String| roster.users.policies(std::slice::from_ref(name)).is_some();
+        let unknown: Vec<String> = subject.claimed.extract_if(.., |name| !is_policy(name)).collect();
         let owner = SessionOwner::Web {
             issuer: issuer.name.clone(),
             subject: subject.name.clone(),
             claimed: subject.claimed.clone(),
         };
-        if self.now().web_user(&issuer.name, &subject.name, &subject.claimed).is_none() {
-            let why = match subject.claimed.is_empty() {
-                true => format!("no policy is given to {} of the issuer {}", subject.name, issuer.name),
-                false => {
-                    format!("{} claims {}, and not all are policies here", subject.name, subject.claimed.join(", "))
-                }
-            };
+        if roster.web_user(&issuer.name, &subject.name, &subject.claimed).is_none() {
+            let mut why = format!("no policy is given to subject {:?} of issuer {}", subject.name, issuer.name);
+            if !unknown.is_empty() {
+                why += &format!(": the token claims {unknown:?}, and no policy has one of these names");
+            }
             return Err(AssumeError::Denied(why));
         }
         let keys = self.begin(owner, now_millis.saturating_add(seconds * 1000), policy).await?;
@@ -108,6 +110,8 @@ impl Accounts {
         if let Some(policy) = &policy {
             Policy::parse(policy, Owner::Users).map_err(AssumeError::Policy)?;
         }
+        let source = self.now().source_of(&owner);
+        let source = source.ok_or_else(|| AssumeError::Denied("the access key or issuer has been removed".into()))?;
         if self.now().mint.is_none() {
             let secret = entropy::secret_key();
             let with_secret = |made: &Made| {
@@ -119,7 +123,8 @@ impl Accounts {
         let now = self.now();
         let mint = now.mint.as_ref().ok_or_else(|| Error::Unavailable("the secret of sessions was not read".into()))?;
         let access_key = entropy::access_key(PREFIX);
-        let token = mint.token(&access_key, &Session { owner, ends_millis, policy });
+        let binding = Some(mint.binding(&access_key, &source));
+        let token = mint.token(&access_key, &Session { owner, ends_millis, policy, binding });
         Ok(SessionKeys { secret_key: Secret(mint.secret_key(&access_key)), access_key, token, ends_millis })
     }
 }
@@ -142,6 +147,11 @@ impl Roster {
         if now_millis >= session.ends_millis {
             return Err(SignerError::Expired);
         }
+        if session.binding.is_some()
+            && session.binding != self.source_of(&session.owner).map(|source| mint.binding(access_key, &source))
+        {
+            return Err(SignerError::Ended);
+        }
         let owner = match &session.owner {
             SessionOwner::Key(key) => self.users.by_key(key).filter(|_| self.secret_of_key(key, now_millis).is_some()),
             SessionOwner::Web { issuer, subject, claimed } => {
@@ -155,6 +165,16 @@ impl Roster {
         match session.policy {
             None => Ok(owner.clone()),
             policy => narrowed((**owner).clone(), policy).ok_or(SignerError::Ended),
+        }
+    }
+
+    /// Identifies the key or the issuer behind a session, whose name alone could be reused.
+    fn source_of(&self, owner: &SessionOwner) -> Option<Secret> {
+        match owner {
+            SessionOwner::Key(access_key) => self.key_identity(access_key),
+            SessionOwner::Web { issuer, .. } => {
+                self.web_identities.iter().find(|known| known.name == *issuer).map(|known| Secret(known.issuer.clone()))
+            }
         }
     }
 

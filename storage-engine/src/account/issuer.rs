@@ -18,6 +18,8 @@ const PAUSE_MILLIS: u64 = 30_000;
 const KEYS_AGE_MILLIS: u64 = 600_000;
 /// How far the clocks of issuer and store may be apart.
 const SKEW_SECONDS: f64 = 30.0;
+/// A configured audience with this prefix matches the `azp` claim, in which Keycloak names the client of an access token.
+const AUTHORIZED_PARTY: &str = "azp:";
 /// Reads what is at an address; the process gives it, because the store itself connects to nobody.
 pub type ReadUrl = Arc<dyn Fn(KeyPlace) -> BoxFuture<'static, Result<Vec<u8>, String>> + Send + Sync>;
 
@@ -156,9 +158,12 @@ async fn read_keys(place: &KeyPlace, read_url: Option<&ReadUrl>) -> Result<Vec<P
 /// Judges what a token claims whose signature holds.
 fn subject(issuer: &WebIdentity, claims: &Map<String, Value>, now_millis: u64) -> Result<Subject, TokenError> {
     let audiences = texts(claims.get("aud"));
-    let audience = issuer.audiences.iter().find(|name| audiences.contains(name)).ok_or_else(|| {
+    let client = claims.get("azp").and_then(Value::as_str).map(|client| format!("{AUTHORIZED_PARTY}{client}"));
+    let matches = |name: &&String| audiences.contains(name) || client.as_ref() == Some(name);
+    let audience = issuer.audiences.iter().find(matches).ok_or_else(|| {
         let expected = issuer.audiences.join(" or ");
-        TokenError::Invalid(format!("the web identity token is for another audience; the store expects {expected}"))
+        let found: Vec<&String> = audiences.iter().chain(&client).collect();
+        TokenError::Invalid(format!("the web identity token has the audiences {found:?}; the store expects {expected}"))
     })?;
     let seconds = |name: &str| claims.get(name).and_then(Value::as_f64);
     let now = now_millis as f64 / 1000.0;
@@ -170,8 +175,17 @@ fn subject(issuer: &WebIdentity, claims: &Map<String, Value>, now_millis: u64) -
     }
     let name = claims.get("sub").and_then(Value::as_str).filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| TokenError::Invalid("the web identity token names nobody".into()))?.to_owned();
-    let claimed = issuer.policies_claim.as_ref().map(|claim| texts(claims.get(claim))).unwrap_or_default();
+    let claimed = issuer.policies_claim.as_ref().map(|claim| texts(find_claim(claims, claim))).unwrap_or_default();
     Ok(Subject { name, audience: audience.clone(), claimed })
+}
+
+/// Finds a claim by its name, or by a path such as `realm_access.roles`.
+fn find_claim<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
+    claims.get(name).or_else(|| {
+        let mut path = name.split('.');
+        let first = claims.get(path.next()?)?;
+        path.try_fold(first, |value, field| value.get(field))
+    })
 }
 
 /// The texts in a claim: a list, or one text with commas.

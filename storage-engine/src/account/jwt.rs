@@ -3,9 +3,9 @@
 //!
 //! Source: RFC 7515, 7517 and 7518.
 use aws_lc_rs::signature::{
-    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_2048_8192_SHA384,
-    RSA_PKCS1_2048_8192_SHA512, RSA_PSS_2048_8192_SHA256, RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512,
-    RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
+    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ECDSA_P521_SHA512_FIXED, RSA_PKCS1_2048_8192_SHA256,
+    RSA_PKCS1_2048_8192_SHA384, RSA_PKCS1_2048_8192_SHA512, RSA_PSS_2048_8192_SHA256, RSA_PSS_2048_8192_SHA384,
+    RSA_PSS_2048_8192_SHA512, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
 };
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -93,9 +93,12 @@ impl<'a> Token<'a> {
         let (curve, bytes): (&'static dyn VerificationAlgorithm, usize) = match (algorithm, key.crv.as_deref()?) {
             ("ES256", "P-256") => (&ECDSA_P256_SHA256_FIXED, 32),
             ("ES384", "P-384") => (&ECDSA_P384_SHA384_FIXED, 48),
+            ("ES512", "P-521") => (&ECDSA_P521_SHA512_FIXED, 66),
             _ => return None,
         };
-        let [x, y] = [&key.x, &key.y].map(|part| decode(part.as_deref()?).filter(|part| part.len() == bytes));
+        // Some issuers drop leading zeros, which half of all P-521 coordinates have.
+        let padded = |part: Vec<u8>| Some([vec![0; bytes.checked_sub(part.len())?], part].concat());
+        let [x, y] = [&key.x, &key.y].map(|part| padded(decode(part.as_deref()?)?));
         let point = [vec![4], x?, y?].concat(); // 4: both coordinates follow
         UnparsedPublicKey::new(curve, point).verify(self.signed.as_bytes(), &self.signature).ok()
     }

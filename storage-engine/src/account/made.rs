@@ -4,6 +4,7 @@
 //! It has the secrets of all keys, because signatures cannot be checked without them. Where the store has master keys it is
 //! sealed under them, else it is as plain as the objects on the same drives.
 use super::follow::Followed;
+use super::history::History;
 use crate::entropy;
 use crate::object::document::{DocumentContent, is_race};
 use crate::object::{Error, Objects};
@@ -56,6 +57,9 @@ pub struct Made {
     /// From which the keys of all sessions follow; made with the first one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_secret: Option<Secret>,
+    /// Removed and reused user names. Each store has its own, so it is not exported.
+    #[serde(skip_serializing_if = "History::is_empty")]
+    pub history: History,
     /// Fields of a later version.
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
@@ -69,6 +73,9 @@ pub struct MadeUser {
     pub groups: Vec<String>,
     pub disabled: bool,
     pub keys: Vec<MadeKey>,
+    /// Random; distinguishes users of the same name. Resources and earlier versions create users without one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
     /// What brought it, and replaces it again: documents, a peer, an import. `None`: a verb made it here.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
@@ -148,7 +155,9 @@ impl Kept {
         }
         made.id.get_or_insert_with(|| entropy::id().to_string());
         let text = serde_json::to_string(&made).expect("its keys are texts");
-        if text.len() > TEXT_BYTES_MAX {
+        // The history does not count, so that it never prevents the removal of a user.
+        let history = serde_json::to_string(&made.history).expect("its keys are texts");
+        if text.len().saturating_sub(history.len()) > TEXT_BYTES_MAX {
             let most = TEXT_BYTES_MAX >> 10;
             return Err(Error::Invalid(format!(
                 "users, groups and policies have {most} KiB together; put the others into the configuration"

@@ -2,13 +2,15 @@
 //!
 //! What is declared wins. What a verb made and does not fit any more is left out as a whole: a user without one of its
 //! policies might lose a Deny.
-use super::made::{Made, MadeUser};
+use super::made::{Made, MadeUser, Secret};
+use super::recreated::RecreatedUsers;
 use super::session::{Mint, PREFIX};
 use super::verbs::{AccountRequest, Holder};
 use crate::access::{Owner, Policy, Users, canned_policies};
 use crate::config::{AccessKey, Group, PolicySettings, Settings, User, WebIdentity, users_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// What a configuration says about accounts, with the secrets of all keys.
 #[derive(Clone, Default, PartialEq)]
@@ -38,6 +40,7 @@ impl Declaration {
         let (what, name) = match request {
             AccountRequest::List
             | AccountRequest::Export
+            | AccountRequest::Inherit { .. }
             | AccountRequest::Replace { .. }
             | AccountRequest::Follow { .. }
             | AccountRequest::FollowOnly { .. } => return None,
@@ -93,11 +96,15 @@ pub struct Roster {
     pub mint: Option<Mint>,
     /// What verbs made and does not fit: a sentence each.
     pub misfits: Vec<String>,
+    pub(crate) recreated: Arc<RecreatedUsers>,
+    disabled: BTreeSet<String>,
 }
 
 /// A key that signs requests.
 struct Key {
     secret: String,
+    /// 0 for a key in the configuration or in a resource.
+    created_millis: u64,
     /// Unix milliseconds from which on it is refused.
     ends_millis: Option<u64>,
 }
@@ -113,9 +120,16 @@ impl Roster {
         let Fitting { users, groups, policies, secrets, misfits } = fitting;
         let found = users_of(&users, &groups, &policies)?;
         let enabled = users.iter().filter(|user| !user.disabled).flat_map(|user| &user.keys);
+        let managed = made
+            .users
+            .values()
+            .flat_map(|user| &user.keys)
+            .filter(|key| !declared.secrets.contains_key(&key.access_key));
+        let created: BTreeMap<&str, u64> = managed.map(|key| (key.access_key.as_str(), key.made_millis)).collect();
         let key = |key: &AccessKey| {
             let secret = secrets.get(&key.access_key)?.clone();
-            Some((key.access_key.clone(), Key { secret, ends_millis: key.expires_millis }))
+            let created_millis = created.get(key.access_key.as_str()).copied().unwrap_or_default();
+            Some((key.access_key.clone(), Key { secret, created_millis, ends_millis: key.expires_millis }))
         };
         Ok(Roster {
             users: found,
@@ -123,7 +137,19 @@ impl Roster {
             web_identities: declared.web_identities.clone(),
             mint: made.session_secret.clone().map(Mint::new),
             misfits,
+            recreated: Arc::new(RecreatedUsers(made.history.recreated.clone())),
+            disabled: users.iter().filter(|user| user.disabled).map(|user| user.name.clone()).collect(),
         })
+    }
+
+    pub(super) fn is_disabled(&self, user: &str) -> bool {
+        self.disabled.contains(user)
+    }
+
+    /// A value that changes when an access key is recreated, gets another secret or passes to another user.
+    pub(super) fn key_identity(&self, access_key: &str) -> Option<Secret> {
+        let (key, user) = self.keys.get(access_key).zip(self.users.by_key(access_key))?;
+        Some(Secret(format!("{} {:?} {}", key.created_millis, user.name, key.secret)))
     }
 
     /// The secret of an access key; `None`: it is unknown, has ended, or its user is disabled. That of a session says nothing

@@ -21,6 +21,9 @@ pub struct Session {
     /// A policy that allows less than the owner may do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<Value>,
+    /// [`Mint::binding`] of the key or issuer that the session came from. Tokens of earlier versions have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binding: Option<String>,
 }
 
 /// For whom a session was begun.
@@ -51,6 +54,11 @@ impl Mint {
     pub fn secret_key(&self, access_key: &str) -> String {
         let mac = self.mac("secret key", access_key, "").finalize().into_bytes();
         mac.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    /// Ties a session to `source` without revealing it to the holder of the token.
+    pub fn binding(&self, access_key: &str, source: &Secret) -> String {
+        BASE64_URL_SAFE_NO_PAD.encode(&self.mac("binding", access_key, &source.0).finalize().into_bytes()[..16])
     }
 
     /// The token that a client sends with every request of the session.
@@ -88,7 +96,12 @@ mod tests {
         Mint::new(Secret(secret.into()))
     }
     fn session() -> Session {
-        Session { owner: SessionOwner::Key("ann".into()), ends_millis: 7, policy: Some(Value::Bool(true)) }
+        Session {
+            owner: SessionOwner::Key("ann".into()),
+            ends_millis: 7,
+            policy: Some(Value::Bool(true)),
+            binding: None,
+        }
     }
 
     #[test]

@@ -46,6 +46,10 @@ pub enum AccountRequest {
         user: String,
         disabled: bool,
     },
+    /// Gives a user the buckets and grants of earlier users of the same name.
+    Inherit {
+        user: String,
+    },
     AddGroup {
         group: String,
         policies: Vec<String>,
@@ -136,6 +140,7 @@ pub struct NewKey {
 pub struct Dice {
     pub access_key: String,
     pub secret_key: String,
+    pub user_id: String,
 }
 
 impl Made {
@@ -159,7 +164,8 @@ impl Made {
                 if self.users.contains_key(&user) {
                     return Err(format!("there is a user {user} already; attach gives it policies, key add a key"));
                 }
-                self.users.insert(user.clone(), MadeUser { policies, groups, ..MadeUser::default() });
+                let id = Some(dice.user_id.clone());
+                self.users.insert(user.clone(), MadeUser { policies, groups, id, ..MadeUser::default() });
                 return self.add_key(user, key, dice, now_millis).map(Some);
             }
             AccountRequest::RemoveUser { user } => {
@@ -167,6 +173,10 @@ impl Made {
                 self.users.remove(&user);
             }
             AccountRequest::DisableUser { user, disabled } => self.user(&user)?.disabled = disabled,
+            AccountRequest::Inherit { user } => {
+                let unknown = || format!("no earlier user named {user:?} is recorded, so there is nothing to inherit");
+                self.history.recreated.remove(&user).ok_or_else(unknown)?;
+            }
             AccountRequest::AddGroup { group, policies } => {
                 is_name("group", &group)?;
                 if self.groups.contains_key(&group) {

@@ -4,14 +4,15 @@
 //! delete, the operation asks for itself with the [`Sender`] that the guard leaves with the request.
 mod facts;
 mod needs;
+pub mod ongoing;
 
 use super::auth::{self, RequestLabels, SessionToken};
 use super::door::version_id;
+use super::error;
 use super::request_metrics::CountedRequest;
 use super::rules::{BucketRules, HeldPolicy, KnownRules};
 use super::tag::TagsInBody;
 use super::text::has_parameter;
-use super::{acl, error};
 use crate::access::{self, AccessRequest, ListKind, Policy, Terms, User, Verdict, action};
 use crate::account::Accounts;
 use crate::object::{Bucket, Error, Fences, Objects, OpenedVersion};
@@ -293,6 +294,7 @@ impl Guard {
         }
         // Most requests are of users without policies in buckets without one: nobody asks anything about them.
         let is_judged = operation == "PutBucketInventoryConfiguration"
+            || operation.starts_with("List") && super::listen::is_asked(context.uri())
             || user.as_ref().is_none_or(|user| !user.is_unrestricted)
             || is_ruled
             || needs.len() > 1;
@@ -388,7 +390,7 @@ impl Guard {
             }
             Err(error) => return Err(error::from_object(error, id.is_some())),
         };
-        let list = acl::of_version(opened.version());
+        let list = rules.acl_of(opened.version());
         let mut facts = case.facts.clone();
         if let Some(tags) = opened.version().tags.as_ref().filter(|_| reads_tags) {
             facts.extend(tags.set.iter().map(|(key, value)| tag_fact(access::EXISTING_TAG, key, value)));

@@ -32,9 +32,12 @@ const GRANT_HEADERS: [(&str, Permission); 5] = [
     ("x-amz-grant-full-control", Permission::FullControl),
 ];
 
-/// The list of a version.
-pub fn of_version(version: &Version) -> Cow<'static, Acl> {
-    version.access.as_ref().map_or(Cow::Borrowed(&PRIVATE), |list| Cow::Owned(Acl::of_text(&list.text)))
+impl BucketRules {
+    /// The ACL of a version in this bucket.
+    pub fn acl_of(&self, version: &Version) -> Cow<'static, Acl> {
+        let stored = version.access.as_ref().map(|list| self.recreated.acl(&list.text, list.stamp.hlc));
+        stored.map_or(Cow::Borrowed(&PRIVATE), Cow::Owned)
+    }
 }
 
 /// The list that a request asks for in its headers, by a name or by grants; `None`: it asks for none.
@@ -289,7 +292,7 @@ pub async fn object(
     let rules = door.rules(&input.bucket).await?;
     let (bucket_owner, whose) = (door.owner_of(&rules), door.owner_of_version(&rules, opened.version()));
     let list = match &opened.version().access {
-        Some(list) if rules.has_lists() => Acl::of_text(&list.text),
+        Some(_) if rules.has_lists() => rules.acl_of(opened.version()).into_owned(),
         _ => private(),
     };
     let grants = Some(shown(&list, &whose, bucket_owner));
@@ -312,7 +315,7 @@ pub async fn set_object(
         return Ok(S3Response::new(PutObjectAclOutput::default()));
     }
     check_block(&list, &rules)?;
-    let text = Acl { owner: of_version(opened.version()).owner.clone(), ..list }.to_text();
+    let text = Acl { owner: rules.acl_of(opened.version()).owner.clone(), ..list }.to_text();
     let by_id = version_id(input.version_id.as_deref())?.is_some();
     let setting = door.objects.set_access(&input.bucket, opened.version(), text, traced.traceparent());
     traced.follow(setting, |id| Some(*id)).await.map_err(|e| door.fail_by_id(e, by_id))?;

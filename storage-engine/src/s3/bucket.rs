@@ -63,20 +63,18 @@ pub async fn head(door: &FrontDoor, request: S3Request<HeadBucketInput>) -> S3Re
 }
 
 pub async fn list(door: &FrontDoor, request: S3Request<ListBucketsInput>) -> S3Result<S3Response<ListBucketsOutput>> {
-    let S3Request { input, extensions, uri, .. } = request;
-    let sender = sender(&extensions)?;
-    if listen::is_asked(&uri) {
-        let mut all = door.objects.buckets().await.map_err(|e| door.unread(e))?;
-        all.retain(|b| sender.sees(b));
-        let mut response = S3Response::new(ListBucketsOutput::default());
-        response.extensions = listen::begin(door, &uri, all).await?;
-        return Ok(response);
+    if listen::is_asked(&request.uri) {
+        return Box::pin(listen::begin(door, &request, None)).await;
     }
+    let S3Request { input, extensions, .. } = request;
+    let sender = sender(&extensions)?;
     let prefix = input.prefix.clone().unwrap_or_default();
     let after = input.continuation_token.unwrap_or_default();
     let limit = usize::try_from(input.max_buckets.unwrap_or(10_000)).ok().filter(|n| (1..=10_000).contains(n));
     let limit = limit.ok_or_else(|| s3_error!(InvalidArgument, "max-buckets lies between 1 and 10000."))?;
     let mut all = door.objects.buckets().await.map_err(|e| door.unread(e))?;
+    let recreated = door.accounts.now().recreated.clone();
+    all.iter_mut().for_each(|b| b.owner = recreated.owner(b));
     all.retain(|b| b.name.starts_with(&prefix) && b.name > after && sender.sees(b));
     all.sort_by(|a, b| a.name.cmp(&b.name));
     let continuation_token = if all.len() > limit { Some(all[limit - 1].name.clone()) } else { None };

@@ -1,8 +1,8 @@
 //! [`FrontDoor`]: what the operations of the S3 API have in common, and the values they all read or show.
 use super::access::sender;
 use super::auth::RequestLabels;
+use super::error;
 use super::rules::{BucketRules, KnownRules};
-use super::{acl, error};
 use crate::access::{Acl, Ownership};
 use crate::account::Accounts;
 use crate::event::EventBook;
@@ -77,7 +77,7 @@ impl FrontDoor {
 
     /// Who is shown as the owner of a version.
     pub fn owner_of_version<'a>(&'a self, rules: &'a BucketRules, version: &Version) -> Cow<'a, str> {
-        let own = if rules.has_lists() { acl::of_version(version).owner.clone() } else { None };
+        let own = if rules.has_lists() { rules.acl_of(version).owner.clone() } else { None };
         own.map_or_else(|| Cow::Borrowed(self.owner_of(rules)), Cow::Owned)
     }
 

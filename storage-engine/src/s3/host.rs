@@ -59,6 +59,13 @@ impl Domains {
         let names = || query.split('&').filter_map(|pair| pair.split('=').next()).filter(|name| !name.is_empty());
         let is_other = |name: &str| !is_of_signature(name) && !OF_BUCKET_LIST.contains(&name);
         let is_misread = match (&parts.method, parts.uri.path().trim_start_matches('/')) {
+            // A listener to the whole store, unless the host begins with the name of a bucket.
+            (&Method::GET, "") if super::listen::is_call(&parts.method, &parts.uri) => match host.split_once('.') {
+                Some((first, _)) if host.parse::<IpAddr>().is_err() => {
+                    objects.bucket(&first.to_ascii_lowercase()).await.is_ok()
+                }
+                _ => false,
+            },
             (&Method::GET, "") => names().any(is_other),
             (&Method::PUT, name) if !name.is_empty() && !name.contains('/') && !names().any(is_other) => {
                 let first = host.split_once('.').map(|(first, _)| first.to_ascii_lowercase());

@@ -2,6 +2,7 @@
 //! configurations, `row` makes their lines, and `writer` writes them.
 //!
 //! Source: Amazon S3 API Reference, `PutBucketInventoryConfiguration`; User Guide, "Locating your inventory list".
+mod author;
 mod row;
 mod writer;
 
@@ -11,6 +12,7 @@ use super::access::sender;
 use super::door::FrontDoor;
 use super::named;
 use crate::object::{DocumentKind, Error};
+use author::Author;
 use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -41,6 +43,8 @@ struct Inventory {
     master_key: Option<String>,
     /// When the last list was begun, in Unix milliseconds.
     written_millis: Option<u64>,
+    /// `None`: it was set by a version that recorded no author.
+    author: Option<Author>,
 }
 
 impl Inventory {
@@ -85,9 +89,10 @@ pub async fn set(
     door: &FrontDoor,
     request: S3Request<dto::PutBucketInventoryConfigurationInput>,
 ) -> S3Result<S3Response<dto::PutBucketInventoryConfigurationOutput>> {
+    let author = Some(Author::of(door, &request)?);
     let dto::PutBucketInventoryConfigurationInput { bucket, id, inventory_configuration: asked, .. } = request.input;
     named::check_id(&id, &asked.id)?;
-    let mut inventory = read(asked)?;
+    let mut inventory = Inventory { author, ..read(asked)? };
     let to = &inventory.destination;
     inventory.destination_id = match door.objects.bucket(to).await {
         Err(Error::NoSuchBucket(_)) => {

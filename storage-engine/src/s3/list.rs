@@ -101,13 +101,10 @@ pub async fn objects(
     door: &FrontDoor,
     request: S3Request<ListObjectsInput>,
 ) -> S3Result<S3Response<ListObjectsOutput>> {
-    let input = request.input;
     if listen::is_asked(&request.uri) {
-        let bucket = door.objects.bucket(&input.bucket).await.map_err(|e| door.unread(e))?;
-        let mut response = S3Response::new(ListObjectsOutput::default());
-        response.extensions = listen::begin(door, &request.uri, vec![bucket]).await?;
-        return Ok(response);
+        return Box::pin(listen::begin(door, &request, Some(&request.input.bucket))).await;
     }
+    let input = request.input;
     let names = Names::new(input.encoding_type.as_ref())?;
     let limit = limit(input.max_keys, "max-keys")?;
     let list = wanted(input.prefix.as_ref(), input.delimiter.as_ref(), input.marker.clone(), limit);

@@ -3,18 +3,20 @@
 //!
 //! The codec refuses it by the name of that parameter. Under another name it takes the request for a list, so whoever may list
 //! may listen, and the gate puts the events in the place of the list.
+use super::access::ongoing::{self, RequestContext};
 use super::door::FrontDoor;
 use super::text::{has_parameter, query_pairs};
-use crate::event::{SendRule, Wanted};
-use crate::object::Bucket;
+use crate::access::User;
+use crate::account::Credentials;
+use crate::event::{Audience, SendRule, Wanted};
+use crate::object::Error;
 use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
-use hyper::http::Extensions;
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use hyper::{Method, Uri};
-use s3s::{Body, HttpResponse, S3Result, s3_error};
+use s3s::{Body, HttpResponse, S3Request, S3Response, S3Result, s3_error};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -47,13 +49,76 @@ pub fn is_asked(uri: &Uri) -> bool {
     has_parameter(uri, HEARD)
 }
 
-/// Begins to listen to these buckets; the answer is to have what is returned among its extensions.
-pub async fn begin(door: &FrontDoor, uri: &Uri, buckets: Vec<Bucket>) -> S3Result<Extensions> {
-    let heard = door.events.listen(&door.objects, buckets, &door.region, wanted(uri)?).await;
-    let heard = heard.map_err(|e| door.unread(e))?.boxed();
-    let mut extensions = Extensions::new();
-    extensions.insert(Heard(Arc::new(Mutex::new(Some(heard)))));
-    Ok(extensions)
+/// Starts to listen to a bucket, or to the whole store. The response carries the events in its extensions.
+///
+/// # Errors
+/// 400 for an invalid query; 403 if the sender may not list every key below the requested prefix of `bucket`.
+pub async fn begin<I, O: Default>(
+    door: &FrontDoor,
+    request: &S3Request<I>,
+    bucket: Option<&str>,
+) -> S3Result<S3Response<O>> {
+    let wanted = wanted(&request.uri)?;
+    let (credentials, context) = ongoing::capture(door, request)?;
+    let user_agent = request.headers.get(USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let client = Arc::new(Client { door: door.clone(), credentials, context, is_mc: is_mc(user_agent) });
+    let mut buckets = None;
+    if let Some(name) = bucket {
+        if !client.may_receive(name).await.map_err(|e| door.unread(e))? {
+            return Err(s3_error!(AccessDenied, "Listening requires s3:ListBucket without a delimiter or max-keys."));
+        }
+        buckets = Some(vec![door.objects.bucket(name).await.map_err(|e| door.unread(e))?]);
+    }
+    let events = door.events.listen_for(client, &door.objects, buckets, &door.region, wanted).await;
+    let events = events.map_err(|e| door.unread(e))?;
+    let mut response = S3Response::new(O::default());
+    response.extensions.insert(Heard(Arc::new(Mutex::new(Some(events)))));
+    Ok(response)
+}
+
+/// An S3 client that listens.
+struct Client {
+    door: FrontDoor,
+    /// `None`: the client is anonymous.
+    credentials: Option<Credentials>,
+    context: RequestContext,
+    is_mc: bool,
+}
+
+impl Client {
+    /// The client's user at this moment: `Some(None)` if it is anonymous, `None` if its credentials are no longer valid.
+    fn user(&self) -> Option<Option<Arc<User>>> {
+        let Some(credentials) = &self.credentials else { return Some(None) };
+        self.door.accounts.now().holder(credentials, self.door.objects.now_millis()).map(Some)
+    }
+}
+
+#[async_trait::async_trait]
+impl Audience for Client {
+    fn is_authenticated(&self) -> bool {
+        self.user().is_some()
+    }
+
+    async fn may_receive(&self, bucket: &str) -> Result<bool, Error> {
+        let Some(user) = self.user() else { return Ok(false) };
+        self.context.allows(&self.door, user.as_deref(), "s3:ListBucket", (bucket, None)).await
+    }
+
+    /// `mc` URL-decodes exactly those keys that contain `%2F`, and would copy or delete `a/b` in place of `a%2Fb`. It gets
+    /// such a key encoded, with a leading `%2F` that triggers the decoding and vanishes when `mc` joins the path.
+    fn key(&self, key: &str) -> String {
+        if self.is_mc && key.contains("%2F") {
+            format!("%2F{}", key.replace('%', "%25").replace('+', "%2B"))
+        } else {
+            key.to_owned()
+        }
+    }
+}
+
+/// Whether a User-Agent is that of MinIO's command-line client, which some distributions install under another name.
+fn is_mc(user_agent: &str) -> bool {
+    let mut products = user_agent.split(' ').filter_map(|product| product.split_once('/'));
+    products.any(|(name, _)| matches!(name, "mc" | "mc.exe" | "mcli" | "minio-client"))
 }
 
 fn wanted(uri: &Uri) -> S3Result<Wanted> {

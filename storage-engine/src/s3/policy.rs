@@ -18,7 +18,8 @@ pub async fn get(
     request: S3Request<GetBucketPolicyInput>,
 ) -> S3Result<S3Response<GetBucketPolicyOutput>> {
     let bucket = &request.input.bucket;
-    let held = door.objects.bucket_document(bucket, DocumentKind::Policy).await.map_err(|e| door.unread(e))?;
+    let recreated = door.accounts.now().recreated.clone();
+    let held = recreated.read(&door.objects, bucket, DocumentKind::Policy).await.map_err(|e| door.unread(e))?;
     let policy = held.ok_or_else(|| s3_error!(NoSuchBucketPolicy, "The bucket policy does not exist"))?;
     Ok(S3Response::new(GetBucketPolicyOutput { policy: Some(policy) }))
 }

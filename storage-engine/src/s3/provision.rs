@@ -78,8 +78,9 @@ impl Provisioner {
         ];
         let values = values.iter().filter(|(_, value)| !value.is_null());
         settings.digests = values.map(|(name, value)| ((*name).to_owned(), digest::of(value))).collect();
+        let recreated = self.door.accounts.now().recreated.clone();
         for kind in DocumentKind::ALL {
-            let Some(text) = objects.bucket_document(name, kind).await? else { continue };
+            let Some(text) = recreated.read(objects, name, kind).await? else { continue };
             settings.digests.extend(digest::of_configuration(kind, &text).map(|(name, digest)| (name.into(), digest)));
             if let Some(copyable) = Copyable::ALL.into_iter().find(|copyable| kind_of(*copyable) == kind) {
                 settings.texts.insert(copyable, text);
@@ -89,7 +90,8 @@ impl Provisioner {
     }
 
     fn owner(&self, bucket: &Bucket) -> BucketOwner {
-        let name = bucket.owner.as_deref().unwrap_or(&self.door.first_user);
+        let recorded = self.door.accounts.now().recreated.owner(bucket);
+        let name = recorded.as_deref().unwrap_or(&self.door.first_user);
         BucketOwner {
             name: name.to_owned(),
             is_recorded: bucket.owner.is_some(),

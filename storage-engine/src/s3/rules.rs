@@ -3,6 +3,7 @@
 use super::named;
 use super::text::from_xml;
 use crate::access::{Acl, Lists, Owner, Ownership, Policy, Terms, User, acl};
+use crate::account::{Accounts, RecreatedUsers};
 use crate::object::bucket::CACHED_BUCKETS_MAX;
 use crate::object::bucket::document::EditText;
 use crate::object::{DocumentKind, Error, Objects};
@@ -24,6 +25,8 @@ pub struct BucketRules {
     pub block: PublicAccessBlockConfiguration,
     /// The prefixes whose requests are counted, by the id of their filter.
     pub counted: BTreeMap<String, String>,
+    /// The reused user names with which the owner, policy and ACL were read.
+    pub recreated: Arc<RecreatedUsers>,
 }
 
 /// The policy of a bucket.
@@ -70,8 +73,7 @@ impl BucketRules {
 }
 
 /// The rules of buckets, read once. That is only correct while every change goes through this process and these functions.
-#[derive(Default)]
-pub struct KnownRules(Mutex<Known>);
+pub struct KnownRules(Mutex<Known>, Arc<Accounts>);
 
 #[derive(Default)]
 struct Known {
@@ -83,20 +85,27 @@ struct Known {
 }
 
 impl KnownRules {
+    pub fn new(accounts: Arc<Accounts>) -> KnownRules {
+        KnownRules(Mutex::default(), accounts)
+    }
+
     /// The rules of a bucket.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn of(&self, objects: &Objects, name: &str) -> Result<Arc<BucketRules>, Error> {
         let bucket = objects.bucket(name).await?;
+        let roster = self.1.now();
         let generation = {
             let known = self.lock();
-            if let Some(rules) = known.rules.get(&bucket.id) {
+            if let Some(rules) =
+                known.rules.get(&bucket.id).filter(|rules| Arc::ptr_eq(&rules.recreated, &roster.recreated))
+            {
                 return Ok(rules.clone());
             }
             known.generation
         };
-        let text = |kind| Box::pin(objects.bucket_document(name, kind));
+        let text = |kind| Box::pin(roster.recreated.read(objects, name, kind));
         let block = text(DocumentKind::PublicAccess).await?.and_then(|text| from_xml(&text).ok());
         let policy = match text(DocumentKind::Policy).await?.map(|text| read_policy(&text, name)) {
             None => HeldPolicy::None,
@@ -108,7 +117,8 @@ impl KnownRules {
         };
         let rules = Arc::new(BucketRules {
             policy,
-            owner: bucket.owner,
+            owner: roster.recreated.owner(&bucket),
+            recreated: roster.recreated.clone(),
             ownership: text(DocumentKind::Ownership).await?.map_or(Ownership::Enforced, |name| {
                 // Removed controls leave an empty text.
                 Ownership::named(&name).unwrap_or(Ownership::Unsaid)

@@ -40,7 +40,35 @@ with_mc() {
   done
   kill "$watch"
   grep -q 'in/a b+ü.txt' "$work/watched" || { cat "$work/watched"; fail "watch"; }
+  mirror_with_mc
   mc rb --force here/by-mc
+}
+
+# Each key reaches `mc mirror --watch`, and `mc watch` of the whole store, unchanged.
+mirror_with_mc() {
+  local keys=('a b.csv' 'dt=1.csv' 'ü.txt' 'a%2Fb' 'a+b/c' 'd/e+%2F%') key
+  mc mb here/by-mc-source; mkdir "$work/mirror"
+  mc mirror --watch here/by-mc-source "$work/mirror" & watchers=($!)
+  mc watch --json here > "$work/watched-store" & watchers+=($!)
+  trap 'kill "${watchers[@]}"; rm -rf "$work"' EXIT
+  # The first listing of the mirror may copy one probe, but only an event can bring a later one.
+  for key in first-probe second-probe; do
+    for _ in $(seq 300); do
+      echo probe | mc pipe "here/by-mc-source/$key"
+      [ -e "$work/mirror/$key" ] && grep -q "$key" "$work/watched-store" && break
+      sleep 0.1
+    done
+  done
+  for key in "${keys[@]}"; do echo "$key" > "$work/object"; mc cp "$work/object" "here/by-mc-source/$key"; done
+  for key in "${keys[@]}"; do
+    for _ in $(seq 300); do
+      grep -qsxF "$key" "$work/mirror/$key" && grep -qF "by-mc-source/$key\"" "$work/watched-store" && continue 2
+      sleep 0.1
+    done
+    ls -R "$work/mirror"; cat "$work/watched-store"; fail "mirror --watch or watch missed $key"
+  done
+  kill "${watchers[@]}"; trap 'rm -rf "$work"' EXIT
+  mc rb --force here/by-mc-source
 }
 
 with_rclone() {

@@ -15,6 +15,7 @@ mod locks;
 mod objects;
 mod patience;
 mod reports;
+mod revocation;
 mod teams;
 #[path = "../tier/mod.rs"]
 mod tier;

@@ -7,7 +7,7 @@ use crate::config::{self, KeyPlace, SubjectPolicies};
 use crate::object::Objects;
 use crate::object::fixture::Set;
 use aws_lc_rs::rand::SystemRandom;
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde_json::json;
@@ -171,7 +171,6 @@ async fn a_web_identity_gets_the_policies_of_its_subject_and_its_claim() {
         (with("iss", json!("https://evil.example")), "does not know"),
         (with("exp", json!(now - 60)), "expired"),
         (with("nbf", json!(now + 600)), "not valid yet"),
-        (with("policy", json!(["root"])), "not all are policies"),
         (claims("system:serviceaccount:web:shop"), "no policy is given"),
     ] {
         let why = begin(token(&first, "1", &claims)).await.unwrap_err().to_string();
@@ -193,4 +192,47 @@ async fn a_web_identity_gets_the_policies_of_its_subject_and_its_claim() {
     accounts.declare(without).unwrap();
     let ended = accounts.now().signer(&keys.access_key, Some(&keys.token), objects.now_millis()).err();
     assert_eq!(ended, Some(SignerError::Ended));
+}
+
+#[tokio::test]
+async fn a_keycloak_access_token_is_accepted_for_its_client_with_the_roles_that_are_policies() {
+    let objects = Set::new().start();
+    let accounts = accounts(&objects).await;
+    let configure = |issuer: &str, audience: &str| {
+        let mut declared = declared();
+        let identity = &mut declared.web_identities[0];
+        (identity.issuer, identity.audiences) = (issuer.into(), vec![audience.into()]);
+        identity.policies_claim = Some("realm_access.roles".into());
+        accounts.declare(declared).unwrap();
+    };
+    let key = EcdsaKeyPair::generate(&ECDSA_P521_SHA512_FIXED_SIGNING).unwrap();
+    let [x, y] = [1..67, 67..133].map(|part| BASE64_URL_SAFE_NO_PAD.encode(&key.public_key().as_ref()[part]));
+    let keys = json!({"keys": [
+        {"kid": "e", "kty": "RSA", "alg": "RSA-OAEP", "use": "enc", "n": "AQAB", "e": "AQAB", "x5c": ["MIIC"]},
+        {"kid": "s", "kty": "EC", "alg": "ES512", "use": "sig", "crv": "P-521", "x": x, "y": y},
+    ]});
+    accounts.read_urls_by(Arc::new(move |_| Box::pin(std::future::ready(Ok(keys.to_string().into_bytes())))));
+    let begin = async |client: &str, roles: &[&str]| {
+        let claims = json!({"iss": ISSUER, "aud": "account", "azp": client, "typ": "Bearer", "sub": "f3b1-77",
+            "exp": objects.now_millis() / 1000 + 300, "realm_access": {"roles": roles}});
+        let parts = [json!({"alg": "ES512", "typ": "JWT", "kid": "s"}), claims];
+        let signed = parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let signature = BASE64_URL_SAFE_NO_PAD.encode(key.sign(&SystemRandom::new(), signed.as_bytes()).unwrap());
+        let begun = accounts.begin_web_session(&format!("{signed}.{signature}"), 900, None).await;
+        begun.map(|(keys, ..)| keys).map_err(|error| error.to_string())
+    };
+    let roles = ["offline_access", "readonly", "default-roles-main"];
+
+    configure(ISSUER, "analytics");
+    assert!(begin("analytics", &roles).await.unwrap_err().contains("azp:analytics"), "azp applies only on request");
+    configure(ISSUER, "azp:analytics");
+    assert!(begin("shop", &roles).await.unwrap_err().contains("expects azp:analytics"));
+    assert!(begin("analytics", &roles[..1]).await.unwrap_err().contains("offline_access"));
+    let keys = begin("analytics", &roles).await.unwrap();
+    let signer = || accounts.now().signer(&keys.access_key, Some(&keys.token), objects.now_millis());
+    let user = signer().unwrap();
+    assert_eq!([may(&user, "s3:GetObject"), may(&user, "s3:PutObject")], [true, false]);
+
+    configure("https://another.example", "azp:analytics");
+    assert_eq!(signer().err(), Some(SignerError::Ended), "another issuer has taken the name");
 }

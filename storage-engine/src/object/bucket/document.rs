@@ -106,6 +106,18 @@ impl Objects {
         Ok(self.0.stored_document(&bucket, kind).await?.and_then(|(document, _)| document.text))
     }
 
+    /// A bucket configuration with the stamp of its last write; `None`: it was never written.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
+    pub(crate) async fn stamped_document(
+        &self,
+        bucket: &str,
+        kind: DocumentKind,
+    ) -> Result<Option<BucketDocument>, Error> {
+        self.0.bucket_document_of(&self.0.bucket_by_name(bucket).await?, kind).await
+    }
+
     /// All documents of a bucket that other sites may get and that were ever written, including removed ones.
     ///
     /// # Errors

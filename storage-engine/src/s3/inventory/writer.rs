@@ -7,7 +7,8 @@ use crate::lifecycle::midnight_after;
 use crate::object::blob::hex;
 use crate::object::list::PAGE_MAX;
 use crate::object::{Error, ListMarker, ListQuery, NewObject, Objects};
-use crate::s3::named;
+use crate::s3::door::FrontDoor;
+use crate::s3::{RequestGate, named};
 use crate::version::Encryption;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -26,11 +27,20 @@ const FILE_BYTES: usize = 8 << 20;
 /// Writes the inventories of all buckets of one store.
 pub struct InventoryWriter {
     objects: Objects,
+    /// Authorizes the author of each inventory.
+    door: Option<FrontDoor>,
 }
 
 impl InventoryWriter {
+    /// A writer that knows no accounts, and therefore writes every inventory. A store uses [`InventoryWriter::of`].
     pub fn new(objects: Objects) -> Self {
-        InventoryWriter { objects }
+        InventoryWriter { objects, door: None }
+    }
+
+    /// A writer that skips an inventory while the S3 API of `gate` would not let its author set it.
+    pub fn of(gate: &RequestGate) -> Self {
+        let door = gate.provisioner.door.clone();
+        InventoryWriter { objects: door.objects.clone(), door: Some(door) }
     }
 
     /// Works until `stop` is cancelled. It may be dropped at any time.
@@ -75,7 +85,10 @@ impl InventoryWriter {
         let (folder, columns, to) = (inventory.folder(bucket, id), row::columns(inventory), &inventory.destination);
         let (mut files, mut addresses, mut after) = (Vec::new(), String::new(), None);
         while files.is_empty() || after.is_some() {
+            self.authorize(bucket, id, inventory).await?;
             let bytes = self.next_file(bucket, inventory, &columns, &mut after).await?;
+            // Listing a large bucket takes minutes.
+            self.authorize(bucket, id, inventory).await?;
             let (key, size) = (format!("{folder}data/{}.csv.gz", entropy::id()), bytes.len());
             let md5 = self.put(inventory, &key, "application/gzip", bytes).await?;
             addresses += &format!("s3://{to}/{key}\n");
@@ -106,6 +119,13 @@ impl InventoryWriter {
             Some(json!(all).to_string())
         };
         self.objects.edit_bucket_document(bucket, KIND, &note).await
+    }
+
+    async fn authorize(&self, bucket: &str, id: &str, inventory: &Inventory) -> Result<(), Error> {
+        match self.door.as_ref().zip(inventory.author.as_ref()) {
+            Some((door, author)) => author.check(door, bucket, id, inventory).await,
+            None => Ok(()),
+        }
     }
 
     /// The compressed lines of the versions behind `after`, which moves on. It is `None` again at the end of the bucket.

@@ -1,0 +1,209 @@
+//! Detects that a user name has passed to a new user. Pure.
+//!
+//! Buckets, ACLs and bucket policies refer to users by name, so the store remembers the names that were removed. When
+//! such a name appears again, [`History`] decides whether the same user has returned, and otherwise records the moment
+//! from which the name means the new user. `recreated` applies that moment to stored references.
+use super::made::{Made, MadeUser};
+use super::recreated::Moment;
+use super::roster::Declaration;
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Removed users that are remembered individually. Each takes about 100 bytes of the accounts object.
+const REMOVED_MAX: usize = 500;
+/// Keys per user by which a returning user is recognised.
+const KEYS_MAX: usize = 8;
+/// The source of configured users. It is shorter than a digest, so no other source equals it.
+const CONFIGURATION: &str = "file";
+
+/// The past of the store's user names.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct History {
+    /// Key digests of the users in the configuration file, to notice changes made while the store was stopped.
+    configured: BTreeMap<String, BTreeSet<String>>,
+    removed: BTreeMap<String, Removed>,
+    /// When each reused name passed to its latest user.
+    pub(super) recreated: BTreeMap<String, Moment>,
+    /// Entries were dropped from `removed`, so any new name may have been used before.
+    has_overflowed: bool,
+    /// Fields of a later version.
+    #[serde(flatten)]
+    unknown: Map<String, Value>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Removed {
+    identity: Identity,
+    millis: u64,
+}
+
+/// What distinguishes users of the same name, as digests.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Identity {
+    source: String,
+    /// Only users created with the CLI have an ID.
+    id: Option<String>,
+    keys: BTreeSet<String>,
+}
+
+impl Identity {
+    fn of(user: &MadeUser) -> Identity {
+        let keys = user.keys.iter().rev().take(KEYS_MAX);
+        Identity {
+            source: digest(&[user.from.as_deref().unwrap_or_default()]),
+            id: user.id.as_deref().map(|id| digest(&[id])),
+            keys: keys.map(|key| digest(&[&key.access_key, &key.secret_key.0])).collect(),
+        }
+    }
+
+    /// Whether this is the same user as `earlier`. `was_removed`: no user had the name in between.
+    ///
+    /// A resource that is deleted and applied again, or a user who moves from the CLI to the configuration file, has the
+    /// same credentials afterwards and must not lose any buckets.
+    fn continues(&self, earlier: &Identity, was_removed: bool) -> bool {
+        match &self.id {
+            Some(_) if self.id == earlier.id => true,
+            Some(_) if self.source == earlier.source => false,
+            _ => (!was_removed && self.source == earlier.source) || !self.keys.is_disjoint(&earlier.keys),
+        }
+    }
+}
+
+/// A digest of 32 bits: enough to recognise a key again, and too short to confirm a guessed secret.
+fn digest(parts: &[&str]) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(&Sha256::digest(parts.join("\n"))[..4])
+}
+
+impl History {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == History::default()
+    }
+
+    fn record(&mut self, before: &BTreeMap<String, Identity>, after: &BTreeMap<String, Identity>, now: Moment) {
+        for (name, identity) in after {
+            let is_recreated = match (before.get(name), self.removed.remove(name)) {
+                (Some(earlier), _) => !identity.continues(earlier, false),
+                (None, Some(removed)) => !identity.continues(&removed.identity, true),
+                (None, None) => self.has_overflowed,
+            };
+            if is_recreated {
+                self.recreated.insert(name.clone(), now);
+            }
+        }
+        for (name, identity) in before.iter().filter(|(name, _)| !after.contains_key(*name)) {
+            self.removed.insert(name.clone(), Removed { identity: identity.clone(), millis: now.millis });
+        }
+        let mut by_age: Vec<_> = self.removed.iter().map(|(name, removed)| (removed.millis, name.clone())).collect();
+        by_age.sort();
+        for (_, name) in by_age.iter().rev().skip(REMOVED_MAX) {
+            self.removed.remove(name);
+            self.recreated.remove(name);
+            self.has_overflowed = true;
+        }
+    }
+}
+
+impl Made {
+    /// Records the users that the configuration has contained since `since`.
+    ///
+    /// A store that has only ever had administrators records nothing: ownership and grants add nothing to their permissions.
+    pub(super) fn record_configuration(&mut self, declared: &Declaration, since: Moment) {
+        let has_only_administrators =
+            declared.users.iter().all(|user| user.policies.is_none() && user.groups.is_empty());
+        if has_only_administrators && self.users.is_empty() && self.history.is_empty() {
+            return;
+        }
+        let before = self.identities();
+        // A disabled user in the configuration is the way to block a peer's user, and must not hide its replacement.
+        let users = declared.users.iter().filter(|user| !(user.disabled && self.users.contains_key(&user.name)));
+        let key_digest = |access_key: &str| Some(digest(&[access_key, declared.secrets.get(access_key)?]));
+        let users = users.map(|user| {
+            (user.name.clone(), user.keys.iter().take(KEYS_MAX).filter_map(|key| key_digest(&key.access_key)).collect())
+        });
+        self.history.configured = users.collect();
+        let after = self.identities();
+        self.history.record(&before, &after, since);
+    }
+
+    /// Records the users that were added, replaced or removed since `before`.
+    pub(super) fn record_changes(&mut self, before: &Made, now: Moment) {
+        let after = self.identities();
+        self.history.record(&before.identities(), &after, now);
+    }
+
+    /// Every user by name. A configured user wins over a managed one.
+    fn identities(&self) -> BTreeMap<String, Identity> {
+        let managed = self.users.iter().map(|(name, user)| (name.clone(), Identity::of(user)));
+        let configured = self.history.configured.iter().map(|(name, keys)| {
+            (name.clone(), Identity { source: CONFIGURATION.into(), id: None, keys: keys.clone() })
+        });
+        managed.chain(configured).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::account::{MadeKey, Secret};
+
+    /// A user `bob` with this source, ID and secret.
+    fn bob(from: Option<&str>, id: Option<&str>, secret: &str) -> Option<MadeUser> {
+        let key = MadeKey { access_key: "bob".into(), secret_key: Secret(secret.into()), ..MadeKey::default() };
+        Some(MadeUser { from: from.map(Into::into), id: id.map(Into::into), keys: vec![key], ..MadeUser::default() })
+    }
+
+    fn set(made: &mut Made, name: &str, user: Option<MadeUser>, millis: u64) {
+        let before = made.clone();
+        made.users.remove(name);
+        made.users.extend(user.map(|user| (name.to_owned(), user)));
+        made.record_changes(&before, Moment { millis, hlc: 0 });
+    }
+
+    #[test]
+    fn a_name_passes_to_a_new_user_unless_the_same_one_returns() {
+        let (peer, resource) = (Some("peer fra"), Some("a resource"));
+        for (case, states, recreated_at) in [
+            ("first user of the name", vec![None, bob(None, Some("1"), "a")], None),
+            ("added again", vec![bob(None, Some("1"), "a"), None, bob(None, Some("2"), "a")], Some(2)),
+            ("replaced at a peer between polls", vec![bob(peer, Some("1"), "a"), bob(peer, Some("2"), "a")], Some(1)),
+            ("replaced at an upgraded peer", vec![bob(peer, None, "a"), bob(peer, Some("2"), "b")], Some(1)),
+            ("peer trusted again", vec![bob(peer, Some("1"), "a"), None, bob(peer, Some("1"), "b")], None),
+            ("adopted from a lost peer", vec![bob(peer, Some("1"), "a"), bob(None, Some("1"), "a")], None),
+            ("secret rotated", vec![bob(resource, None, "a"), bob(resource, None, "b")], None),
+            ("resource applied again", vec![bob(resource, None, "a"), None, bob(resource, None, "a")], None),
+            ("another resource", vec![bob(resource, None, "a"), None, bob(resource, None, "b")], Some(2)),
+            ("overridden by a resource", vec![bob(None, Some("1"), "a"), bob(resource, None, "b")], Some(1)),
+            ("moved to a resource", vec![bob(None, Some("1"), "a"), None, bob(resource, None, "a")], None),
+            (
+                "the second user returns",
+                vec![bob(resource, None, "a"), None, bob(resource, None, "b"), None, bob(resource, None, "b")],
+                Some(2),
+            ),
+        ] {
+            let mut made = Made::default();
+            (0..).zip(states).for_each(|(millis, user)| set(&mut made, "bob", user, millis));
+            assert_eq!(made.history.recreated.get("bob").map(|since| since.millis), recreated_at, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_removal_that_was_forgotten_still_prevents_inheritance() {
+        let mut made = Made::default();
+        set(&mut made, "bob", bob(None, Some("1"), "a"), 0);
+        set(&mut made, "bob", None, 1);
+        made.users.extend((0..REMOVED_MAX).map(|n| (n.to_string(), MadeUser::default())));
+        let before = made.clone();
+        made.users.clear();
+        made.record_changes(&before, Moment { millis: 2, hlc: 0 });
+        assert!(made.history.removed.len() == REMOVED_MAX && !made.history.removed.contains_key("bob"));
+        set(&mut made, "bob", bob(None, Some("2"), "b"), 3);
+        assert_eq!(made.history.recreated["bob"].millis, 3);
+    }
+}

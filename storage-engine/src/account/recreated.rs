@@ -1,0 +1,143 @@
+//! Keeps a recreated user from inheriting what belonged to an earlier user of the same name.
+//!
+//! A bucket owner, an ACL or a bucket policy that was written before the present user was created means the earlier user.
+//! Such a reference is read as `NAME(deleted)`, which matches nobody. Stored data is never rewritten.
+use crate::access::Acl;
+use crate::access::acl::Grantee;
+use crate::object::{Bucket, DocumentKind, Error, Objects};
+use crate::version::Hlc;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// Appended to the name of an earlier user. The CLI and resources do not allow parentheses in names.
+const DELETED: &str = "(deleted)";
+/// Condition keys whose values name a user.
+const USER_KEYS: [&str; 3] = ["aws:username", "aws:userid", "aws:principalarn"];
+
+/// A point in time on both clocks: buckets are dated by the wall clock, and ACLs and policies by the hybrid logical clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Moment {
+    pub millis: u64,
+    pub hlc: u64,
+}
+
+/// The user names that were reused, each with the moment at which it passed to its present user.
+#[derive(Debug, Default, PartialEq)]
+pub struct RecreatedUsers(pub(super) BTreeMap<String, Moment>);
+
+impl RecreatedUsers {
+    /// Whether `name`, written at `written`, meant an earlier user.
+    pub(super) fn meant_earlier_user(&self, name: &str, written: Hlc) -> bool {
+        self.0.get(name).is_some_and(|since| written.bits() < since.hlc)
+    }
+
+    /// The recorded owner of a bucket.
+    pub fn owner(&self, bucket: &Bucket) -> Option<String> {
+        let name = bucket.owner.as_ref()?;
+        let is_earlier = self.0.get(name).is_some_and(|since| bucket.created_millis < since.millis);
+        Some(if is_earlier { format!("{name}{DELETED}") } else { name.clone() })
+    }
+
+    /// Parses an ACL that was written at `written`.
+    pub fn acl(&self, text: &str, written: Hlc) -> Acl {
+        let mut acl = Acl::of_text(text);
+        let grantees = acl.grants.iter_mut().filter_map(|grant| match &mut grant.to {
+            Grantee::User(name) => Some(name),
+            _ => None,
+        });
+        for name in grantees.chain(&mut acl.owner).filter(|name| self.meant_earlier_user(name, written)) {
+            name.push_str(DELETED);
+        }
+        acl
+    }
+
+    /// Reads a bucket configuration. Only policies and ACLs name users; other kinds are returned as stored.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
+    pub async fn read(&self, objects: &Objects, bucket: &str, kind: DocumentKind) -> Result<Option<String>, Error> {
+        let Some(document) = objects.stamped_document(bucket, kind).await? else { return Ok(None) };
+        let written = document.stamp.hlc;
+        Ok(document.text.map(|text| match kind {
+            _ if self.0.is_empty() => text,
+            DocumentKind::Acl => self.acl(&text, written).to_text(),
+            DocumentKind::Policy => self.policy(&text, written).unwrap_or(text),
+            _ => text,
+        }))
+    }
+
+    /// A bucket policy without what it grants to earlier users, or `None` if it is unchanged. What it denies to a name
+    /// stays denied, so this never widens access.
+    fn policy(&self, text: &str, written: Hlc) -> Option<String> {
+        let stored: Value = serde_json::from_str(text).ok()?;
+        let mut policy = stored.clone();
+        for statement in one_or_many(policy.get_mut("Statement")?) {
+            let allows = statement["Effect"] == "Allow";
+            if let Some(principals) = statement.get_mut(if allows { "Principal" } else { "NotPrincipal" }) {
+                self.mark(principals, written);
+            }
+            let operators = statement.get_mut("Condition").and_then(Value::as_object_mut).into_iter().flatten();
+            for (_, keys) in operators.filter(|(operator, _)| allows != operator.contains("Not")) {
+                for (key, values) in keys.as_object_mut().into_iter().flatten() {
+                    if USER_KEYS.iter().any(|user_key| key.eq_ignore_ascii_case(user_key)) {
+                        self.mark(values, written);
+                    }
+                }
+            }
+        }
+        (policy != stored).then(|| policy.to_string())
+    }
+
+    /// Marks the names and ARNs of earlier users within `value`.
+    fn mark(&self, value: &mut Value, written: Hlc) {
+        match value {
+            Value::String(text) => {
+                let name = text.split_once(":user/").map_or(text.as_str(), |(_, name)| name);
+                if self.meant_earlier_user(name, written) {
+                    text.push_str(DELETED);
+                }
+            }
+            Value::Array(items) => items.iter_mut().for_each(|item| self.mark(item, written)),
+            Value::Object(fields) => fields.values_mut().for_each(|field| self.mark(field, written)),
+            _ => {}
+        }
+    }
+}
+
+fn one_or_many(value: &mut Value) -> &mut [Value] {
+    match value {
+        Value::Array(items) => items,
+        one => std::slice::from_mut(one),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn an_older_policy_loses_its_grants_and_exemptions_and_keeps_its_denials() {
+        let recreated = RecreatedUsers([("bob".to_owned(), Moment { millis: 0, hlc: 10 })].into());
+        let bob = json!({"AWS": ["arn:aws:iam:::user/ann", "arn:aws:iam:::user/bob"]});
+        let when = |operator: &str| json!({operator: {"aws:UserName": "bob"}});
+        for (effect, field, value, is_marked) in [
+            ("Allow", "Principal", bob.clone(), true),
+            ("Deny", "NotPrincipal", bob.clone(), true),
+            ("Deny", "Principal", bob.clone(), false),
+            ("Allow", "NotPrincipal", bob.clone(), false),
+            ("Allow", "Condition", when("StringEquals"), true),
+            ("Deny", "Condition", when("StringNotEquals"), true),
+            ("Deny", "Condition", when("StringEquals"), false),
+            ("Allow", "Condition", when("StringNotEquals"), false),
+            ("Allow", "Condition", json!({"StringEquals": {"s3:prefix": "bob"}}), false),
+        ] {
+            let text = json!({"Statement": {"Effect": effect, field: value}}).to_string();
+            let expected = is_marked.then(|| text.replace("bob", "bob(deleted)"));
+            assert_eq!(recreated.policy(&text, Hlc::from_bits(9)), expected, "{text}");
+            assert_eq!(recreated.policy(&text, Hlc::from_bits(11)), None, "{text} was written for the new user");
+        }
+    }
+}

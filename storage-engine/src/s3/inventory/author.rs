@@ -1,0 +1,70 @@
+//! The user in whose name an inventory runs. It runs only while that user could still set it up.
+use super::Inventory;
+use crate::account::Principal;
+use crate::object::Error;
+use crate::s3::access::ongoing::{self, RequestContext};
+use crate::s3::door::FrontDoor;
+use crate::version::Hlc;
+use s3s::{S3Request, S3Result, s3_error};
+use serde::{Deserialize, Serialize};
+
+/// The contexts of all inventories of a bucket must fit into one bucket configuration.
+const CONTEXT_BYTES_MAX: usize = 2 << 10;
+
+/// Who set an inventory, when, and from where.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Author {
+    /// `None`: an anonymous client.
+    principal: Option<Principal>,
+    hlc: u64,
+    context: RequestContext,
+}
+
+impl Author {
+    /// The sender of an authorized request.
+    ///
+    /// # Errors
+    /// 403 if the credentials were revoked meanwhile; 400 if the context is too large to store.
+    pub fn of<T>(door: &FrontDoor, request: &S3Request<T>) -> S3Result<Author> {
+        let (credentials, context) = ongoing::capture(door, request)?;
+        if context.bytes() > CONTEXT_BYTES_MAX {
+            return Err(s3_error!(InvalidRequest, "The request headers are too large; shorten User-Agent or Referer."));
+        }
+        let principal = credentials.map(|credentials| {
+            let principal = door.accounts.now().principal(&credentials, door.objects.now_millis());
+            principal.ok_or_else(|| s3_error!(AccessDenied, "Access Denied"))
+        });
+        Ok(Author { principal: principal.transpose()?, hlc: door.objects.clock_reading().bits(), context })
+    }
+
+    /// Checks that the author still has the permissions that setting the inventory required.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] names what is missing. [`Error::NoSuchBucket`], [`Error::Unavailable`].
+    pub(super) async fn check(
+        &self,
+        door: &FrontDoor,
+        bucket: &str,
+        id: &str,
+        inventory: &Inventory,
+    ) -> Result<(), Error> {
+        let who = self.principal.as_ref().map_or("an anonymous client".into(), |principal| format!("user {principal}"));
+        let refused =
+            |why: &str| Error::Invalid(format!("{who} set it and {why}; set it again as another user, or delete it"));
+        let user = self.principal.as_ref().map(|principal| {
+            let user = door.accounts.now().user_of(principal, Hlc::from_bits(self.hlc));
+            user.ok_or_else(|| refused("has since been disabled or removed"))
+        });
+        let (user, prefix) = (user.transpose()?, inventory.folder(bucket, id));
+        for (action, target) in [
+            ("s3:PutInventoryConfiguration", (bucket, None)),
+            ("s3:PutObject", (inventory.destination.as_str(), Some(prefix.as_str()))),
+        ] {
+            if !self.context.allows(door, user.as_deref(), action, target).await? {
+                return Err(refused(&format!("no longer has {action} on bucket {}", target.0)));
+            }
+        }
+        Ok(())
+    }
+}
