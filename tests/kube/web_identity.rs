@@ -55,24 +55,26 @@ async fn kube_a_service_account_logs_in_as_the_manual_describes() {
         None => fs::read(api.authority["certificate-authority"].as_str().expect("a CA")).expect("read the CA"),
     };
 
-    let (dir, [s3, peer, admin]) = (tempfile::tempdir().expect("create a directory"), free_ports());
+    let (dir, [s3, private_api, admin]) = (tempfile::tempdir().expect("create a directory"), free_ports());
     let config = format!(
         "{}  drives: [d0, d1, d2, d3]\n  s3_listen: \"127.0.0.1:{s3}\"\n  buckets: [{{name: models}}]\n  \
          users: [{{access_key: admin, secret_key_file: secret-key}}]\n\
-         rules_dir: rules\npeer_listen: \"127.0.0.1:{peer}\"\nadmin_listen: \"127.0.0.1:{admin}\"\n",
+         api: {{listen: \"127.0.0.1:{private_api}\", tls_dir: certs/a/store, clients: [\"spiffe://kube.example/site/a/replicator\"]}}\n\
+         origin: a\nadmin_listen: \"127.0.0.1:{admin}\"\n",
         example(&api, claims["iss"].as_str().expect("an issuer"))
     );
-    fs::create_dir(dir.path().join("rules")).expect("create a directory");
+    let certs = ["certs", "certs", "--trust-domain", "kube.example", "--site", "a=127.0.0.1"];
+    assert!(process::spawn(dir.path(), &certs).wait().await.expect("run isthmus certs").success());
     let own_token = api.token("ml", "store").await;
     for (file, bytes) in [
-        ("site.yaml", config.as_bytes()),
+        ("store.yaml", config.as_bytes()),
         ("ca.crt", &ca),
         ("token", own_token.as_bytes()),
         ("secret-key", b"a-secret-key"),
     ] {
         fs::write(dir.path().join(file), bytes).expect("write a file");
     }
-    let site = process::spawn(dir.path(), &["site", "--config", "site.yaml"]);
+    let store = process::spawn(dir.path(), &["store", "--config", "store.yaml"]);
     let deadline = Instant::now() + Duration::from_secs(60);
     let session = loop {
         match log_in(s3, &token).await {
@@ -99,5 +101,5 @@ async fn kube_a_service_account_logs_in_as_the_manual_describes() {
     ] {
         assert_eq!(element(&log_in(s3, &token).await.expect("the store answers"), "Code"), code);
     }
-    process::kill(site).await;
+    process::kill(store).await;
 }
