@@ -1,7 +1,6 @@
-//! `isthmus store user`, `group`, `policy` and `key`: who may do what in a running store, changed while it runs.
+//! `isthmus store user`, `group`, `policy` and `key`: manage the accounts of a running store.
 //!
-//! The store keeps what these verbs make; they never write a configuration file. What the configuration declares is shown,
-//! and changed there.
+//! The store keeps these accounts; the commands never write a configuration file. Configured accounts are read-only here.
 mod print;
 
 use super::RequestArgs;
@@ -17,14 +16,14 @@ use storage_engine::account::{AccountAnswer, AccountList, AccountRequest, GivenK
 /// What to do with users.
 #[derive(Subcommand, Debug)]
 pub enum UserVerb {
-    /// Make a user with a key. The secret is printed once.
+    /// Create a user with an access key, and print the secret key once.
     Add {
-        /// Name, as policies and `${aws:username}` have it.
+        /// User name, as used in policies and `${aws:username}`.
         name: String,
-        /// Policy it has. Can be repeated; without one and without a group it may do nothing.
+        /// Attach this policy. Can be repeated. A user without policies or groups has no permissions.
         #[arg(long = "policy", value_name = "NAME")]
         policies: Vec<String>,
-        /// Group it is in. Can be repeated.
+        /// Add the user to this group. Can be repeated.
         #[arg(long = "group", value_name = "NAME")]
         groups: Vec<String>,
         #[command(flatten)]
@@ -32,27 +31,27 @@ pub enum UserVerb {
         #[command(flatten)]
         request: RequestArgs,
     },
-    /// All users, also those of the configuration.
+    /// List all users, including those in the configuration.
     List(RequestArgs),
-    /// A user with its policies, groups and keys.
+    /// Show a user's policies, groups and keys.
     Show(Named),
-    /// Shut a user out, with all its keys and sessions.
+    /// Disable a user, including its keys, sessions, listeners and inventories.
     Disable(Named),
-    /// Let a user in again.
+    /// Enable a disabled user.
     Enable(Named),
-    /// Remove a user with its keys. Its objects stay.
+    /// Remove a user and its keys. Its buckets and objects are kept.
     Remove(Named),
     /// Give a recreated user the buckets and grants of earlier users of the same name.
     Inherit(Named),
-    /// Give a user policies or groups.
+    /// Attach policies or groups to a user.
     Attach(UserParts),
-    /// Take policies or groups away from a user.
+    /// Detach policies or groups from a user.
     Detach(UserParts),
-    /// Print all users, groups and policies that verbs made, with their secrets, for `import` at another site.
+    /// Print the users, groups and policies created with the CLI, including secret keys, for `import` at another site.
     Export(RequestArgs),
-    /// Take what `export` printed at another site, in the place of what it printed before.
+    /// Import another site's `export`, replacing the previous import from that site.
     Import {
-        /// What `export` printed; `-`: standard input.
+        /// Output of `export`, or `-` for standard input.
         #[arg(value_name = "FILE")]
         file: PathBuf,
         /// Name of the other site.
@@ -66,48 +65,48 @@ pub enum UserVerb {
 /// What to do with groups.
 #[derive(Subcommand, Debug)]
 pub enum GroupVerb {
-    /// Make a group.
+    /// Create a group.
     Add(GroupParts),
-    /// All groups, also those of the configuration.
+    /// List all groups, including those in the configuration.
     List(RequestArgs),
-    /// A group with its policies and users.
+    /// Show a group's policies and members.
     Show(Named),
-    /// Remove a group that nobody is in.
+    /// Remove a group that has no members.
     Remove(Named),
-    /// Give a group policies.
+    /// Attach policies to a group.
     Attach(GroupParts),
-    /// Take policies away from a group.
+    /// Detach policies from a group.
     Detach(GroupParts),
 }
 
 /// What to do with policies.
 #[derive(Subcommand, Debug)]
 pub enum PolicyVerb {
-    /// Keep a policy under a name.
+    /// Create a named policy.
     Add {
-        /// Name by which users and groups have it.
+        /// Name of the policy.
         name: String,
-        /// The policy as JSON, as MinIO and AWS have it; `-`: standard input.
+        /// IAM policy document in JSON, or `-` for standard input.
         #[arg(value_name = "FILE")]
         file: PathBuf,
-        /// Put it in the place of the one with this name.
+        /// Overwrite an existing policy of this name.
         #[arg(long)]
         replace: bool,
         #[command(flatten)]
         request: RequestArgs,
     },
-    /// All policies, also those of the configuration.
+    /// List all policies, including those in the configuration.
     List(RequestArgs),
-    /// A policy as JSON.
+    /// Print a policy as JSON.
     Show(Named),
-    /// Remove a policy that nobody has.
+    /// Remove a policy that is not attached to any user or group.
     Remove(Named),
 }
 
 /// What to do with access keys.
 #[derive(Subcommand, Debug)]
 pub enum KeyVerb {
-    /// Make a further key for a user. The secret is printed once.
+    /// Create another access key for a user, and print the secret key once.
     Add {
         /// Name of the user.
         user: String,
@@ -116,21 +115,21 @@ pub enum KeyVerb {
         #[command(flatten)]
         request: RequestArgs,
     },
-    /// All keys with their users, without secrets.
+    /// List all access keys and their users, without secrets.
     List(RequestArgs),
-    /// A key with its user.
+    /// Show an access key and its user.
     Show(Named),
-    /// Refuse a key for now.
+    /// Disable an access key.
     Disable(Named),
-    /// Take a key again.
+    /// Enable a disabled access key.
     Enable(Named),
-    /// Remove a key for ever.
+    /// Remove an access key permanently.
     Remove(Named),
-    /// Make a new key for a user, and let its others end a while later.
+    /// Create a new access key for a user, and expire the others after an overlap.
     Rotate {
         /// Name of the user.
         user: String,
-        /// How long the others still hold, such as `24h` or `30m`.
+        /// How long the old keys stay valid, such as `24h` or `30m`.
         #[arg(long, value_name = "TIME", default_value = "24h")]
         overlap: String,
         #[command(flatten)]
@@ -143,7 +142,7 @@ pub enum KeyVerb {
 /// Something with a name.
 #[derive(clap::Args, Debug)]
 pub struct Named {
-    /// Its name; of a key the access key.
+    /// Name of the user, group or policy, or the access key.
     name: String,
     #[command(flatten)]
     request: RequestArgs,
@@ -179,13 +178,13 @@ pub struct GroupParts {
 /// A key that shall be as it was elsewhere, for example in MinIO; else it is made up.
 #[derive(clap::Args, Debug)]
 pub struct KeyArgs {
-    /// The access key (made up).
+    /// Use this access key. Default: a random one.
     #[arg(long, value_name = "KEY")]
     access_key: Option<String>,
-    /// File that holds the secret key, `-`: standard input (made up).
+    /// Read the secret key from this file, or `-` for standard input. Default: a random one.
     #[arg(long, value_name = "FILE")]
     secret_key_file: Option<PathBuf>,
-    /// When the key ends, such as 2027-01-31T00:00:00Z (never).
+    /// Expire the key at this time, such as 2027-01-31T00:00:00Z. Default: never.
     #[arg(long, value_name = "TIME")]
     expires: Option<String>,
 }
@@ -195,7 +194,7 @@ impl KeyArgs {
         let secret = self.secret_key_file.as_deref().map(read).transpose()?;
         let ends_millis = self.expires.as_ref().map(|text| {
             let date = text.parse::<jiff::Timestamp>().ok().and_then(|at| u64::try_from(at.as_millisecond()).ok());
-            date.ok_or_else(|| format!("`{text}` is no time; write it like 2027-01-31T00:00:00Z"))
+            date.ok_or_else(|| format!("invalid time {text:?}: expected a form such as 2027-01-31T00:00:00Z"))
         });
         Ok(GivenKey {
             access_key: self.access_key.clone(),
@@ -227,10 +226,10 @@ pub async fn user(verb: &UserVerb) -> u8 {
                 groups: groups.clone(),
                 key,
             });
-            change_to(request, change, &format!("user {name} made")).await
+            change_to(request, change, &format!("user {name} created")).await
         }
-        UserVerb::Disable(of) => change_to(&of.request, Ok(disable(of, true)), "shut out").await,
-        UserVerb::Enable(of) => change_to(&of.request, Ok(disable(of, false)), "let in again").await,
+        UserVerb::Disable(of) => change_to(&of.request, Ok(disable(of, true)), "disabled").await,
+        UserVerb::Enable(of) => change_to(&of.request, Ok(disable(of, false)), "enabled").await,
         UserVerb::Remove(of) => {
             change_to(&of.request, Ok(AccountRequest::RemoveUser { user: of.name.clone() }), "removed").await
         }
@@ -254,7 +253,7 @@ pub async fn user(verb: &UserVerb) -> u8 {
         },
         UserVerb::Import { file, from, request } => {
             let accounts = read(file).and_then(|text| {
-                serde_json::from_str(&text).map_err(|e| format!("{}: no export of users: {e}", file.display()))
+                serde_json::from_str(&text).map_err(|e| format!("{}: invalid user export: {e}", file.display()))
             });
             let from = format!("site {from}");
             let change = accounts.map(|accounts| AccountRequest::Replace { from, accounts, kept: None });
@@ -271,7 +270,7 @@ pub async fn group(verb: &GroupVerb) -> u8 {
         GroupVerb::Show(of) => show(of, print::group).await,
         GroupVerb::Add(of) => {
             let change = AccountRequest::AddGroup { group: of.name.clone(), policies: of.policies.clone() };
-            change_to(&of.request, Ok(change), &format!("group {} made", of.name)).await
+            change_to(&of.request, Ok(change), &format!("group {} created", of.name)).await
         }
         GroupVerb::Remove(of) => {
             change_to(&of.request, Ok(AccountRequest::RemoveGroup { group: of.name.clone() }), "removed").await
@@ -294,11 +293,11 @@ pub async fn policy(verb: &PolicyVerb) -> u8 {
         PolicyVerb::Show(of) => show(of, print::policy).await,
         PolicyVerb::Add { name, file, replace, request } => {
             let document = read(file).and_then(|text| {
-                serde_json::from_str(&text).map_err(|e| format!("{}: it is no JSON: {e}", file.display()))
+                serde_json::from_str(&text).map_err(|e| format!("{}: invalid JSON: {e}", file.display()))
             });
             let (policy, replace) = (name.clone(), *replace);
             let change = document.map(|document| AccountRequest::AddPolicy { policy, document, replace });
-            change_to(request, change, &format!("policy {name} kept")).await
+            change_to(request, change, &format!("policy {name} saved")).await
         }
         PolicyVerb::Remove(of) => {
             change_to(&of.request, Ok(AccountRequest::RemovePolicy { policy: of.name.clone() }), "removed").await
@@ -314,20 +313,20 @@ pub async fn key(verb: &KeyVerb) -> u8 {
         KeyVerb::Show(of) => show(of, print::key).await,
         KeyVerb::Add { user, key, request } => {
             let change = key.given().map(|key| AccountRequest::AddKey { user: user.clone(), key });
-            change_to(request, change, &format!("key of {user} made")).await
+            change_to(request, change, &format!("key for {user} created")).await
         }
-        KeyVerb::Disable(of) => change_to(&of.request, Ok(disable(of, true)), "refused from now on").await,
-        KeyVerb::Enable(of) => change_to(&of.request, Ok(disable(of, false)), "taken again").await,
+        KeyVerb::Disable(of) => change_to(&of.request, Ok(disable(of, true)), "disabled").await,
+        KeyVerb::Enable(of) => change_to(&of.request, Ok(disable(of, false)), "enabled").await,
         KeyVerb::Remove(of) => {
             change_to(&of.request, Ok(AccountRequest::RemoveKey { access_key: of.name.clone() }), "removed").await
         }
         KeyVerb::Rotate { user, overlap, key, request } => {
             let change = key.given().and_then(|key| {
                 let overlap_millis = parse_duration(&Duration(overlap.clone()))
-                    .ok_or_else(|| format!("`{overlap}` is no time; write it like 24h or 30m"))?;
+                    .ok_or_else(|| format!("invalid duration {overlap:?}: expected a form such as 24h or 30m"))?;
                 Ok(AccountRequest::RotateKey { user: user.clone(), key, overlap_millis })
             });
-            change_to(request, change, &format!("new key of {user} made; the others end in {overlap}")).await
+            change_to(request, change, &format!("new key for {user} created; the others expire in {overlap}")).await
         }
     }
 }
@@ -379,7 +378,7 @@ async fn show(of: &Named, print: fn(&AccountList, &str, Format) -> bool) -> u8 {
     match accounts(&of.request).await {
         Ok(accounts) if print(&accounts, &of.name, of.request.output) => exit::OK,
         Ok(_) => {
-            eprintln!("REFUSED  there is no {}; list shows what there is", of.name);
+            eprintln!("REFUSED  {:?} not found; run `list` to see what exists", of.name);
             exit::USAGE
         }
         Err(code) => code,

@@ -1,5 +1,4 @@
-//! Reads the keys that issuers of web identities publish at an address. The store asks for them and connects to nobody
-//! itself.
+//! Fetches the signing keys (JWKS) of web identity issuers over HTTPS for the store, which has no HTTP client.
 use crate::https::client::AddressClient;
 use anyhow::{Context, bail};
 use std::sync::Arc;
@@ -18,10 +17,12 @@ pub fn reader() -> ReadUrl {
 }
 
 async fn read(place: KeyPlace) -> anyhow::Result<Vec<u8>> {
-    let KeyPlace::Url { url, ca_file, token_file } = place else { bail!("it is a file") };
+    let KeyPlace::Url { url, ca_file, token_file } = place else {
+        bail!("expected a URL for the signing keys, not a file")
+    };
     // Its CAs may be others than last time, and it is asked seldom.
     let client = AddressClient::new(&url, token_file.as_deref(), ca_file.as_deref(), PATIENCE).await?;
-    let hint = if token_file.is_none() { " without a token_file, which a Kubernetes API server wants" } else { "" };
-    let keys = client.get_json(KEYS_BYTES_MAX).await.with_context(|| format!("read the keys{hint}"))?;
+    let hint = if token_file.is_none() { " without a token_file (a Kubernetes API server requires one)" } else { "" };
+    let keys = client.get_json(KEYS_BYTES_MAX).await.with_context(|| format!("fetch the signing keys{hint}"))?;
     Ok(keys.to_vec())
 }

@@ -1,8 +1,10 @@
-//! Who may sign S3 requests at this moment: the users that the configuration declares, and those that verbs made.
+//! The accounts of a store: who may sign S3 requests at this moment.
 //!
-//! [`Accounts`] holds one state that every request reads. `fresh` reads the configuration again while the store runs, and
-//! `verbs` are what people change by hand; that is kept in a document of the store (`made`). `roster` puts both together, and `list` shows them.
-//! `assume` begins sessions with temporary keys (`session`), also for web identities (`issuer`). What cannot be used changes nothing. What somebody may do is decided in `access`.
+//! [`Accounts`] holds one snapshot, the `roster`, which every request reads. It combines the configured accounts, which
+//! `fresh` reloads, with the managed accounts (`made`), which the CLI, StoreUser resources and peers change (`verbs`,
+//! `follow`). An invalid change leaves the snapshot as it was. `assume` issues temporary credentials (`session`), also
+//! for web identities (`issuer`, `jwt`). `history` and `recreated` keep a new user from inheriting through a reused name,
+//! and `principal` finds the user of long-running work. Authorization is in `access`.
 mod assume;
 mod follow;
 mod fresh;
@@ -201,7 +203,7 @@ impl Accounts {
                 return Ok(done);
             }
         }
-        Err(Error::Unavailable("the accounts are changed all the time".into()))
+        Err(Error::Unavailable("the accounts are being modified concurrently; retry the request".into()))
     }
 
     /// What shall be after a request, and the key it makes.
@@ -304,7 +306,7 @@ impl Declaration {
             let secret = tokio::fs::read_to_string(file).await.map_err(failed)?;
             let secret = secret.trim_end();
             if secret.len() < SECRET_BYTES_MIN {
-                let why = format!("a secret key has at least {SECRET_BYTES_MIN} bytes");
+                let why = format!("a secret key must have at least {SECRET_BYTES_MIN} bytes");
                 return Err(failed(io::Error::new(io::ErrorKind::InvalidData, why)));
             }
             secrets.insert(access_key.clone(), secret.to_owned());

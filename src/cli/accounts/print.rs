@@ -1,4 +1,4 @@
-//! Tables of users, groups, policies and keys. Pure but for what it prints.
+//! Prints users, groups, policies and keys as tables, JSON or YAML.
 use crate::cli::output::{self, Format, utc};
 use serde::Serialize;
 use storage_engine::account::{AccountList, ListedKey, ListedUser};
@@ -20,7 +20,7 @@ fn names(names: &[String]) -> String {
 }
 
 fn policies_of(user: &ListedUser) -> String {
-    if user.unrestricted { "may do everything".into() } else { names(&user.policies) }
+    if user.unrestricted { "all (administrator)".into() } else { names(&user.policies) }
 }
 
 fn state(disabled: bool) -> String {
@@ -42,7 +42,7 @@ impl OwnedKey<'_> {
     }
 }
 
-const KEY_HEAD: [&str; 4] = ["ACCESS KEY", "USER", "STATE", "ENDS"];
+const KEY_HEAD: [&str; 4] = ["ACCESS KEY", "USER", "STATE", "EXPIRES"];
 
 fn keys_of(user: &ListedUser) -> impl Iterator<Item = OwnedKey<'_>> {
     user.keys.iter().map(|key| OwnedKey { user: &user.name, key })

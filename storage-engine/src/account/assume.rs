@@ -1,5 +1,4 @@
-//! Sessions: temporary keys for a user, or for somebody whom an issuer of web identities names; and who stands behind the
-//! keys of a request.
+//! Issues temporary credentials to users and web identities, and resolves the credentials of a request to a user.
 use super::issuer::{self, Subject, TokenError};
 use super::made::{Made, Secret};
 use super::roster::Roster;
@@ -24,7 +23,7 @@ pub struct SessionKeys {
 #[derive(Debug, thiserror::Error)]
 pub enum AssumeError {
     /// The policy of the session cannot be carried out.
-    #[error("the policy of the session: {0}")]
+    #[error("invalid session policy: {0}")]
     Policy(String),
     #[error(transparent)]
     Token(#[from] TokenError),
@@ -61,7 +60,9 @@ impl Accounts {
     ) -> Result<SessionKeys, AssumeError> {
         let (now, now_millis) = (self.now(), self.objects.now_millis());
         if access_key.starts_with(PREFIX) && now.secret_of_key(access_key, now_millis).is_none() {
-            return Err(AssumeError::Denied("a session cannot begin another one; use the keys of the user".into()));
+            return Err(AssumeError::Denied(
+                "temporary credentials cannot call AssumeRole; sign with the user's access key".into(),
+            ));
         }
         let ends_millis = now.ends(access_key).unwrap_or(u64::MAX).min(now_millis.saturating_add(seconds * 1000));
         self.begin(SessionOwner::Key(access_key.to_owned()), ends_millis, policy).await
@@ -121,7 +122,9 @@ impl Accounts {
             self.change_made(with_secret).await?;
         }
         let now = self.now();
-        let mint = now.mint.as_ref().ok_or_else(|| Error::Unavailable("the secret of sessions was not read".into()))?;
+        let mint = now.mint.as_ref().ok_or_else(|| {
+            Error::Unavailable("the store's session secret is not loaded yet; retry the request".into())
+        })?;
         let access_key = entropy::access_key(PREFIX);
         let binding = Some(mint.binding(&access_key, &source));
         let token = mint.token(&access_key, &Session { owner, ends_millis, policy, binding });

@@ -1,7 +1,6 @@
-//! Accounts that are made at another site and count here too. Pure.
+//! Applies accounts that are replicated from another store. Pure.
 //!
-//! They never take the place of anything else here, and a name that is taken holds no other change back: a key that ended
-//! there must end here.
+//! They never replace a local account. A name conflict skips only that account, so that revocations still take effect.
 use super::made::Made;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -63,8 +62,9 @@ impl Change<'_> {
                 Entry::Vacant(free) => _ = free.insert(one),
                 Entry::Occupied(taken) => {
                     let name = taken.key();
-                    self.left_out
-                        .push(format!("the {what} {name} of {source} is here too, and this one counts; remove one"));
+                    self.left_out.push(format!(
+                        "the {what} {name} of {source} was skipped because the name exists at this site; remove one"
+                    ));
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Reads the users of the configuration again while the store runs, and logs each change once.
+//! Reloads the configured accounts periodically, and logs each change once.
 use super::{Accounts, Declaration};
 use crate::config::Settings;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ impl Accounts {
             match self.read_made().await {
                 Ok(()) => was_read = true,
                 Err(why) if std::mem::replace(&mut was_read, false) => {
-                    tracing::warn!(%why, "Users that verbs made cannot be read; they are not let in yet.");
+                    tracing::warn!(error = %why, "Cannot read the accounts kept in the store; their users are denied until a retry succeeds.");
                 }
                 Err(_) => {}
             }
@@ -44,10 +44,13 @@ impl Accounts {
         let taken = declared.and_then(|declared| self.declare(declared));
         let before = self.refuse(taken.as_ref().err().cloned());
         match taken {
-            Ok(true) => tracing::info!("Users, groups and policies of the configuration have changed."),
-            Ok(false) if before.is_some() => tracing::info!("The configuration of users can be read again."),
+            Ok(true) => tracing::info!("Reloaded users, groups and policies from the configuration."),
+            Ok(false) if before.is_some() => tracing::info!("The accounts in the configuration are valid again."),
             Err(why) if before.as_ref() != Some(&why) => {
-                tracing::warn!(why, "The users of the configuration cannot be read again; those before stay.");
+                tracing::warn!(
+                    error = why,
+                    "Cannot reload the accounts from the configuration; the previous ones stay active."
+                );
             }
             Ok(false) | Err(_) => {}
         }

@@ -1,8 +1,8 @@
-//! Web identities: tokens (JWT) of an issuer outside, such as the API server of a Kubernetes cluster, say who somebody is.
+//! Validates web identity tokens (JWTs) from external issuers, such as a Kubernetes API server or Keycloak.
 //!
-//! A token counts if a key that the issuer publishes has signed it, and issuer, audience and time are right. Keys are read
-//! when one is not known yet, and again while they are used, but never more often than [`PAUSE_MILLIS`]: strangers can send
-//! tokens with any key id.
+//! A token is valid if one of the issuer's published keys signed it and its issuer, audience and time claims match. Keys
+//! are cached, and reloaded when they are old or a token names an unknown one. Reloads are at least [`PAUSE_MILLIS`] apart,
+//! because anonymous clients can send any key ID.
 //!
 //! Source: RFC 7519; OpenID Connect Core 1.0, section 3.1.3.7.
 use super::jwt::{KeySet, PublicKey, Token};
@@ -63,12 +63,13 @@ struct KnownKeys {
 /// # Errors
 /// [`TokenError::Invalid`]: it is no token, or of no issuer that is known.
 pub fn read<'a, 'b>(text: &'a str, known: &'b [WebIdentity]) -> Result<(Token<'a>, &'b WebIdentity), TokenError> {
-    let token = Token::parse(text).ok_or_else(|| TokenError::Invalid("the web identity token is no JWT".into()))?;
+    let token =
+        Token::parse(text).ok_or_else(|| TokenError::Invalid("invalid web identity token: expected a JWT".into()))?;
     let named = token.claims.get("iss").and_then(Value::as_str).unwrap_or_default();
     match known.iter().find(|known| known.issuer == named) {
         Some(issuer) => Ok((token, issuer)),
         None => Err(TokenError::Invalid(format!(
-            "the web identity token is of the issuer {named:?}, which this store does not know"
+            "the web identity token has the unknown issuer {named:?}; add it to web_identities"
         ))),
     }
 }
@@ -88,9 +89,10 @@ impl IssuerKeys {
         let keys = self.keys(issuer, token.key_id(), read_url, now_millis).await?;
         match keys.iter().any(|key| token.is_signed_by(key)) {
             true => subject(issuer, &token.claims, now_millis),
-            false => {
-                Err(TokenError::Invalid(format!("no key of the issuer {} signed the web identity token", issuer.name)))
-            }
+            false => Err(TokenError::Invalid(format!(
+                "the signature of the web identity token matches no key of issuer {}",
+                issuer.name
+            ))),
         }
     }
 
@@ -115,8 +117,8 @@ impl IssuerKeys {
                 Err(why) => {
                     tracing::warn!(
                         issuer = issuer.name,
-                        why,
-                        "The keys of an issuer of web identities cannot be read."
+                        error = why,
+                        "Cannot read the signing keys of a web identity issuer."
                     );
                     known.error = Some(why);
                 }
@@ -124,7 +126,7 @@ impl IssuerKeys {
         }
         match (known.matching(id), &known.error) {
             (found, Some(why)) if found.is_empty() => {
-                Err(TokenError::Away(format!("the keys of the issuer {} cannot be read: {why}", issuer.name)))
+                Err(TokenError::Away(format!("cannot read the signing keys of issuer {}: {why}", issuer.name)))
             }
             (found, _) => Ok(found),
         }
@@ -148,10 +150,11 @@ async fn read_keys(place: &KeyPlace, read_url: Option<&ReadUrl>) -> Result<Vec<P
             tokio::fs::read(file).await.map_err(|error| format!("{}: {error}", file.display()))?
         }
         (KeyPlace::Url { .. }, Some(read)) => read(place.clone()).await?,
-        (KeyPlace::Url { url, .. }, None) => return Err(format!("{url}: this process connects to nobody")),
+        (KeyPlace::Url { url, .. }, None) => {
+            return Err(format!("{url}: this process has no HTTP client; put the keys in a file"));
+        }
     };
-    let set: KeySet =
-        serde_json::from_slice(&bytes).map_err(|error| format!("it is no set of keys (JWKS): {error}"))?;
+    let set: KeySet = serde_json::from_slice(&bytes).map_err(|error| format!("invalid key set (JWKS): {error}"))?;
     Ok(set.keys)
 }
 
@@ -174,7 +177,7 @@ fn subject(issuer: &WebIdentity, claims: &Map<String, Value>, now_millis: u64) -
         return Err(TokenError::Invalid("the web identity token is not valid yet".into()));
     }
     let name = claims.get("sub").and_then(Value::as_str).filter(|name| !name.is_empty());
-    let name = name.ok_or_else(|| TokenError::Invalid("the web identity token names nobody".into()))?.to_owned();
+    let name = name.ok_or_else(|| TokenError::Invalid("the web identity token has no sub claim".into()))?.to_owned();
     let claimed = issuer.policies_claim.as_ref().map(|claim| texts(find_claim(claims, claim))).unwrap_or_default();
     Ok(Subject { name, audience: audience.clone(), claimed })
 }

@@ -1,5 +1,4 @@
-//! Signed tokens (JWT) and the keys that issuers publish (JWK): read, and verified by a signature that only the issuer can
-//! make. What a token claims is judged in `issuer`. Pure.
+//! Parses JSON Web Tokens and JSON Web Keys, and verifies asymmetric signatures. `issuer` validates the claims. Pure.
 //!
 //! Source: RFC 7515, 7517 and 7518.
 use aws_lc_rs::signature::{

@@ -1,4 +1,4 @@
-//! What there is of users, groups and policies, as people are shown it. Pure.
+//! Lists users, groups and policies without their secrets. Pure.
 use super::made::{Made, MadeUser};
 use super::roster::Declaration;
 use crate::access::{self, Declared, DeclaredUser, Users};

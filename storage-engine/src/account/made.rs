@@ -1,8 +1,8 @@
-//! Users, groups and policies that verbs and documents made while the store ran, and how they are kept: together in one
-//! document of the store, so that each change is judged against all of them.
+//! The managed accounts: users, groups and policies created while the store runs. They are stored as one system object,
+//! so that each change is validated against all of them.
 //!
-//! It has the secrets of all keys, because signatures cannot be checked without them. Where the store has master keys it is
-//! sealed under them, else it is as plain as the objects on the same drives.
+//! The object contains every secret key, because verifying a signature requires it. It is encrypted if the store has
+//! master keys.
 use super::follow::Followed;
 use super::history::History;
 use crate::entropy;
@@ -141,7 +141,8 @@ impl Kept {
     pub async fn read(objects: &Objects) -> Result<Kept, Error> {
         let Some(held) = objects.0.document(KEY).await? else { return Ok(Kept::default()) };
         let text = text_of(objects.keys(), &held.content.fields)?;
-        let made = serde_json::from_str(&text).map_err(|error| Error::Corrupt(format!("document {KEY} ({error})")))?;
+        let made =
+            serde_json::from_str(&text).map_err(|error| Error::Corrupt(format!("system object {KEY} ({error})")))?;
         Ok(Kept { made, order: Some(held.order) })
     }
 
@@ -160,7 +161,7 @@ impl Kept {
         if text.len().saturating_sub(history.len()) > TEXT_BYTES_MAX {
             let most = TEXT_BYTES_MAX >> 10;
             return Err(Error::Invalid(format!(
-                "users, groups and policies have {most} KiB together; put the others into the configuration"
+                "users, groups and policies exceed the limit of {most} KiB; move some to the configuration file"
             )));
         }
         let content = DocumentContent { fields: fields_of(objects.keys(), text)?, ..DocumentContent::default() };
@@ -190,7 +191,7 @@ fn text_of(keys: &Keyring, fields: &BTreeMap<String, String>) -> Result<String, 
     if let Some(text) = fields.get(TEXT) {
         return Ok(text.clone());
     }
-    let broken = || Error::Corrupt(format!("document {KEY} (it cannot be opened)"));
+    let broken = || Error::Corrupt(format!("system object {KEY} (decryption failed)"));
     let decode = |name: &str| BASE64_STANDARD.decode(fields.get(name)?).ok();
     let (sealed, data_key) = decode(SEALED).zip(decode(DATA_KEY)).ok_or_else(broken)?;
     let seal = Seal::new(fields.get(MASTER_KEY).ok_or_else(broken)?, data_key);

@@ -1,7 +1,7 @@
-//! The users of a store with their policies and secrets, put together of what was declared and what verbs made. Pure.
+//! Combines configured and managed accounts into the snapshot that authenticates requests. Pure.
 //!
-//! What is declared wins. What a verb made and does not fit any more is left out as a whole: a user without one of its
-//! policies might lose a Deny.
+//! The configuration wins a name conflict. A managed user with a missing policy or group is left out entirely, because
+//! the missing policy may have held a Deny.
 use super::made::{Made, MadeUser, Secret};
 use super::recreated::RecreatedUsers;
 use super::session::{Mint, PREFIX};
@@ -73,7 +73,7 @@ impl Declaration {
             "user" => self.users.iter().any(|user| user.name == *name),
             "group" => self.groups.iter().any(|group| group.name == *name),
             "policy" if canned_policies().any(|canned| canned == name) => {
-                return Some(format!("the policy {name} is always there and never changes; give yours another name"));
+                return Some(format!("policy {name:?} is built in and cannot be changed; choose another name"));
             }
             "policy" => self.policies.iter().any(|policy| policy.name == *name),
             _ => self.has_key(name),
@@ -189,7 +189,9 @@ impl Fitting {
     fn add(&mut self, made: &Made) {
         self.misfits.extend(made.followed.values().flat_map(|peer| peer.left_out.clone()));
         let twice = |what: &str, name: &str| {
-            format!("the {what} {name} was made with a verb and is in the configuration too, which counts; remove one")
+            format!(
+                "the {what} {name} exists both in the store and in the configuration, which takes precedence; remove one"
+            )
         };
         let mut policies: BTreeSet<String> = canned_policies().map(str::to_owned).collect();
         policies.extend(self.policies.iter().map(|policy| policy.name.clone()));
@@ -238,8 +240,9 @@ impl Fitting {
         for key in user.keys.iter().filter(|key| !key.disabled) {
             let access_key = &key.access_key;
             if self.secrets.contains_key(access_key) {
-                self.misfits
-                    .push(format!("the access key {access_key} of the user {name} is that of somebody else too"));
+                self.misfits.push(format!(
+                    "the access key {access_key} of the user {name} is already in use; choose another access key"
+                ));
                 continue;
             }
             self.secrets.insert(access_key.clone(), key.secret_key.0.clone());

@@ -1,6 +1,7 @@
-//! Temporary keys. Nothing is kept of them: their secret follows from the access key and a secret of the store, and the
-//! session token says whose they are, until when, and what narrows them. So every process of the store takes them, and they
-//! outlast restarts. Pure.
+//! Stateless temporary credentials. Pure.
+//!
+//! The secret key is derived from the access key and a secret of the store. The session token holds the owner, expiry and
+//! session policy under an HMAC. Nothing is stored per session, so sessions survive restarts.
 use super::made::Secret;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;

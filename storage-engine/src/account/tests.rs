@@ -88,16 +88,16 @@ async fn a_change_that_does_not_fit_is_refused_with_its_reason() {
     for (request, said) in [
         (add_user("bob", &[]), "already"),
         (add_user("eve", &["redaonly"]), "the policy redaonly, which does not exist"),
-        (add_user("a b", &[]), "no name"),
+        (add_user("a b", &[]), "invalid user name"),
         (add_user("ann", &[]), "declared in site.yaml"),
         (remove("ann"), "declared in site.yaml"),
         (remove("eve"), "there are: bob"),
-        (AccountRequest::AddKey { user: "bob".into(), key: taken }, "somebody else"),
+        (AccountRequest::AddKey { user: "bob".into(), key: taken }, "already in use"),
         (AccountRequest::AddKey { user: "bob".into(), key: short }, "8 bytes"),
         (AccountRequest::RemoveGroup { group: "team".into() }, "declared in site.yaml"),
         (
             AccountRequest::AddPolicy { policy: "readonly".into(), document: document("s3:*"), replace: true },
-            "always there",
+            "built in",
         ),
         (AccountRequest::AddPolicy { policy: "p".into(), document: document("s3:Get"), replace: false }, "s3:Get"),
     ] {
@@ -174,7 +174,7 @@ async fn an_export_replaces_the_one_before_at_another_store() {
     there.carry_out(add_user("ned", &[])).await.unwrap();
     here.carry_out(add_user("ned", &[])).await.unwrap();
     let twice = bring().await.unwrap_err().to_string();
-    assert!(twice.contains("a user ned here already"), "{twice}");
+    assert!(twice.contains("user \"ned\" already exists"), "{twice}");
 }
 
 /// Who has a disk and not the key file must not be able to sign requests.

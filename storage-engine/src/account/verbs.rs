@@ -1,4 +1,4 @@
-//! What people change while the store runs: each request makes of what there is what shall be. Pure.
+//! Requests that change the managed accounts, and their effect. Pure.
 use super::list::AccountList;
 use super::made::{Made, MadeGroup, MadeKey, MadePolicy, MadeUser, Secret};
 use crate::config::SECRET_BYTES_MIN;
@@ -162,7 +162,7 @@ impl Made {
             AccountRequest::AddUser { user, policies, groups, key } => {
                 is_name("user", &user)?;
                 if self.users.contains_key(&user) {
-                    return Err(format!("there is a user {user} already; attach gives it policies, key add a key"));
+                    return Err(format!("user {user:?} already exists; change it with `user attach` or `key add`"));
                 }
                 let id = Some(dice.user_id.clone());
                 self.users.insert(user.clone(), MadeUser { policies, groups, id, ..MadeUser::default() });
@@ -180,7 +180,7 @@ impl Made {
             AccountRequest::AddGroup { group, policies } => {
                 is_name("group", &group)?;
                 if self.groups.contains_key(&group) {
-                    return Err(format!("there is a group {group} already; attach gives it policies"));
+                    return Err(format!("group {group:?} already exists; change it with `group attach`"));
                 }
                 self.groups.insert(group, MadeGroup { policies, ..MadeGroup::default() });
             }
@@ -194,7 +194,7 @@ impl Made {
                     is_own("policy", &policy, &held.from)?;
                 }
                 if self.policies.contains_key(&policy) && !replace {
-                    return Err(format!("there is a policy {policy} already; --replace puts this one in its place"));
+                    return Err(format!("policy {policy:?} already exists; pass --replace to overwrite it"));
                 }
                 self.policies.entry(policy).or_default().document = document;
             }
@@ -209,7 +209,7 @@ impl Made {
                 match held_groups {
                     Some(held) => add(held, groups),
                     None if groups.is_empty() => {}
-                    None => return Err("a group is in no other group".into()),
+                    None => return Err("groups cannot be nested; attach policies to the group instead".into()),
                 }
             }
             AccountRequest::Detach { from, policies, groups } => {
@@ -269,10 +269,10 @@ impl Made {
         let access_key = given.access_key.unwrap_or(dice.access_key);
         let secret_key = given.secret_key.unwrap_or(Secret(dice.secret_key));
         if secret_key.0.len() < SECRET_BYTES_MIN {
-            return Err(format!("a secret key has at least {SECRET_BYTES_MIN} bytes"));
+            return Err(format!("a secret key must have at least {SECRET_BYTES_MIN} bytes"));
         }
         if given.ends_millis.is_some_and(|ends| ends <= now_millis) {
-            return Err("the key would have ended already".into());
+            return Err("the key's expiry time is in the past; choose a later one".into());
         }
         let key = MadeKey {
             access_key: access_key.clone(),
@@ -308,7 +308,7 @@ impl Made {
                 return is_own("user", name, &user.from).map(|()| key);
             }
         }
-        Err(format!("there is no access key {access_key} that verbs made"))
+        Err(format!("access key {access_key:?} not found among the keys created with the CLI"))
     }
 
     /// The policies and groups that somebody has; groups have no groups.
@@ -342,7 +342,7 @@ fn merge<T>(
     for (name, one) in brought {
         is_name(what, &name)?;
         if held.contains_key(&name) && !wins {
-            return Err(format!("there is a {what} {name} here already; remove one of them"));
+            return Err(format!("{what} {name:?} already exists at this site; remove it here or at the source"));
         }
         held.insert(name, one);
     }
@@ -359,7 +359,7 @@ fn add(held: &mut Vec<String>, more: Vec<String>) {
 
 fn take(held: &mut Vec<String>, names: &[String]) -> Result<(), String> {
     match names.iter().find(|name| !held.contains(name)) {
-        Some(absent) => Err(format!("it does not have {absent}, only: {}", held.join(", "))),
+        Some(absent) => Err(format!("{absent:?} is not attached; attached are: [{}]", held.join(", "))),
         None => {
             held.retain(|name| !names.contains(name));
             Ok(())
@@ -370,8 +370,8 @@ fn take(held: &mut Vec<String>, names: &[String]) -> Result<(), String> {
 fn none<'a>(what: &str, name: &str, there: impl Iterator<Item = &'a String>) -> String {
     let there: Vec<&str> = there.map(String::as_str).collect();
     match there.is_empty() {
-        true => format!("there is no {what} {name} that verbs made"),
-        false => format!("there is no {what} {name} that verbs made; there are: {}", there.join(", ")),
+        true => format!("{what} {name:?} not found among those created with the CLI"),
+        false => format!("{what} {name:?} not found among those created with the CLI; there are: {}", there.join(", ")),
     }
 }
 
@@ -380,6 +380,6 @@ fn is_name(what: &str, name: &str) -> Result<(), String> {
     let fits = |b: u8| b.is_ascii_alphanumeric() || b"+=,.@_-".contains(&b);
     match (1..=128).contains(&name.len()) && name.bytes().all(fits) {
         true => Ok(()),
-        false => Err(format!("{name:?} is no name of a {what}: it has 1 to 128 letters, digits and + = , . @ _ -")),
+        false => Err(format!("invalid {what} name {name:?}: use 1 to 128 letters, digits and + = , . @ _ -")),
     }
 }

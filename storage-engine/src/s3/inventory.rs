@@ -1,5 +1,5 @@
-//! Inventories: lists of a bucket that the store writes into another bucket every day or week. This file sets and shows their
-//! configurations, `row` makes their lines, and `writer` writes them.
+//! S3 Inventory: daily or weekly listings of a bucket, written to another bucket. This file handles the configurations,
+//! `author` authorizes each run, `row` formats the CSV rows, and `writer` writes the files.
 //!
 //! Source: Amazon S3 API Reference, `PutBucketInventoryConfiguration`; User Guide, "Locating your inventory list".
 mod author;
@@ -96,7 +96,7 @@ pub async fn set(
     let to = &inventory.destination;
     inventory.destination_id = match door.objects.bucket(to).await {
         Err(Error::NoSuchBucket(_)) => {
-            return Err(s3_error!(InvalidArgument, "The destination {to} is no bucket of this store; make it first."));
+            return Err(s3_error!(InvalidArgument, "The destination bucket {to} does not exist; create it first."));
         }
         found => found.map_err(|e| door.unread(e))?.id.0,
     };
@@ -104,7 +104,10 @@ pub async fn set(
     let rules = door.rules(to).await?;
     sender(&request.extensions)?.may_under(Some(&rules), "s3:PutObject", to, &inventory.folder(&bucket, &id))?;
     if inventory.destination_owner.as_ref().is_some_and(|owner| owner != door.owner_of(&rules)) {
-        return Err(s3_error!(InvalidArgument, "AccountId is not the user who owns {to}; leave it out."));
+        return Err(s3_error!(
+            InvalidArgument,
+            "AccountId does not match the owner of bucket {to}; correct or omit it."
+        ));
     }
     if inventory.is_encrypted {
         door.objects.keys().check().map_err(|e| door.fail(e.into()))?;
@@ -125,19 +128,23 @@ pub async fn clear(
 fn read(asked: dto::InventoryConfiguration) -> S3Result<Inventory> {
     let to = asked.destination.s3_bucket_destination;
     if to.format.as_str() != dto::InventoryFormat::CSV {
-        return Err(s3_error!(NotImplemented, "Inventories are written as CSV only."));
+        return Err(s3_error!(NotImplemented, "Only the inventory format CSV is supported."));
     }
     if to.prefix.as_ref().is_some_and(|prefix| prefix.len() > PREFIX_BYTES_MAX) {
-        return Err(s3_error!(InvalidArgument, "The prefix of the destination has at most {PREFIX_BYTES_MAX} bytes."));
+        return Err(s3_error!(InvalidArgument, "The destination prefix must not exceed {PREFIX_BYTES_MAX} bytes."));
     }
     let fields: Vec<String> = asked.optional_fields.iter().flatten().map(|field| field.as_str().to_owned()).collect();
     let known = row::OPTIONAL.map(|(name, _)| name);
     if let Some(field) = fields.iter().find(|field| !known.contains(&field.as_str())) {
-        return Err(s3_error!(NotImplemented, "Inventories lack the field {field}. They have: {}.", known.join(", ")));
+        return Err(s3_error!(
+            NotImplemented,
+            "The inventory field {field} is not supported. Supported fields: {}.",
+            known.join(", ")
+        ));
     }
     let is = |said: &str, this: &str, other: &str| match said == this || said == other {
         true => Ok(said == this),
-        false => Err(s3_error!(MalformedXML, "Write {this} or {other} instead of {said}.")),
+        false => Err(s3_error!(MalformedXML, "Invalid value {said:?}: expected {this} or {other}.")),
     };
     Ok(Inventory {
         is_enabled: asked.is_enabled,

@@ -1,8 +1,8 @@
-//! ListenBucketNotification, a call of MinIO's: a GET of a bucket, or of the whole store, with `events` in its query. `mc watch`
-//! uses it. The answer goes on until the client leaves.
+//! ListenBucketNotification, MinIO's extension behind `mc watch`: a GET of a bucket or of the whole store with `events` in
+//! the query. The response streams events until the client disconnects or loses `s3:ListBucket`.
 //!
-//! The codec refuses it by the name of that parameter. Under another name it takes the request for a list, so whoever may list
-//! may listen, and the gate puts the events in the place of the list.
+//! `s3s` rejects that parameter, so it is renamed. `s3s` then routes the request as a listing, and the response body is
+//! replaced with the event stream.
 use super::access::ongoing::{self, RequestContext};
 use super::door::FrontDoor;
 use super::text::{has_parameter, query_pairs};
@@ -130,14 +130,17 @@ fn wanted(uri: &Uri) -> S3Result<Wanted> {
             // Clients ask for all that MinIO has; what never happens here is never heard.
             HEARD if value.starts_with("s3:") => wanted.rule.events.push(value),
             HEARD => {
-                return Err(s3_error!(InvalidArgument, "{value:?} is no event; write it like s3:ObjectCreated:*"));
+                return Err(s3_error!(
+                    InvalidArgument,
+                    "Invalid event {value:?}: expected a name such as s3:ObjectCreated:*"
+                ));
             }
             "prefix" => wanted.rule.prefix = value,
             "suffix" => wanted.rule.suffix = value,
             "ping" => {
                 let seconds = value.parse().ok().filter(|seconds| (1..=3_600).contains(seconds));
-                let seconds =
-                    seconds.ok_or_else(|| s3_error!(InvalidArgument, "ping is a number of seconds, at least 1."))?;
+                let seconds = seconds
+                    .ok_or_else(|| s3_error!(InvalidArgument, "ping must be a number of seconds from 1 to 3600."))?;
                 wanted.ping = Some(Duration::from_secs(seconds));
             }
             _ => {}

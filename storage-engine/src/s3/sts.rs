@@ -1,7 +1,7 @@
-//! Temporary keys by AWS's Security Token Service, at the address of the S3 listener, as MinIO has it.
+//! The AWS Security Token Service (STS), served at the S3 endpoint as in MinIO.
 //!
-//! AssumeRole begins a session for the user who signs; AssumeRoleWithWebIdentity for whom a token names. Roles do not
-//! exist here: clients must send a RoleArn, and it chooses nothing. What else would have no effect is refused.
+//! AssumeRole issues temporary credentials to the signing user, and AssumeRoleWithWebIdentity to the subject of a token.
+//! There are no roles: RoleArn is ignored, because clients must send it. Other parameters without effect are refused.
 //!
 //! Source: AWS Security Token Service API Reference, 2011-06-15.
 use super::auth::{RequestLabels, SessionToken};
@@ -92,7 +92,10 @@ impl StsRoute {
         let action = fields.get("Action").unwrap_or_default();
         let known = ["AssumeRole", "AssumeRoleWithWebIdentity", "GetCallerIdentity"];
         let Some(action) = known.into_iter().find(|known| *known == action) else {
-            return Err(refusal("InvalidAction", format!("{action:?} is no call of this store: {}", known.join(", "))));
+            return Err(refusal(
+                "InvalidAction",
+                format!("Unsupported action {action:?}; use one of: {}", known.join(", ")),
+            ));
         };
         if fields.get("Version") != Some("2011-06-15") {
             return Err(refusal("InvalidParameterValue", "Version must be 2011-06-15."));
@@ -113,7 +116,13 @@ impl StsRoute {
     fn signer(&self, access_key: &str, token: Option<SessionToken>, labels: &RequestLabels) -> Result<String, Refusal> {
         let token = token.as_ref().map(|token| token.0.as_str());
         let signer = self.accounts.now().signer(access_key, token, self.objects.now_millis());
-        let denied = |_| Refusal(StatusCode::FORBIDDEN, "InvalidClientTokenId", "The keys count for nobody.".into());
+        let denied = |_| {
+            Refusal(
+                StatusCode::FORBIDDEN,
+                "InvalidClientTokenId",
+                "The credentials are invalid, expired or revoked.".into(),
+            )
+        };
         let name = signer.map_err(denied)?.name.clone();
         let _ = labels.user.set(name.clone());
         Ok(name)
@@ -170,11 +179,14 @@ struct Fields(BTreeMap<String, String>);
 impl Fields {
     async fn read(request: S3Request<Body>) -> Result<Fields, Refusal> {
         let body = Limited::new(request.input, CALL_BYTES_MAX).collect().await;
-        let body = body.map_err(|_| refusal("ValidationError", "The call is cut, or larger than 32 KiB."))?.to_bytes();
+        let body = body
+            .map_err(|_| refusal("ValidationError", "The request body is incomplete or larger than 32 KiB."))?
+            .to_bytes();
         let body = std::str::from_utf8(&body).ok().and_then(query_pairs);
         let query = query_pairs(request.uri.query().unwrap_or_default());
-        let (query, body) =
-            query.zip(body).ok_or_else(|| refusal("ValidationError", "The fields cannot be decoded."))?;
+        let (query, body) = query
+            .zip(body)
+            .ok_or_else(|| refusal("ValidationError", "The request parameters are not valid URL-encoded UTF-8."))?;
         let all = query.into_iter().chain(body).filter(|(name, _)| !name.to_ascii_lowercase().starts_with("x-amz-"));
         Ok(Fields(all.collect()))
     }
@@ -197,18 +209,20 @@ impl Fields {
         let Some(text) = self.get("DurationSeconds") else { return Ok(SECONDS_DEFAULT) };
         text.parse().ok().filter(|seconds| SECONDS.contains(seconds)).ok_or_else(|| {
             let (least, most) = (SECONDS.start(), SECONDS.end());
-            refusal("ValidationError", format!("DurationSeconds must lie between {least} and {most}."))
+            refusal("ValidationError", format!("DurationSeconds must be between {least} and {most}."))
         })
     }
 
     fn policy(&self) -> Result<Option<Value>, Refusal> {
         let Some(text) = self.get("Policy").filter(|text| !text.is_empty()) else { return Ok(None) };
         if text.len() > POLICY_BYTES_MAX {
-            let why = format!("The policy of a session has at most {POLICY_BYTES_MAX} bytes.");
+            let why = format!("A session policy must not exceed {POLICY_BYTES_MAX} bytes.");
             return Err(refusal("PackedPolicyTooLarge", why));
         }
         let policy = serde_json::from_str(text);
-        policy.map(Some).map_err(|error| refusal("MalformedPolicyDocument", format!("The policy is no JSON: {error}")))
+        policy.map(Some).map_err(|error| {
+            refusal("MalformedPolicyDocument", format!("The session policy is not valid JSON: {error}"))
+        })
     }
 }
 

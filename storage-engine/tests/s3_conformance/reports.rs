@@ -66,7 +66,7 @@ async fn an_inventory_is_written_only_where_its_author_could_write() {
     store.call(Call::new("DELETE", "/lists")).await.expect(204);
     store.put("/lists", b"").await;
     writer.write_due().await.unwrap();
-    assert!(days.objects.store_health().inventory_troubles[0].contains("lists was deleted and made again"));
+    assert!(days.objects.store_health().inventory_troubles[0].contains("lists was deleted and created again"));
     store.call(call("DELETE", "inventory", "")).await.expect(204);
     writer.write_due().await.unwrap();
     assert_eq!(

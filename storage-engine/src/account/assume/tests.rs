@@ -1,4 +1,4 @@
-//! Sessions, and the tokens of issuers.
+//! Tests of temporary credentials and web identity tokens.
 use super::*;
 use crate::access::{AccessRequest, Terms, decide, resource};
 use crate::account::issuer::{ReadUrl, TokenError};
@@ -168,7 +168,7 @@ async fn a_web_identity_gets_the_policies_of_its_subject_and_its_claim() {
 
     for (claims, said) in [
         (with("aud", json!("another")), "expects isthmus"),
-        (with("iss", json!("https://evil.example")), "does not know"),
+        (with("iss", json!("https://evil.example")), "unknown issuer"),
         (with("exp", json!(now - 60)), "expired"),
         (with("nbf", json!(now + 600)), "not valid yet"),
         (claims("system:serviceaccount:web:shop"), "no policy is given"),

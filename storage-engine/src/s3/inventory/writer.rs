@@ -1,5 +1,5 @@
-//! [`InventoryWriter`]: writes the inventories that are due. The checksum of the manifest comes last, and tells readers that
-//! a list is whole. A list that was cut off is begun again.
+//! [`InventoryWriter`] writes the inventories that are due. The manifest's checksum is written last and marks an inventory
+//! as complete. An interrupted inventory starts again from the beginning.
 use super::row::{self, Column};
 use super::{ARN, Inventory, KIND};
 use crate::entropy;
@@ -49,7 +49,7 @@ impl InventoryWriter {
             loop {
                 sleep(LOOK_EVERY).await;
                 if let Err(err) = self.write_due().await {
-                    tracing::debug!(%err, "Inventories are written later.");
+                    tracing::debug!(error = %err, "Cannot write inventories; retrying later.");
                 }
             }
         };
@@ -157,7 +157,7 @@ impl InventoryWriter {
     async fn put(&self, inventory: &Inventory, key: &str, kind: &str, bytes: Vec<u8>) -> Result<String, Error> {
         let to = &inventory.destination;
         if self.objects.bucket(to).await?.id.0 != inventory.destination_id {
-            return Err(Error::Conflict(format!("bucket {to} was deleted and made again; set the inventory again")));
+            return Err(Error::Conflict(format!("bucket {to} was deleted and created again; set the inventory again")));
         }
         let encryption = inventory.master_key.as_deref().map_or_else(Encryption::by_store, Encryption::by_key);
         let object = NewObject {
