@@ -1,5 +1,4 @@
-//! Sessions: temporary keys for a user, or for somebody whom an issuer of web identities names; and who stands behind the
-//! keys of a request.
+//! Issues temporary credentials to users and web identities, and resolves the credentials of a request to a user.
 use super::issuer::{self, Subject, TokenError};
 use super::made::{Made, Secret};
 use super::roster::Roster;
@@ -24,7 +23,7 @@ pub struct SessionKeys {
 #[derive(Debug, thiserror::Error)]
 pub enum AssumeError {
     /// The policy of the session cannot be carried out.
-    #[error("the policy of the session: {0}")]
+    #[error("invalid session policy: {0}")]
     Policy(String),
     #[error(transparent)]
     Token(#[from] TokenError),
@@ -61,7 +60,9 @@ impl Accounts {
     ) -> Result<SessionKeys, AssumeError> {
         let (now, now_millis) = (self.now(), self.objects.now_millis());
         if access_key.starts_with(PREFIX) && now.secret_of_key(access_key, now_millis).is_none() {
-            return Err(AssumeError::Denied("a session cannot begin another one; use the keys of the user".into()));
+            return Err(AssumeError::Denied(
+                "temporary credentials cannot call AssumeRole; sign with the user's access key".into(),
+            ));
         }
         let ends_millis = now.ends(access_key).unwrap_or(u64::MAX).min(now_millis.saturating_add(seconds * 1000));
         self.begin(SessionOwner::Key(access_key.to_owned()), ends_millis, policy).await
@@ -80,19 +81,21 @@ impl Accounts {
         let issuers = self.parts().declared.web_identities.clone();
         let (token, issuer) = issuer::read(token, &issuers)?;
         let now_millis = self.objects.now_millis();
-        let subject = self.issuer_keys.verify(issuer, &token, self.read_url.get(), now_millis).await?;
+        let mut subject = self.issuer_keys.verify(issuer, &token, self.read_url.get(), now_millis).await?;
+        // A claim of groups or roles also lists those that mean nothing to this store.
+        let roster = self.now();
+        let is_policy = |name: &String| roster.users.policies(std::slice::from_ref(name)).is_some();
+        let unknown: Vec<String> = subject.claimed.extract_if(.., |name| !is_policy(name)).collect();
         let owner = SessionOwner::Web {
             issuer: issuer.name.clone(),
             subject: subject.name.clone(),
             claimed: subject.claimed.clone(),
         };
-        if self.now().web_user(&issuer.name, &subject.name, &subject.claimed).is_none() {
-            let why = match subject.claimed.is_empty() {
-                true => format!("no policy is given to {} of the issuer {}", subject.name, issuer.name),
-                false => {
-                    format!("{} claims {}, and not all are policies here", subject.name, subject.claimed.join(", "))
-                }
-            };
+        if roster.web_user(&issuer.name, &subject.name, &subject.claimed).is_none() {
+            let mut why = format!("no policy is given to subject {:?} of issuer {}", subject.name, issuer.name);
+            if !unknown.is_empty() {
+                why += &format!(": the token claims {unknown:?}, and no policy has one of these names");
+            }
             return Err(AssumeError::Denied(why));
         }
         let keys = self.begin(owner, now_millis.saturating_add(seconds * 1000), policy).await?;
@@ -108,6 +111,8 @@ impl Accounts {
         if let Some(policy) = &policy {
             Policy::parse(policy, Owner::Users).map_err(AssumeError::Policy)?;
         }
+        let source = self.now().source_of(&owner);
+        let source = source.ok_or_else(|| AssumeError::Denied("the access key or issuer has been removed".into()))?;
         if self.now().mint.is_none() {
             let secret = entropy::secret_key();
             let with_secret = |made: &Made| {
@@ -117,9 +122,12 @@ impl Accounts {
             self.change_made(with_secret).await?;
         }
         let now = self.now();
-        let mint = now.mint.as_ref().ok_or_else(|| Error::Unavailable("the secret of sessions was not read".into()))?;
+        let mint = now.mint.as_ref().ok_or_else(|| {
+            Error::Unavailable("the store's session secret is not loaded yet; retry the request".into())
+        })?;
         let access_key = entropy::access_key(PREFIX);
-        let token = mint.token(&access_key, &Session { owner, ends_millis, policy });
+        let binding = Some(mint.binding(&access_key, &source));
+        let token = mint.token(&access_key, &Session { owner, ends_millis, policy, binding });
         Ok(SessionKeys { secret_key: Secret(mint.secret_key(&access_key)), access_key, token, ends_millis })
     }
 }
@@ -142,6 +150,11 @@ impl Roster {
         if now_millis >= session.ends_millis {
             return Err(SignerError::Expired);
         }
+        if session.binding.is_some()
+            && session.binding != self.source_of(&session.owner).map(|source| mint.binding(access_key, &source))
+        {
+            return Err(SignerError::Ended);
+        }
         let owner = match &session.owner {
             SessionOwner::Key(key) => self.users.by_key(key).filter(|_| self.secret_of_key(key, now_millis).is_some()),
             SessionOwner::Web { issuer, subject, claimed } => {
@@ -155,6 +168,16 @@ impl Roster {
         match session.policy {
             None => Ok(owner.clone()),
             policy => narrowed((**owner).clone(), policy).ok_or(SignerError::Ended),
+        }
+    }
+
+    /// Identifies the key or the issuer behind a session, whose name alone could be reused.
+    fn source_of(&self, owner: &SessionOwner) -> Option<Secret> {
+        match owner {
+            SessionOwner::Key(access_key) => self.key_identity(access_key),
+            SessionOwner::Web { issuer, .. } => {
+                self.web_identities.iter().find(|known| known.name == *issuer).map(|known| Secret(known.issuer.clone()))
+            }
         }
     }
 

@@ -1,14 +1,16 @@
-//! The users of a store with their policies and secrets, put together of what was declared and what verbs made. Pure.
+//! Combines configured and managed accounts into the snapshot that authenticates requests. Pure.
 //!
-//! What is declared wins. What a verb made and does not fit any more is left out as a whole: a user without one of its
-//! policies might lose a Deny.
-use super::made::{Made, MadeUser};
+//! The configuration wins a name conflict. A managed user with a missing policy or group is left out entirely, because
+//! the missing policy may have held a Deny.
+use super::made::{Made, MadeUser, Secret};
+use super::recreated::RecreatedUsers;
 use super::session::{Mint, PREFIX};
 use super::verbs::{AccountRequest, Holder};
 use crate::access::{Owner, Policy, Users, canned_policies};
 use crate::config::{AccessKey, Group, PolicySettings, Settings, User, WebIdentity, users_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// What a configuration says about accounts, with the secrets of all keys.
 #[derive(Clone, Default, PartialEq)]
@@ -38,6 +40,7 @@ impl Declaration {
         let (what, name) = match request {
             AccountRequest::List
             | AccountRequest::Export
+            | AccountRequest::Inherit { .. }
             | AccountRequest::Replace { .. }
             | AccountRequest::Follow { .. }
             | AccountRequest::FollowOnly { .. } => return None,
@@ -70,7 +73,7 @@ impl Declaration {
             "user" => self.users.iter().any(|user| user.name == *name),
             "group" => self.groups.iter().any(|group| group.name == *name),
             "policy" if canned_policies().any(|canned| canned == name) => {
-                return Some(format!("the policy {name} is always there and never changes; give yours another name"));
+                return Some(format!("policy {name:?} is built in and cannot be changed; choose another name"));
             }
             "policy" => self.policies.iter().any(|policy| policy.name == *name),
             _ => self.has_key(name),
@@ -93,11 +96,15 @@ pub struct Roster {
     pub mint: Option<Mint>,
     /// What verbs made and does not fit: a sentence each.
     pub misfits: Vec<String>,
+    pub(crate) recreated: Arc<RecreatedUsers>,
+    disabled: BTreeSet<String>,
 }
 
 /// A key that signs requests.
 struct Key {
     secret: String,
+    /// 0 for a key in the configuration or in a resource.
+    created_millis: u64,
     /// Unix milliseconds from which on it is refused.
     ends_millis: Option<u64>,
 }
@@ -113,9 +120,16 @@ impl Roster {
         let Fitting { users, groups, policies, secrets, misfits } = fitting;
         let found = users_of(&users, &groups, &policies)?;
         let enabled = users.iter().filter(|user| !user.disabled).flat_map(|user| &user.keys);
+        let managed = made
+            .users
+            .values()
+            .flat_map(|user| &user.keys)
+            .filter(|key| !declared.secrets.contains_key(&key.access_key));
+        let created: BTreeMap<&str, u64> = managed.map(|key| (key.access_key.as_str(), key.made_millis)).collect();
         let key = |key: &AccessKey| {
             let secret = secrets.get(&key.access_key)?.clone();
-            Some((key.access_key.clone(), Key { secret, ends_millis: key.expires_millis }))
+            let created_millis = created.get(key.access_key.as_str()).copied().unwrap_or_default();
+            Some((key.access_key.clone(), Key { secret, created_millis, ends_millis: key.expires_millis }))
         };
         Ok(Roster {
             users: found,
@@ -123,7 +137,19 @@ impl Roster {
             web_identities: declared.web_identities.clone(),
             mint: made.session_secret.clone().map(Mint::new),
             misfits,
+            recreated: Arc::new(RecreatedUsers(made.history.recreated.clone())),
+            disabled: users.iter().filter(|user| user.disabled).map(|user| user.name.clone()).collect(),
         })
+    }
+
+    pub(super) fn is_disabled(&self, user: &str) -> bool {
+        self.disabled.contains(user)
+    }
+
+    /// A value that changes when an access key is recreated, gets another secret or passes to another user.
+    pub(super) fn key_identity(&self, access_key: &str) -> Option<Secret> {
+        let (key, user) = self.keys.get(access_key).zip(self.users.by_key(access_key))?;
+        Some(Secret(format!("{} {:?} {}", key.created_millis, user.name, key.secret)))
     }
 
     /// The secret of an access key; `None`: it is unknown, has ended, or its user is disabled. That of a session says nothing
@@ -163,7 +189,9 @@ impl Fitting {
     fn add(&mut self, made: &Made) {
         self.misfits.extend(made.followed.values().flat_map(|peer| peer.left_out.clone()));
         let twice = |what: &str, name: &str| {
-            format!("the {what} {name} was made with a verb and is in the configuration too, which counts; remove one")
+            format!(
+                "the {what} {name} exists both in the store and in the configuration, which takes precedence; remove one"
+            )
         };
         let mut policies: BTreeSet<String> = canned_policies().map(str::to_owned).collect();
         policies.extend(self.policies.iter().map(|policy| policy.name.clone()));
@@ -212,8 +240,9 @@ impl Fitting {
         for key in user.keys.iter().filter(|key| !key.disabled) {
             let access_key = &key.access_key;
             if self.secrets.contains_key(access_key) {
-                self.misfits
-                    .push(format!("the access key {access_key} of the user {name} is that of somebody else too"));
+                self.misfits.push(format!(
+                    "the access key {access_key} of the user {name} is already in use; choose another access key"
+                ));
                 continue;
             }
             self.secrets.insert(access_key.clone(), key.secret_key.0.clone());

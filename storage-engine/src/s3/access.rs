@@ -6,16 +6,17 @@
 mod facts;
 mod needs;
 mod options;
+pub mod ongoing;
 
 use super::audit::CopySource;
 use super::auth::{self, RequestLabels, SessionToken};
 use super::document::XmlBody;
 use super::door::version_id;
 use super::html_form::FormUpload;
+use super::error;
 use super::request_metrics::CountedRequest;
 use super::rules::{BucketRules, HeldPolicy, KnownRules};
 use super::text::has_parameter;
-use super::{acl, error};
 use crate::access::{self, AccessRequest, ListKind, Policy, Terms, User, Verdict, action};
 use crate::account::Accounts;
 use crate::object::{Bucket, Error, Fences, Objects, OpenedVersion};
@@ -322,6 +323,7 @@ impl Guard {
         }
         // Most requests are of users without policies in buckets without one: nobody asks anything about them.
         let is_judged = operation == "PutBucketInventoryConfiguration"
+            || operation.starts_with("List") && super::listen::is_asked(context.uri())
             || user.as_ref().is_none_or(|user| !user.is_unrestricted)
             || is_ruled
             || needs.len() > 1;
@@ -449,7 +451,7 @@ impl Guard {
             }
             Err(error) => return Err(error::from_object(error, id.is_some())),
         };
-        let list = acl::of_version(opened.version());
+        let list = rules.acl_of(opened.version());
         let mut facts = BTreeMap::clone(&facts);
         if let Some(tags) = opened.version().tags.as_ref().filter(|_| reads_tags) {
             facts.extend(tags.set.iter().map(|(key, value)| tag_fact(access::EXISTING_TAG, key, value)));

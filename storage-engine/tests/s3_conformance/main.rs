@@ -18,6 +18,7 @@ mod objects;
 mod patience;
 mod proxies;
 mod reports;
+mod revocation;
 mod teams;
 #[path = "../tier/mod.rs"]
 mod tier;

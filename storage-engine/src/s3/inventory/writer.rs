@@ -1,5 +1,5 @@
-//! [`InventoryWriter`]: writes the inventories that are due. The checksum of the manifest comes last, and tells readers that
-//! a list is whole. A list that was cut off is begun again.
+//! [`InventoryWriter`] writes the inventories that are due. The manifest's checksum is written last and marks an inventory
+//! as complete. An interrupted inventory starts again from the beginning.
 use super::row::{self, Column};
 use super::{ARN, Inventory, KIND};
 use crate::entropy;
@@ -7,7 +7,8 @@ use crate::lifecycle::midnight_after;
 use crate::object::blob::hex;
 use crate::object::list::PAGE_MAX;
 use crate::object::{Error, ListMarker, ListQuery, NewObject, Objects};
-use crate::s3::named;
+use crate::s3::door::FrontDoor;
+use crate::s3::{RequestGate, named};
 use crate::version::Encryption;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -26,11 +27,20 @@ const FILE_BYTES: usize = 8 << 20;
 /// Writes the inventories of all buckets of one store.
 pub struct InventoryWriter {
     objects: Objects,
+    /// Authorizes the author of each inventory.
+    door: Option<FrontDoor>,
 }
 
 impl InventoryWriter {
+    /// A writer that knows no accounts, and therefore writes every inventory. A store uses [`InventoryWriter::of`].
     pub fn new(objects: Objects) -> Self {
-        InventoryWriter { objects }
+        InventoryWriter { objects, door: None }
+    }
+
+    /// A writer that skips an inventory while the S3 API of `gate` would not let its author set it.
+    pub fn of(gate: &RequestGate) -> Self {
+        let door = gate.provisioner.door.clone();
+        InventoryWriter { objects: door.objects.clone(), door: Some(door) }
     }
 
     /// Works until `stop` is cancelled. It may be dropped at any time.
@@ -39,7 +49,7 @@ impl InventoryWriter {
             loop {
                 sleep(LOOK_EVERY).await;
                 if let Err(err) = self.write_due().await {
-                    tracing::debug!(%err, "Inventories are written later.");
+                    tracing::debug!(error = %err, "Cannot write inventories; retrying later.");
                 }
             }
         };
@@ -75,7 +85,10 @@ impl InventoryWriter {
         let (folder, columns, to) = (inventory.folder(bucket, id), row::columns(inventory), &inventory.destination);
         let (mut files, mut addresses, mut after) = (Vec::new(), String::new(), None);
         while files.is_empty() || after.is_some() {
+            self.authorize(bucket, id, inventory).await?;
             let bytes = self.next_file(bucket, inventory, &columns, &mut after).await?;
+            // Listing a large bucket takes minutes.
+            self.authorize(bucket, id, inventory).await?;
             let (key, size) = (format!("{folder}data/{}.csv.gz", entropy::id()), bytes.len());
             let md5 = self.put(inventory, &key, "application/gzip", bytes).await?;
             addresses += &format!("s3://{to}/{key}\n");
@@ -108,6 +121,13 @@ impl InventoryWriter {
         self.objects.edit_bucket_document(bucket, KIND, &note).await
     }
 
+    async fn authorize(&self, bucket: &str, id: &str, inventory: &Inventory) -> Result<(), Error> {
+        match self.door.as_ref().zip(inventory.author.as_ref()) {
+            Some((door, author)) => author.check(door, bucket, id, inventory).await,
+            None => Ok(()),
+        }
+    }
+
     /// The compressed lines of the versions behind `after`, which moves on. It is `None` again at the end of the bucket.
     async fn next_file(
         &self,
@@ -137,7 +157,7 @@ impl InventoryWriter {
     async fn put(&self, inventory: &Inventory, key: &str, kind: &str, bytes: Vec<u8>) -> Result<String, Error> {
         let to = &inventory.destination;
         if self.objects.bucket(to).await?.id.0 != inventory.destination_id {
-            return Err(Error::Conflict(format!("bucket {to} was deleted and made again; set the inventory again")));
+            return Err(Error::Conflict(format!("bucket {to} was deleted and created again; set the inventory again")));
         }
         let encryption = inventory.master_key.as_deref().map_or_else(Encryption::by_store, Encryption::by_key);
         let object = NewObject {
