@@ -1,12 +1,23 @@
-//! The command line: all verbs in one table, and a file for each. `main.rs` parses it and runs the verb.
+//! The command line: the list of all commands, with one file for each. `main.rs` parses the arguments and dispatches.
 //!
-//! Verbs are thin: they ask a running process over its socket (`cli/socket.rs`) or call a library function, print the
-//! answer and return an exit code. The verbs that run a process are started in `role.rs`.
-/// Prints a line.
+//! Commands are thin. They send a request to the admin socket of a running process (`cli/socket.rs`) or call a library
+//! function, print the result and return an exit code. The commands that run a server are started in `role.rs`.
+
+/// Prints a line to standard output, and escapes the interpolated values (`words/terminal.rs`).
+///
+/// A value cannot span lines. The exception is a call of `output::table` as the only argument, for a `{}` that ends the
+/// template: the table has escaped its cells.
 macro_rules! say {
-    ($text:literal $($rest:tt)*) => { $crate::cli::output::print(format_args!("{}\n", format_args!($text $($rest)*))) };
+    ($template:literal, output::table $arguments:tt $(,)?) => {
+        say_all!(format_args!("{}{}\n", format_escaped!($template, ""), $crate::cli::output::table $arguments))
+    };
+    ($template:literal $($values:tt)*) => {
+        say_all!(format_args!("{}\n", format_escaped!($template $($values)*)))
+    };
 }
-/// Prints a text as it is, without adding a line break.
+
+/// Prints text that is laid out in lines, without adding a line break. Its line breaks are kept, so the caller must have
+/// escaped the values in it, for example with `output::escaped`.
 macro_rules! say_all {
     ($text:expr) => {
         $crate::cli::output::print(format_args!("{}", $text))
@@ -30,6 +41,7 @@ pub mod explain_access;
 pub mod failover;
 mod generated_files;
 pub mod heal;
+mod help;
 pub mod install;
 pub mod invite;
 pub mod lag;
@@ -56,7 +68,7 @@ use std::path::PathBuf;
 
 /// Cross-cluster bucket replication with a bundled erasure-coded S3 store.
 #[derive(Parser, Debug)]
-#[command(name = "isthmus", version, about, after_help = exit::help())]
+#[command(name = "isthmus", version, about, after_help = exit::help(), help_template = help::main())]
 pub struct Cli {
     #[command(subcommand)]
     pub verb: Verb,
@@ -78,6 +90,7 @@ pub enum Verb {
     /// Parts from a peer, and removes the documents about it at both sites. No object is deleted.
     Leave(invite::LeaveArgs),
     /// Run a store by itself; its replicator reaches it over the private API.
+    #[command(help_template = help::store())]
     Store(StoreArgs),
     /// Run a replicator by itself, over the store its Site document names.
     Replicator {
@@ -93,10 +106,13 @@ pub enum Verb {
     /// Make a CA and certificates, for trying out and for tests.
     Certs(certs::Args),
     /// Write the custom resource definitions, a file per kind; or check those that are there.
+    #[command(hide = true)]
     Crds(crds::Args),
     /// Write Grafana's dashboards, a file per board; or check those that are there.
+    #[command(hide = true)]
     Dashboards(dashboards::Args),
     /// Write the page of all metrics; or check the one that is there.
+    #[command(name = "metrics-reference", alias = "metrics", hide = true)]
     Metrics(metrics::Args),
     /// Three sites on this machine: write on all, kill one, catch up, compare version by version.
     Demo(demo::Args),
@@ -124,6 +140,7 @@ pub enum Verb {
     /// Stops sending on the links of a rule or to a peer; changes wait in the store's feed.
     Suspend(suspend::Args),
     /// Lets go what the mass-delete brake of a rule holds back.
+    #[command(name = "release-deletes", visible_alias = "release")]
     Release(release::Args),
     /// Ends a suspension.
     Resume(suspend::Args),
@@ -132,6 +149,9 @@ pub enum Verb {
     /// Rehearses a failure with a peer on a bucket of its own, with figures.
     Drill(drill::Args),
     /// What would be lost if this site were gone now, and how to switch to a peer; changes nothing.
+    FailoverPlan(failover::PlanArgs),
+    /// Run `failover-plan` under its earlier name, which requires --dry-run.
+    #[command(hide = true)]
     Failover(failover::Args),
     /// Prints what a shell needs to complete verbs and options.
     Completions(completions::Args),
@@ -192,6 +212,7 @@ pub enum StoreVerb {
         new_store: bool,
     },
     /// Which drives lack something, and how far each is with getting it, of a running process.
+    #[command(name = "heal-status", visible_alias = "heal")]
     Heal(heal::Args),
     /// What each bucket has, and how much of its quota that is, of a running process.
     Usage(heal::Args),

@@ -10,6 +10,10 @@
 #[cfg(test)]
 extern crate self as isthmus;
 
+// Declared first, because every module uses its macros.
+#[macro_use]
+pub mod words;
+
 mod broker;
 pub mod certificate;
 pub mod cli;
@@ -33,4 +37,3 @@ pub mod setup;
 pub mod shutdown;
 pub mod store;
 pub mod telemetry;
-pub mod words;

@@ -30,7 +30,7 @@ fn main() -> ExitCode {
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(e) => {
-            eprintln!("isthmus: start the runtime: {e}");
+            cli::output::error(format_args!("isthmus: cannot start the async runtime: {e}"));
             return ExitCode::from(exit::INTERNAL);
         }
     };
@@ -40,7 +40,7 @@ fn main() -> ExitCode {
 /// Runs a role with logs and traces; sends the last spans when it has ended.
 async fn with_telemetry(role: impl Future<Output = u8>) -> u8 {
     if let Err(e) = telemetry::init() {
-        eprintln!("isthmus: {e}");
+        cli::output::error(format_args!("isthmus: {e}"));
         return exit::USAGE;
     }
     let code = role.await;
@@ -86,7 +86,7 @@ async fn run(verb: Verb) -> u8 {
         Verb::Dashboards(args) => cli::dashboards::run(&args),
         Verb::Metrics(args) => cli::metrics::run(&args),
         Verb::Demo(args) => cli::demo::run(args).await.unwrap_or_else(|e| {
-            eprintln!("isthmus demo: {e:#}");
+            cli::output::error(format_args!("isthmus demo: {e:#}"));
             exit::INTERNAL
         }),
         Verb::Status { socket, output, watch } => watch.run(async || cli::status::run(&socket, output).await).await,
@@ -100,6 +100,7 @@ async fn run(verb: Verb) -> u8 {
         Verb::Resume(args) => cli::suspend::resume(&args).await,
         Verb::Verify(args) => cli::verify::run(&args).await,
         Verb::Drill(args) => cli::drill::run(&args).await,
+        Verb::FailoverPlan(args) => cli::failover::plan(&args).await,
         Verb::Failover(args) => cli::failover::run(&args).await,
         Verb::Completions(args) => cli::completions::run(&args),
         Verb::Man(args) => cli::man::run(&args),

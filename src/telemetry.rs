@@ -4,6 +4,7 @@ pub mod api_server;
 pub mod catalogue;
 mod drill;
 pub mod exported_spans;
+mod log;
 pub mod metrics;
 pub mod peer_listener;
 pub mod report_gauges;
@@ -30,14 +31,12 @@ pub fn init() -> Result<(), trace::Error> {
     if is_traced {
         // Spans go to the exporter and not into the log.
         let off = format!("{}=off", trace::span::TARGET).parse().expect("a target and a level");
-        let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
-        let log = if is_terminal { log.boxed() } else { log.json().boxed() };
+        let log = log::to(std::io::stderr, is_terminal);
         let spans = tracing_subscriber::registry().with(trace::layer());
         spans.with(log.with_filter(filter.add_directive(off))).try_init().ok();
         trace::say_ignored();
         return Ok(());
     }
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    let _ = if is_terminal { builder.try_init() } else { builder.json().try_init() };
+    tracing_subscriber::registry().with(log::to(std::io::stderr, is_terminal)).with(filter).try_init().ok();
     Ok(())
 }

@@ -1,5 +1,7 @@
-//! Formats numbers, times and names for people, the same way on terminals, on the status page, in reports and in the
-//! status of resources. Pure.
+//! Formats numbers, times and names, the same way on terminals, on the status page, in reports and in the status of
+//! resources. Performs no I/O itself.
+#[macro_use]
+pub mod terminal;
 
 /// Seconds for people: `0.4s`, `4m12s`.
 pub fn seconds(value: f64) -> String {
@@ -54,9 +56,16 @@ pub fn object(bucket: &str, key: &str) -> String {
     format!("{bucket}/{}", printable(key))
 }
 
-/// Text from a user or a peer with its control characters escaped, so that it cannot affect a terminal.
+/// Escapes text from a user or a peer, so that it stays on one line and cannot control a terminal.
 pub fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
+    terminal::escape(text).into_owned()
+}
+
+/// Formats a count with its noun, whose plural must end in `s`: `1 link`, `2 links`.
+pub fn count(number: impl std::fmt::Display, noun: &str) -> String {
+    let number = number.to_string();
+    let plural = if number == "1" { "" } else { "s" };
+    format!("{number} {noun}{plural}")
 }
 
 #[cfg(test)]

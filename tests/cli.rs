@@ -3,6 +3,11 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
+#[path = "cli/help.rs"]
+mod help;
+#[path = "cli/terminal.rs"]
+mod terminal;
+
 fn isthmus(dir: &Path, args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_isthmus")).current_dir(dir).args(args).output().expect("run isthmus")
 }

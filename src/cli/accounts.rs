@@ -242,7 +242,7 @@ pub async fn user(verb: &UserVerb) -> u8 {
         }
         UserVerb::Export(request) => match ask(request, &AccountRequest::Export).await {
             Ok(answer) => {
-                say!("{}", serde_json::to_string(&answer.export).expect("its keys are texts"));
+                output::data(Format::Json, &answer.export);
                 exit::OK
             }
             Err(code) => code,

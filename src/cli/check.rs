@@ -310,10 +310,10 @@ impl Report {
     fn print(&self, format: Format) {
         say!("{}", self.headline());
         if !self.checked.problems.is_empty() {
-            say!("\n{}", diagnostics(&self.checked.problems, "×", "WHAT IS WRONG", format));
+            say_all!(format_args!("\n{}\n", diagnostics(&self.checked.problems, "×", "WHAT IS WRONG", format)));
         }
         if !self.checked.warnings.is_empty() {
-            say!("\n{}", diagnostics(&self.checked.warnings, "!", "WARNING", format));
+            say_all!(format_args!("\n{}\n", diagnostics(&self.checked.warnings, "!", "WARNING", format)));
         }
         let valid = self.valid();
         if !valid.is_empty() {

@@ -170,7 +170,7 @@ fn code(report: &Report) -> u8 {
 fn print(format: Format, report: &Report) {
     match format {
         format @ (Format::Json | Format::Yaml) => output::data(format, report),
-        Format::Table | Format::Wide => say_all!(report.text()),
+        Format::Table | Format::Wide => say_all!(output::escaped(report).text()),
     }
 }
 
@@ -200,9 +200,9 @@ async fn list(request: &RequestArgs) -> u8 {
         Some(last) => {
             let head = ["ID", "BEGAN", "TYPE", "PEER", "VERDICT", "RPO", "RTO"];
             let (passed, of) = trend::passed(&all);
-            let all = output::table(&head, all.iter().map(row).collect());
             let passed = if of > 0 { format!("; {passed} of the last {of} passed") } else { String::new() };
-            say!("{}{passed}\n\n{all}", last.headline());
+            let headline = last.headline();
+            say!("{headline}{passed}\n\n{}", output::table(&head, all.iter().map(row).collect()));
         }
     }
     exit::OK
@@ -216,7 +216,7 @@ async fn report(args: &ReportArgs) -> u8 {
         Err(e) => return e.report(),
     };
     match args.markdown {
-        true => say_all!(report.markdown()),
+        true => say_all!(output::escaped(&report).markdown()),
         false => print(args.request.output, &report),
     }
     code(&report)

@@ -12,15 +12,23 @@ use crate::report::{LinkReport, SiteReport};
 use crate::words::printable;
 use serde::Serialize;
 
-/// To which peer.
+/// Arguments of `isthmus failover-plan`.
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub struct PlanArgs {
     #[command(flatten)]
     request: RequestArgs,
     /// Name of the Peer that would take over.
     #[arg(long)]
     peer: String,
-    /// Only say what it would cost; there is no other way yet, and it must be said.
+}
+
+/// Arguments of `isthmus failover`. It is a command of its own and not an alias, so that it keeps requiring `--dry-run`
+/// and nobody takes its exit code for a completed failover.
+#[derive(clap::Args, Debug)]
+pub struct Args {
+    #[command(flatten)]
+    plan: PlanArgs,
+    /// Confirm that nothing is changed; isthmus does not move clients.
     #[arg(long, required = true)]
     dry_run: bool,
 }
@@ -55,9 +63,14 @@ struct Link {
     stuck: u64,
 }
 
+/// Runs [`plan`] for `isthmus failover --dry-run`.
+pub async fn run(args: &Args) -> u8 {
+    plan(&args.plan).await
+}
+
 /// Asks and prints. Exit code: 0 nothing would be lost, 1 something would, 2 not known, 64 nothing is sent to this
 /// peer.
-pub async fn run(args: &Args) -> u8 {
+pub async fn plan(args: &PlanArgs) -> u8 {
     let report: SiteReport = match socket::ask(&args.request.socket, Method::GET, "/status").await {
         Ok(report) => report,
         Err(e) => return e.report(),
@@ -78,7 +91,7 @@ pub async fn run(args: &Args) -> u8 {
 }
 
 /// Asks the site what the peer lacks besides versions.
-async fn ask_readiness(args: &Args) -> Readiness {
+async fn ask_readiness(args: &PlanArgs) -> Readiness {
     let path = socket::with_query("/readiness", &[("peer", &args.peer)]);
     let why = match socket::ask_within(&args.request.socket, Method::GET, &path, readiness::TIMEOUT * 2).await {
         Ok(readiness) => return readiness,
@@ -207,9 +220,10 @@ fn text(cost: &Cost) -> String {
     };
     let head = ["RULE", "BUCKET", "STATE", "LAG", "NOT THERE", "STUCK"];
     let table = output::table(&head, cost.links.iter().map(row).collect());
-    let steps: String = cost.steps.iter().zip(1..).map(|(step, n)| format!("{n}. {step}\n")).collect();
+    let steps: String = cost.steps.iter().zip(1..).map(|(step, n)| format_escaped!("{n}. {step}\n")).collect();
     let gaps: String = readiness_lines(&cost.readiness, &cost.peer).iter().map(|it| printable(it) + "\n").collect();
-    format!("{verdict}\n{gaps}\n{table}\n\nTo switch to {}:\n{steps}Nothing was changed.\n", cost.peer)
+    let (verdict, peer) = (printable(&verdict), printable(&cost.peer));
+    format!("{verdict}\n{gaps}\n{table}\n\nTo fail over to {peer}:\n{steps}Nothing was changed.\n")
 }
 
 #[cfg(test)]

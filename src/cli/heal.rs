@@ -28,7 +28,8 @@ pub async fn run(request: &RequestArgs) -> u8 {
         format @ (Format::Json | Format::Yaml) => output::data(format, &store.drives),
         Format::Table | Format::Wide => {
             let head = ["DRIVE", "STATE", "DONE", "LEFT", "FREE", "ERROR"];
-            say!("{}\n\n{}", headline(&store), output::table(&head, store.drives.iter().map(row).collect()));
+            let headline = headline(&store);
+            say!("{headline}\n\n{}", output::table(&head, store.drives.iter().map(row).collect()));
         }
     }
     if store.drives.iter().all(is_whole) { exit::OK } else { exit::DEGRADED }
@@ -63,9 +64,9 @@ fn headline(store: &StoreReport) -> String {
 fn row(drive: &DriveReport) -> Vec<String> {
     let healing = drive.healing.as_ref();
     let state = match (&drive.offline, healing) {
-        (_, Some(healing)) => healing.stage.clone(),
+        (_, Some(healing)) => healing.state().into(),
         (Some(_), None) => "offline".into(),
-        (None, None) => "whole".into(),
+        (None, None) => "in sync".into(),
     };
     let left = healing.and_then(|healing| healing.seconds_left);
     vec![
@@ -99,7 +100,7 @@ mod tests {
             headline(&store(&[whole, lost.clone(), compared, filled.clone()])),
             "HEALING  1 of 4 drives are whole, 2 on the way, 1 offline: put the old disk or an empty one in place"
         );
-        assert_eq!(row(&filled)[1..4], ["filled", "12.3 %", "1m30s"]);
+        assert_eq!(row(&filled)[1..4], ["rebuilding", "12.3 %", "1m30s"]);
         assert_eq!((row(&lost)[1].as_str(), row(&lost)[5].as_str()), ("offline", "gone"));
     }
 }

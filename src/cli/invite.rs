@@ -142,6 +142,6 @@ pub async fn leave(args: &LeaveArgs) -> u8 {
 /// Lists files below what happened to them.
 pub fn say_files(what: &str, files: &[String]) {
     if !files.is_empty() {
-        say!("{what}: {}", crate::words::printable(&files.join(", ")));
+        say!("{what}: {}", files.join(", "));
     }
 }

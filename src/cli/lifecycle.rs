@@ -79,7 +79,10 @@ pub async fn run(args: &Args) -> u8 {
         format @ (Format::Json | Format::Yaml) => {
             output::data(format, &Shown { bucket: &args.bucket, answer: &answer })
         }
-        Format::Table | Format::Wide => say!("{}", text(&args.bucket, &answer, args.rules.is_some() && !answer.is_set)),
+        Format::Table | Format::Wide => {
+            let is_trial = args.rules.is_some() && !answer.is_set;
+            say_all!(text(&args.bucket, &output::escaped(&answer), is_trial) + "\n");
+        }
     }
     if args.apply && needs_a_word {
         eprintln!("isthmus: the rules were not set; add --empty-bucket if every object shall go");

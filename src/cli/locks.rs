@@ -51,7 +51,7 @@ pub async fn run(args: &Args) -> u8 {
 
 fn print(format: Format, version: &LockReport) {
     match format {
-        Format::Json => say!("{}", serde_json::json!(version)),
+        Format::Json => output::data(format, &serde_json::json!(version)),
         // Lists of one item make one list together.
         Format::Yaml => output::data(format, &[version]),
         Format::Table | Format::Wide => line([
@@ -60,8 +60,7 @@ fn print(format: Format, version: &LockReport) {
             if version.legal_hold { "on" } else { "-" },
             &output::utc(version.written),
             &version.version_id,
-            // A key cannot pass for a row of its own.
-            &version.key.escape_debug().to_string(),
+            &version.key,
         ]),
     }
 }

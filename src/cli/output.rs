@@ -1,11 +1,15 @@
 //! How verbs print: answers on standard output with the verdict first, progress and errors on standard error.
 pub use crate::report::verdict::{backlog, lag};
-pub use crate::words::{bytes, object, seconds, utc};
+use crate::words::printable;
+use crate::words::terminal::{escape_json, escape_lines, needs_escape};
+pub use crate::words::{bytes, count, object, seconds, utc};
 use clap::ValueEnum;
 use comfy_table::{Table, presets};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use std::fmt::Arguments;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 
 /// Exit code that a shell reports for a process ended by SIGPIPE: 128 plus the signal's number.
 const PIPE_CLOSED: i32 = 141;
@@ -30,12 +34,12 @@ impl Format {
     }
 }
 
-/// A table without frames, as `kubectl` prints them.
+/// Formats a table without borders, as `kubectl` does. Cells are escaped, so each row takes one line.
 pub fn table(head: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(head.to_vec());
     for row in rows {
-        table.add_row(row);
+        table.add_row(row.iter().map(|cell| printable(cell)));
     }
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
@@ -43,21 +47,64 @@ pub fn table(head: &[&str], rows: Vec<Vec<String>>) -> String {
     table.to_string().lines().map(str::trim_end).collect::<Vec<_>>().join("\n")
 }
 
-/// Prints to standard output. If the reader is gone (`| head`), the process exits as if SIGPIPE had ended it.
+/// Returns a copy of a report with all its strings escaped, to be laid out as text and printed with `say_all!`.
+pub(super) fn escaped<T: Serialize + DeserializeOwned>(report: &T) -> T {
+    fn escape(value: Value) -> Value {
+        match value {
+            Value::String(text) => printable(&text).into(),
+            Value::Array(items) => items.into_iter().map(escape).collect(),
+            Value::Object(fields) => {
+                fields.into_iter().map(|(name, value)| (printable(&name), escape(value))).collect()
+            }
+            other => other,
+        }
+    }
+    let value = serde_json::to_value(report).expect("reports have string keys");
+    serde_json::from_value(escape(value)).expect("the report was read from JSON")
+}
+
+/// Prints to standard output, with every control character escaped except line breaks. If the reader has closed the pipe
+/// (`| head`), the process exits as if SIGPIPE had ended it.
 pub fn print(what: Arguments<'_>) {
     let mut out = std::io::stdout().lock();
-    if out.write_fmt(what).and_then(|()| out.flush()).is_err() {
+    if out.write_all(escape_lines(&what.to_string()).as_bytes()).and_then(|()| out.flush()).is_err() {
         std::process::exit(PIPE_CLOSED);
     }
 }
 
-/// Prints a value for programs, as YAML or as JSON on one line.
-pub fn data<T: Serialize>(format: Format, value: &T) {
-    match format {
-        // `--watch` prints many documents, so each needs its separator.
-        Format::Yaml => {
-            say_all!(format_args!("---\n{}", serde_saphyr::to_string(value).expect("reports have string keys")))
-        }
-        _ => say!("{}", serde_json::to_string(value).expect("reports have string keys")),
+/// Prints an error as one escaped line to standard error.
+pub fn error(what: Arguments<'_>) {
+    eprintln!("{what}");
+}
+
+/// Replaces the progress line on standard error, if that is a terminal. Empty text erases the line.
+pub(super) fn progress(text: &str) {
+    if std::io::stderr().is_terminal() {
+        eprint!("\r\x1b[K{}", printable(text));
     }
+}
+
+/// Clears the screen, if standard output is a terminal.
+pub(super) fn clear_screen() {
+    if std::io::stdout().is_terminal() {
+        print!("\x1b[2J\x1b[H");
+    }
+}
+
+/// Prints a value for programs, as YAML or as JSON on one line. Strings use the format's own escapes, so nothing is lost.
+pub fn data<T: Serialize>(format: Format, value: &T) {
+    let json = || escape_json(&serde_json::to_string(value).expect("reports have string keys")).into_owned() + "\n";
+    if format != Format::Yaml {
+        return say_all!(json());
+    }
+    let yaml = serde_saphyr::to_string(value).expect("reports have string keys");
+    // The YAML writer leaves some characters raw that a terminal acts on. JSON can escape them, and is valid YAML.
+    let is_safe = !yaml.chars().any(|c| c != '\n' && needs_escape(c));
+    // `--watch` prints many documents, so each needs its separator.
+    say_all!(format_args!("---\n{}", if is_safe { yaml } else { json() }));
+}
+
+/// Prints a value as indented JSON.
+pub(super) fn indented_json(value: &Value) {
+    say_all!(format_args!("{}\n", escape_json(&format!("{value:#}"))));
 }

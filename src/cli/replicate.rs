@@ -9,10 +9,8 @@ use crate::exit;
 use crate::joining::requests::Replicated;
 use crate::joining::terms::{Copyable, Terms, copyable};
 use crate::joining::verdict::{ReadBack, Verdict};
-use crate::words::printable;
 use clap::ArgGroup;
 use serde::Serialize;
-use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 /// The peer creates the bucket, and both sites wait until their resources are active.
@@ -116,14 +114,14 @@ pub async fn run(args: &Args) -> u8 {
         return code;
     }
     match word {
-        "HELD" | "UNKNOWN" => eprintln!("{word}  {}", printable(&message)),
-        _ => say!("{word}  {}", printable(&message)),
+        "HELD" | "UNKNOWN" => eprintln!("{word}  {message}"),
+        _ => say!("{word}  {message}"),
     }
     if let Some(command) = &done.run_at_peer {
         say!("\n{command}\n");
     }
     for note in notes {
-        say!("{}", printable(&note));
+        say!("{note}");
     }
     code
 }
@@ -177,14 +175,11 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
 /// The local site does not answer.
 async fn follow(args: &Args, terms: &Terms, waits: bool) -> Result<(Verdict, ReadBack), String> {
     let path = socket::with_query("/replicate", &[("bucket", &args.bucket), ("peer", args.peer())]);
-    let shows_progress = std::io::stderr().is_terminal();
     let (mut since_here, mut since_there) = (None, None);
     let mut unblocked_at = Instant::now();
     loop {
         let state = socket::ask_within::<ReadBack>(&args.request.socket, Method::GET, &path, TIMEOUT).await;
-        if shows_progress {
-            eprint!("\r\x1b[K");
-        }
+        output::progress("");
         let state = state.map_err(|error| match error {
             socket::Error::Refused(why) if why.is_empty() => "the running site is an older version; restart it".into(),
             socket::Error::Refused(why) => why,
@@ -195,9 +190,8 @@ async fn follow(args: &Args, terms: &Terms, waits: bool) -> Result<(Verdict, Rea
         match state.verdict(terms, (*since_here.get_or_insert(here), since_there)) {
             Verdict::Copying { versions, bytes } if waits => {
                 unblocked_at = Instant::now();
-                if shows_progress {
-                    eprint!("{versions} versions left, {} (Ctrl-C does not stop replication)", output::bytes(bytes));
-                }
+                let size = output::bytes(bytes);
+                output::progress(&format!("{versions} versions left, {size} (Ctrl-C does not stop replication)"));
             }
             Verdict::Blocked(_) if waits && unblocked_at.elapsed() < BLOCKED_MAX => {}
             verdict => return Ok((verdict, state)),

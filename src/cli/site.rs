@@ -157,7 +157,7 @@ fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> Result<Vec<Tcp
         NewSite { dir, name, drives, s3_listen, peer_listen, admin_listen, host, access_key, secret_key, buckets };
     let problems = config::site_text(config, &new.configuration()).err().unwrap_or_default();
     if !problems.is_empty() {
-        return Err(problems.iter().map(in_words_of_options).collect::<Vec<_>>().join("\n  "));
+        return Err(problems.iter().map(in_words_of_options).collect::<Vec<_>>().join("; "));
     }
     new.write().map_err(|e| format!("{e:#}"))?;
     Ok(listeners.into())

@@ -65,7 +65,7 @@ pub fn find(typed: &str) -> Result<PathBuf, String> {
     let mut running: Vec<PathBuf> = sockets.filter(runs).collect();
     running.sort();
     if running.len() > 1 {
-        let all: Vec<String> = running.iter().map(|socket| format!("--socket {}", socket.display())).collect();
+        let all: Vec<String> = running.iter().map(|socket| format_escaped!("--socket {}", socket.display())).collect();
         return Err(format!("several sites run here; say which one is meant: {}", all.join(" or ")));
     }
     Ok(running.pop().unwrap_or(own))

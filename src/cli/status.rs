@@ -38,8 +38,8 @@ pub async fn run(path: &Path, format: Format) -> u8 {
     if format.is_data() {
         output::data(format, &Status { report: &report, peer_access });
     } else {
-        let access = peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&peers));
-        say_all!(render(&report, format == Format::Wide) + &access);
+        let access = peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&output::escaped(&peers)));
+        say_all!(render(&output::escaped(&report), format == Format::Wide) + &access);
     }
     if report.is_healthy() { exit::OK } else { exit::DEGRADED }
 }
@@ -69,7 +69,7 @@ fn wide_peer_cells(p: &PeerReport) -> [String; 3] {
 fn progress(healing: &HealingReport) -> String {
     let left =
         healing.seconds_left.map_or(String::new(), |left| format!(", about {} left", output::seconds(left as f64)));
-    format!("is {}: {:.1} %{left}", healing.stage, healing.percent)
+    format!("is {}: {:.1} %{left}", healing.state(), healing.percent)
 }
 
 /// The state of the drives in one line, with the reason of each that is offline.
@@ -118,7 +118,7 @@ fn journal_line(journal: &JournalReport) -> String {
     let rows = |table: &str| journal.rows.get(table).copied().unwrap_or_default();
     let mapped = Some(rows("version_map")).filter(|n| *n > 0).map_or(String::new(), |n| format!(", {n} mapped"));
     let free = journal.free_bytes.map_or(String::new(), |free| format!(", {} free", output::bytes(free)));
-    format!("{} links, {} retried or parked{mapped}{free}", rows("checkpoint"), rows("link_row"))
+    format!("{} awaiting retry or parked{mapped}{free}", output::count(rows("link_row"), "version"))
 }
 
 /// Additional columns for links with `--output wide`.
@@ -247,7 +247,11 @@ mod tests {
         let drilled =
             "LAST DRILL  PASS  partition fra -> ams, 1970-01-01 00:00:00Z: isthmus drill report 0123456789ab\n";
         assert!(text(&report).contains(drilled), "{}", text(&report));
-        assert!(text(&report).contains("JOURNAL  2 links, 7 retried or parked, 2.0GiB free\n"), "{}", text(&report));
+        assert!(
+            text(&report).contains("JOURNAL  7 versions awaiting retry or parked, 2.0GiB free\n"),
+            "{}",
+            text(&report)
+        );
         assert!(
             text(&report).contains("STORE  1/2 drives, least free 3.0GiB, drive 1 offline: gone"),
             "{}",

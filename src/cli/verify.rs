@@ -36,7 +36,7 @@ pub async fn run(args: &Args) -> u8 {
     };
     match args.request.output {
         format @ (Format::Json | Format::Yaml) => output::data(format, &report),
-        Format::Table | Format::Wide => say_all!(text(&report)),
+        Format::Table | Format::Wide => say_all!(text(&output::escaped(&report))),
     }
     code(&report)
 }
@@ -132,7 +132,13 @@ fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
     }
     for sample in &link.samples {
         let reason = sample.reason.as_ref().map_or(String::new(), |reason| format!("  {reason}"));
-        out += &format!("{}  {}  {}{reason}\n", sample.kind.replace('_', " "), sample.key, sample.version_id);
+        let kind = match sample.kind.as_str() {
+            "missing_there" => "missing at peer",
+            "missing_here" => "missing here",
+            "unlike" => "mismatched",
+            other => other,
+        };
+        out += &format!("{kind}  {}  {}{reason}\n", sample.key, sample.version_id);
     }
     out
 }

@@ -1,11 +1,8 @@
 //! `--watch`: repeats a verb until Ctrl-C. `main.rs` wraps it around the verbs that show a state.
-use std::io::IsTerminal;
 use std::time::Duration;
 
 /// Pause between two answers.
 const EVERY: Duration = Duration::from_secs(2);
-/// Clears a terminal and moves to its first line.
-const CLEAR: &str = "\x1b[2J\x1b[H";
 
 /// Whether to ask once.
 #[derive(clap::Args, Clone, Copy, Debug)]
@@ -24,9 +21,7 @@ impl Watch {
         let mut stop = std::pin::pin!(tokio::signal::ctrl_c());
         let mut code = crate::exit::UNKNOWN;
         loop {
-            if std::io::stdout().is_terminal() {
-                print!("{CLEAR}");
-            }
+            super::output::clear_screen();
             tokio::select! {
                 _ = &mut stop => return code,
                 answered = once() => code = answered,

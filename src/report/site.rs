@@ -213,6 +213,15 @@ pub struct HealingReport {
 }
 
 impl HealingReport {
+    /// Returns the stage as people read it: `checking`, `catching up` or `rebuilding`. JSON and metrics keep `stage`.
+    pub fn state(&self) -> &str {
+        match HealingStage::by_name(&self.stage) {
+            Some(HealingStage::Compared) => "checking",
+            Some(HealingStage::Filled) => "rebuilding",
+            Some(HealingStage::CatchingUp) | None => &self.stage,
+        }
+    }
+
     /// Whether the drive is known to lack something.
     pub fn lacks_data(&self) -> bool {
         self.stage != HealingStage::Compared.name()

@@ -102,7 +102,7 @@ pub fn policies(accounts: &AccountList, format: Format) {
 pub fn policy(accounts: &AccountList, name: &str, format: Format) -> bool {
     let Some(policy) = accounts.policies.iter().find(|policy| policy.name == name) else { return false };
     match format {
-        Format::Table | Format::Wide => say!("{:#}", policy.document),
+        Format::Table | Format::Wide => output::indented_json(&policy.document),
         format => output::data(format, &policy.document),
     }
     true

@@ -139,7 +139,8 @@ impl Sites {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                bail!("the sites did not drain within {}s:\n{}", patience.as_secs(), waiting.join("\n"));
+                waiting.iter().flat_map(|status| status.lines()).for_each(|line| eprintln!("{line}"));
+                bail!("replication did not finish within {}s; see the status above", patience.as_secs());
             }
             tokio::time::sleep(Duration::from_millis(300)).await;
         }
@@ -173,7 +174,7 @@ impl Sites {
     /// As [`stop`](Sites::stop).
     pub async fn keep(self, is_clean: bool) -> anyhow::Result<()> {
         for site in &self.sites {
-            say!("{}", site.how_to_reach());
+            say_all!(site.how_to_reach() + "\n");
         }
         say!("Ctrl-C stops the sites and removes {}", self.dir.path().display());
         tokio::signal::ctrl_c().await.context("wait for Ctrl-C")?;
@@ -298,5 +299,5 @@ fn peer_document(name: &str, port: u16) -> String {
 fn tail(path: &Path) -> String {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(5)..].join("\n")
+    lines[lines.len().saturating_sub(5)..].join(" | ")
 }

@@ -221,7 +221,7 @@ fn store(report: &SiteReport) -> String {
     let row = |d: &crate::report::DriveReport| {
         let (class, state) = match (&d.healing, &d.offline) {
             (Some(healing), _) if healing.lacks_data() => {
-                ("idle", format!("{}, {:.0} %", escaped(&healing.stage), healing.percent))
+                ("idle", format!("{}, {:.0} %", escaped(healing.state()), healing.percent))
             }
             (_, None) => ("ok", "online".into()),
             (_, Some(_)) => ("bad", "offline".into()),

@@ -51,7 +51,7 @@ pub(super) fn section(out: &mut String, title: &str, body: &str) {
 /// Escapes text for HTML.
 pub(super) fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
+    for c in crate::words::terminal::escape(text).chars() {
         match c {
             '&' => out += "&amp;",
             '<' => out += "&lt;",

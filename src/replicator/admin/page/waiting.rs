@@ -117,7 +117,7 @@ fn parked_row(row: &RowReport, reader: Reader) -> Vec<String> {
 fn conflict_row(pair: &Conflict, reader: Reader) -> Vec<String> {
     let object_name = format!("{}/{}", pair.bucket, pair.key);
     // A key that is cut, or that no shell command can contain, must not be copied from here.
-    let is_whole = object_name.chars().count() <= CHARS_MAX && !object_name.chars().any(char::is_control);
+    let is_whole = object_name.chars().count() <= CHARS_MAX && !object_name.chars().any(words::terminal::needs_escape);
     let command = match reader == Reader::Trusted && is_whole {
         true => format!("isthmus explain {}", quoted(&object_name)),
         false => "isthmus conflicts".into(),
