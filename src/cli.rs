@@ -66,182 +66,184 @@ use clap::{Parser, Subcommand};
 use output::Format;
 use std::path::PathBuf;
 
-/// Cross-cluster bucket replication with a bundled erasure-coded S3 store.
+/// S3-compatible object store with active-active bucket replication.
 #[derive(Parser, Debug)]
-#[command(name = "isthmus", version, about, after_help = exit::help(), help_template = help::main())]
+#[command(name = "isthmus", version, after_help = exit::help(), help_template = help::main())]
 pub struct Cli {
     #[command(subcommand)]
     pub verb: Verb,
 }
 
-/// What to do.
+/// The top-level commands.
 #[derive(Subcommand, Debug)]
 pub enum Verb {
-    /// Run a site: a store and its replicator in one process. `isthmus site DIR` makes one where there is none.
+    /// Run a store and its replicator in one process, creating the site if needed.
     Site(site::Args),
-    /// Prints what a cluster needs for a site, for `kubectl apply --server-side -f -`.
+    /// Print the Kubernetes manifests for a site.
     Install(install::Args),
-    /// Prints a token by which another site joins this one: once, within an hour.
+    /// Create a join token for another site, valid once for an hour.
     Invite(invite::InviteArgs),
-    /// Joins the site that printed a token: both become peers.
+    /// Connect to another site as a peer, using its join token.
     Join(invite::JoinArgs),
-    /// Replicate a bucket to, from or with a peer, and wait until its objects have arrived.
+    /// Set up replication of a bucket to, from or with a peer.
     Replicate(replicate::Args),
-    /// Parts from a peer, and removes the documents about it at both sites. No object is deleted.
+    /// Remove a peer and its rules at both sites; objects are kept.
     Leave(invite::LeaveArgs),
-    /// Run a store by itself; its replicator reaches it over the private API.
+    /// Run a standalone store, or manage a store's drives, buckets and users.
     #[command(help_template = help::store())]
     Store(StoreArgs),
-    /// Run a replicator by itself, over the store its Site document names.
+    /// Run a standalone replicator for the store named in its Site resource.
     Replicator {
-        /// Configuration file (YAML); left out where `--kubeconfig` is given: every key's default.
+        /// Read the configuration from this YAML file. Optional with --kubeconfig.
         #[arg(long, value_name = "FILE", required_unless_present = "kubeconfig")]
         config: Option<PathBuf>,
-        /// Documents come from the API server this file names, whatever the configuration says.
+        /// Read resources from the Kubernetes API server in this kubeconfig, overriding the configuration.
         #[arg(long, value_name = "FILE")]
         kubeconfig: Option<PathBuf>,
     },
-    /// What a process would say of documents and of a configuration, before anything is applied; needs no process.
+    /// Validate configuration and resources offline.
     Check(check::Args),
-    /// Make a CA and certificates, for trying out and for tests.
+    /// Generate a CA and site certificates for testing.
     Certs(certs::Args),
-    /// Write the custom resource definitions, a file per kind; or check those that are there.
+    /// Generate the CRD files, or check that they are up to date.
     #[command(hide = true)]
     Crds(crds::Args),
-    /// Write Grafana's dashboards, a file per board; or check those that are there.
+    /// Generate the Grafana dashboards, or check that they are up to date.
     #[command(hide = true)]
     Dashboards(dashboards::Args),
-    /// Write the page of all metrics; or check the one that is there.
+    /// Generate the metrics reference page, or check that it is up to date.
     #[command(name = "metrics-reference", alias = "metrics", hide = true)]
     Metrics(metrics::Args),
-    /// Three sites on this machine: write on all, kill one, catch up, compare version by version.
+    /// Start three local sites, kill one under load, and verify that they converge.
     Demo(demo::Args),
-    /// Links with lag, backlog and last error, of a running process.
+    /// Show the health of a running site, with its peers, links and drives.
     Status {
-        /// Its local socket, or the folder of its site; left out: the site in this folder or just below it.
+        /// Connect to this admin socket or site directory. The default finds a site in or directly below the current
+        /// directory.
         #[arg(long, value_name = "PATH", default_value = ".", value_parser = socket::find)]
         socket: PathBuf,
-        /// How to print it.
+        /// Choose the output format.
         #[arg(short, long, value_enum, default_value_t = Format::Table)]
         output: Format,
         #[command(flatten)]
         watch: watch::Watch,
     },
-    /// How far behind each link is, worst first, against its rule's objective.
+    /// Show the replication lag of each link, worst first.
     Lag(lag::Args),
-    /// What is not at the peers yet, by link; or the versions that failed, or the deletes a brake holds.
+    /// Show what is waiting to replicate, including failed versions and held deletes.
     Backlog(backlog::Args),
-    /// Versions born without knowing each other; both are kept.
+    /// List concurrent writes to the same key at different sites.
     Conflicts(conflicts::Args),
-    /// Where each version of an object is, and why not where it should be; or why a peer is behind.
+    /// Show the replication state of an object, or why a peer is behind.
     Explain(explain::Args),
-    /// Versions that failed go again now, parked ones too.
+    /// Retry failed and parked versions now.
     Retry(retry::Args),
-    /// Stops sending on the links of a rule or to a peer; changes wait in the store's feed.
+    /// Pause replication for a rule or a peer; changes are queued.
     Suspend(suspend::Args),
-    /// Lets go what the mass-delete brake of a rule holds back.
+    /// Replicate the deletes held by a rule's mass-delete brake.
     #[command(name = "release-deletes", visible_alias = "release")]
     Release(release::Args),
-    /// Ends a suspension.
+    /// Resume suspended replication.
     Resume(suspend::Args),
-    /// Proves by digests that a rule's peers hold what this site has to bring; names what differs.
+    /// Compare a rule's bucket with its peers and list the differences.
     Verify(verify::Args),
-    /// Rehearses a failure with a peer on a bucket of its own, with figures.
+    /// Run a failover drill with a peer and measure RPO and RTO.
     Drill(drill::Args),
-    /// What would be lost if this site were gone now, and how to switch to a peer; changes nothing.
+    /// Show what a failover would lose, and the steps to perform it.
     FailoverPlan(failover::PlanArgs),
     /// Run `failover-plan` under its earlier name, which requires --dry-run.
     #[command(hide = true)]
     Failover(failover::Args),
-    /// Prints what a shell needs to complete verbs and options.
+    /// Print a shell completion script.
     Completions(completions::Args),
-    /// Writes the manual, a page per verb.
+    /// Generate man pages.
     Man(man::Args),
-    /// Compares the version sets of one bucket on two sites.
+    /// Compare a bucket's versions on two sites, using both admin sockets.
     Diff {
-        /// Local socket or directory of the first site.
+        /// Admin socket or directory of the first site.
         #[arg(value_parser = socket::find)]
         a: PathBuf,
-        /// Local socket or directory of the second site.
+        /// Admin socket or directory of the second site.
         #[arg(value_parser = socket::find)]
         b: PathBuf,
-        /// Bucket to compare.
+        /// Compare this bucket.
         #[arg(long)]
         bucket: String,
-        /// How to print it.
+        /// Choose the output format.
         #[arg(short, long, value_enum, default_value_t = Format::Table)]
         output: Format,
     },
 }
 
-/// Whom to ask, and how to print the answer.
+/// Options shared by the commands that query a running process.
 #[derive(clap::Args, Debug)]
 pub struct RequestArgs {
-    /// Local socket of the running process, or the folder of its site; left out: the site in this folder or just below it.
+    /// Connect to this admin socket or site directory. The default finds a site in or directly below the current
+    /// directory.
     #[arg(long, value_name = "PATH", default_value = ".", value_parser = socket::find)]
     pub socket: PathBuf,
-    /// How to print it.
+    /// Choose the output format.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     pub output: Format,
 }
 
-/// `isthmus store --config FILE`, and `isthmus store run --config FILE`.
+/// Arguments of `isthmus store`. Without a subcommand, `--config FILE` means `store run --config FILE`.
 #[derive(clap::Args, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct StoreArgs {
     #[command(subcommand)]
     verb: Option<StoreVerb>,
-    /// Configuration file (YAML).
+    /// Run the store with this YAML configuration file.
     #[arg(long, value_name = "FILE", required = true)]
     config: Option<PathBuf>,
-    /// The drives are empty on purpose, although they held a store: begin a new one.
+    /// Initialize a new store on empty drives, even though a store existed here before.
     #[arg(long)]
     new_store: bool,
 }
 
-/// What to do with a store.
+/// The subcommands of `isthmus store`.
 #[derive(Subcommand, Debug)]
 pub enum StoreVerb {
-    /// Run it.
+    /// Run a standalone store, which a replicator reaches over the private API.
     Run {
-        /// Configuration file (YAML).
+        /// Run the store with this YAML configuration file.
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
-        /// The drives are empty on purpose, although they held a store: begin a new one.
+        /// Initialize a new store on empty drives, even though a store existed here before.
         #[arg(long)]
         new_store: bool,
     },
-    /// Which drives lack something, and how far each is with getting it, of a running process.
+    /// Show drive health and rebuild progress.
     #[command(name = "heal-status", visible_alias = "heal")]
     Heal(heal::Args),
-    /// What each bucket has, and how much of its quota that is, of a running process.
+    /// Show the size, object count and quota usage of each bucket.
     Usage(heal::Args),
-    /// Which versions of a bucket are under retention or legal hold, and until when, of a running process.
+    /// List the Object Lock retention and legal hold of each version in a bucket.
     Locks(locks::Args),
-    /// What the lifecycle of a bucket takes until midnight, how far it is, and what waits for whom. Changes nothing.
+    /// Preview a bucket's lifecycle rules and show their progress, or apply new rules.
     Lifecycle(lifecycle::Args),
-    /// Who reads the change feeds of the store, and what it costs to keep them, of a running process.
+    /// List the consumers of the change feeds and their backlog.
     Consumers(heal::Args),
-    /// Drops a consumer that is gone for good; the store keeps nothing for it any more.
+    /// Remove an unused change feed consumer, so that the store stops retaining changes for it.
     DropConsumer(consumers::DropArgs),
-    /// Users that verbs make: add, list, show, disable, enable, remove, attach, detach, in a running process.
+    /// Manage users.
     #[command(subcommand)]
     User(accounts::UserVerb),
-    /// Groups of users, in a running process.
+    /// Manage groups of users.
     #[command(subcommand)]
     Group(accounts::GroupVerb),
-    /// Policies for users and groups, in a running process.
+    /// Manage policies for users and groups.
     #[command(subcommand)]
     Policy(accounts::PolicyVerb),
-    /// Access keys of users, in a running process.
+    /// Manage access keys.
     #[command(subcommand)]
     Key(accounts::KeyVerb),
-    /// Whether a user may do something, and which statement of which policy decides.
+    /// Check whether a user may perform an action, and show the deciding policy statement.
     ExplainAccess(explain_access::Args),
 }
 
 impl StoreArgs {
-    /// What to do; a configuration file alone means to run the store.
+    /// Returns the subcommand to run. A configuration file without a subcommand means `run`.
     pub fn verb(self) -> StoreVerb {
         match (self.verb, self.config) {
             (Some(verb), _) => verb,

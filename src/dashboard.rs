@@ -1,9 +1,8 @@
-//! Dashboards for operators, as data. Each panel is a question, with the queries that answer it and advice on what to
-//! do.
+//! The Grafana dashboards, defined as data. Each panel has a question as its title, the queries that answer it, and
+//! advice on what to do.
 //!
-//! `dashboard/grafana.rs` turns the boards into files for Grafana, and `isthmus dashboards` writes these to
-//! `manifests/`, where they are never edited by hand. Pure: knows no running process. Queries may use only the metrics
-//! in `docs/metrics.md`.
+//! `dashboard/grafana.rs` converts them to Grafana's JSON, and `isthmus dashboards` writes that to `manifests/`; do not
+//! edit those files by hand. Queries may use only the metrics in `docs/metrics.md`.
 mod drill;
 pub mod grafana;
 mod link;
@@ -11,66 +10,66 @@ mod mesh;
 mod slo;
 mod store;
 
-/// All boards, in the order in which people use them.
+/// Returns all dashboards, from overview to detail.
 pub fn boards() -> Vec<Board> {
     vec![mesh::board(), link::board(), drill::board(), store::board(), slo::board()]
 }
 
-/// Selector for metrics of the buckets chosen on a board.
+/// Selector for metrics of the buckets selected on a dashboard.
 const BUCKET: &str = r#"bucket=~"$bucket""#;
-/// Selector for metrics of the buckets and peers chosen on a board.
+/// Selector for metrics of the buckets and peers selected on a dashboard.
 const CHOSEN: &str = r#"bucket=~"$bucket", peer=~"$peer""#;
 
-/// One board.
+/// One dashboard.
 #[derive(Clone, Debug)]
 pub struct Board {
-    /// Name of its file, and last part of its address.
+    /// The dashboard's file name, and the last part of its UID.
     pub name: &'static str,
     pub title: &'static str,
     pub about: &'static str,
-    /// What people can select on it, besides the data source.
+    /// The dashboard's variables, besides the data source.
     pub choices: &'static [Choice],
     pub panels: Vec<Panel>,
 }
 
-/// Something that people can select on a board.
+/// A dashboard variable that filters the panels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Choice {
     Bucket,
     Peer,
 }
 
-/// One question with its answer.
+/// One dashboard panel.
 #[derive(Clone, Debug)]
 pub struct Panel {
     pub title: &'static str,
     pub chart: Chart,
     pub unit: Unit,
-    /// What to do about the answer.
+    /// Advice on how to read the panel and what to do.
     pub todo: &'static str,
-    /// Page below `docs/` with more about it.
+    /// The related page, relative to `docs/`.
     pub page: String,
     pub queries: Vec<Query>,
-    /// Colours of values: the first colour, then the values from which another colour applies, ascending.
+    /// The thresholds: the base colour, then each value at which the colour changes, ascending.
     pub steps: (Colour, Vec<(f64, Colour)>),
-    /// Text that is shown without data; `None`: there are always data.
+    /// Text to show when there is no data; `None` if the query always returns data.
     pub absent: Option<&'static str>,
-    /// Words that are shown instead of values, each with its colour.
+    /// Value mappings: the text and colour to show in place of a value.
     pub words: Vec<(f64, &'static str, Colour)>,
-    /// A value, and the word that is shown instead of it and all higher ones.
+    /// A range mapping: the text to show in place of this value and all higher ones.
     pub from_on: Option<(f64, &'static str)>,
-    /// Time range such as `90d`, if the panel does not use that of the board.
+    /// A time range such as `90d` that overrides the dashboard's.
     pub over: Option<&'static str>,
 }
 
-/// How an answer is displayed.
+/// The visualization of a panel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Chart {
     Number,
     Lines,
     Table,
     Heatmap,
-    /// A word for each moment.
+    /// A state timeline.
     States,
 }
 
@@ -104,11 +103,11 @@ pub enum Colour {
 #[derive(Clone, Debug)]
 pub struct Query {
     pub expr: String,
-    /// Name of its lines, or of its table column.
+    /// The legend of the query's series, or the heading of its table column.
     pub legend: &'static str,
     /// Unit of its column, if it is not that of the panel.
     pub unit: Option<Unit>,
-    /// Whether the traces behind its values are shown.
+    /// Whether to show exemplars, which link to traces.
     pub exemplars: bool,
 }
 

@@ -1,12 +1,12 @@
-//! The binary: installs the TLS provider, parses the command line (`cli.rs`), runs one role or verb, and returns its
-//! exit code.
+//! The binary's entry point. Installs the TLS provider, parses the command line (`cli.rs`), runs the command and
+//! returns its exit code.
 use clap::Parser;
 use isthmus::cli::{self, Cli, StoreVerb, Verb};
 use isthmus::exit;
 use isthmus::{role, telemetry};
 use std::process::ExitCode;
 
-/// Why this one: docs/decisions/build-and-dependencies.md.
+/// The global allocator. docs/decisions/build-and-dependencies.md explains the choice.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

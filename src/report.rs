@@ -1,5 +1,5 @@
-//! What is shown of a site, a link, a comparison or a job. People and metrics get it from the same snapshot, so that
-//! they cannot disagree. These are plain values that every module may use; they depend only on the pure modules.
+//! Status reports on a site, a link, a verification or a job. Commands, the status page and metrics all read the same
+//! snapshot, so they cannot disagree. The types are plain data that any module may use.
 pub mod answer;
 pub mod consumer;
 pub mod health;

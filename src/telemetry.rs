@@ -1,5 +1,5 @@
-//! Logs, traces and metrics of a process. `main.rs` starts logs and traces with [`init`]; the roles (`role.rs`) build
-//! the metrics and `replicator/admin.rs` serves them. Nothing here decides anything, and nothing waits for it.
+//! Logs, traces and metrics. `main.rs` starts logging and tracing with [`init`], the roles (`role.rs`) register the
+//! metrics, and `replicator/admin.rs` serves them. Telemetry never affects the behaviour of the process.
 pub mod api_server;
 pub mod catalogue;
 mod drill;

@@ -3,7 +3,7 @@
 #[macro_use]
 pub mod terminal;
 
-/// Seconds for people: `0.4s`, `4m12s`.
+/// Formats a duration, such as `0.4s` or `4m12s`.
 pub fn seconds(value: f64) -> String {
     if value < 60.0 {
         return format!("{value:.1}s");
@@ -16,7 +16,7 @@ pub fn seconds(value: f64) -> String {
     }
 }
 
-/// Bytes for people, in binary units.
+/// Formats a size in binary units, such as `64.0MiB`.
 pub fn bytes(value: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut size = value as f64;
@@ -28,7 +28,7 @@ pub fn bytes(value: u64) -> String {
     if unit == 0 { format!("{value}B") } else { format!("{size:.1}{}", UNITS[unit]) }
 }
 
-/// Unix milliseconds as UTC: `2026-11-21 09:14:02Z`.
+/// Formats Unix milliseconds as UTC, such as `2026-11-21 09:14:02Z`.
 pub fn utc(millis: u64) -> String {
     let (days, seconds) = (millis / 86_400_000, millis / 1000 % 86_400);
     let (year, month, day) = civil(days);
@@ -51,7 +51,7 @@ fn civil(days: u64) -> (u64, u64, u64) {
     (era * 400 + year_of_era + u64::from(month <= 2), month, day)
 }
 
-/// `bucket/key`. A key may contain control characters; they are escaped so that they cannot affect a terminal.
+/// Formats `bucket/key`, with control characters in the key escaped.
 pub fn object(bucket: &str, key: &str) -> String {
     format!("{bucket}/{}", printable(key))
 }

@@ -86,7 +86,7 @@ async fn one_line_makes_a_site_and_goes_on_with_it_the_next_day() {
 
     let again = isthmus(dir.path(), &["site", "fra"]);
     let said = String::from_utf8_lossy(&again.stderr).into_owned();
-    assert_eq!((again.status.code(), said.contains("runs already")), (Some(64), true), "{said}");
+    assert_eq!((again.status.code(), said.contains("is already running")), (Some(64), true), "{said}");
     let status = isthmus(dir.path(), &["status", "-o", "json"]);
     let status: Json = serde_json::from_slice(&status.stdout).expect("the only site here is asked");
     assert_eq!(status["site"], "fra");

@@ -1,4 +1,4 @@
-# One site: a store and its replicator. An overlay says which site it is.
+# One site: a store and its replicator. An overlay sets the site's identity.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: isthmus

@@ -1,4 +1,4 @@
-# Nothing in, nothing out, for every pod of the namespace; the policies below open what is needed.
+# Deny all ingress and egress in the namespace; the policies below allow what is needed.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: default-deny}
@@ -15,12 +15,12 @@ spec:
   egress:
     - to:
         - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}
-        # NodeLocal DNSCache answers at an address of the node itself.
+        # NodeLocal DNSCache listens on an address of the node.
         - ipBlock: {cidr: 169.254.0.0/16}
       ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
 ---
-# The store dials nobody; tiers, Vault, receivers of events or of the audit log, and issuers of keys need a policy of their own. S3 for
-# namespaces that carry the label, the private API for the replicator alone.
+# The store has no egress: tiers, Vault, notification and audit targets, and token issuers need their own policy. S3 is open to
+# namespaces with the label, and the private API only to the replicator.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: store}
@@ -40,7 +40,7 @@ spec:
     - to: [{podSelector: {matchLabels: {app.kubernetes.io/component: store}}}]
       ports: [{port: 9002}]
 ---
-# Peers stand outside the cluster and prove themselves by certificate; an overlay that knows their addresses narrows 8443.
+# Peers are outside the cluster and authenticate by certificate. An overlay can restrict 8443 to their addresses.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: replicator}
@@ -54,8 +54,8 @@ spec:
   egress:
     - to: [{podSelector: {matchLabels: {app.kubernetes.io/component: store}}}]
       ports: [{port: 9001}]
-    # Peers, S3 endpoints (MinIO and RustFS on 9000, Ceph on 7480), and the API server, which is seen on 443 or, behind its
+    # Peers, S3 targets (MinIO and RustFS on 9000, Ceph on 7480), and the API server, which is on 443 or, behind its
     # Service, on 6443.
     - ports: [{port: 8443}, {port: 443}, {port: 6443}, {port: 9000}, {port: 7480}]
-    # Peers whose Service is a port of their nodes.
+    # Peers that are exposed through a NodePort.
     - ports: [{port: 30000, endPort: 32767}]

@@ -1,4 +1,4 @@
-# Controller and data path of the site. Its journal is a file that one process holds: one replica; component `ha` has two.
+# The site's controller and data path. One replica, because the journal is a local file; component `ha` runs two.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -15,7 +15,7 @@ spec:
       serviceAccountName: isthmus-replicator
       automountServiceAccountToken: true
       enableServiceLinks: false
-      # It drains its links for 30 s, then gives their rows and the Lease back.
+      # On shutdown, the replicator drains its links for 30 s, then releases them and the Lease.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
@@ -33,12 +33,12 @@ spec:
         - name: replicator
           image: isthmus
           args: [replicator, --config, /etc/isthmus/replicator.yaml]
-          # Where its socket is: verbs find it by themselves in `kubectl exec`.
+          # The directory of the admin socket, so that commands run with `kubectl exec` find it.
           workingDir: /run/isthmus
           ports:
             - {name: peers, containerPort: 8443}
             - {name: admin, containerPort: 9090}
-          # It binds nothing before it has seen the API server and its Site: a start without them waits.
+          # The replicator opens no port until it has read its Site from the API server, so startup may wait.
           startupProbe: {httpGet: {path: /livez, port: admin}, periodSeconds: 10, failureThreshold: 360}
           # Liveness never depends on peers, store or API server.
           livenessProbe: {httpGet: {path: /livez, port: admin}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
@@ -52,7 +52,7 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: config, mountPath: /etc/isthmus, readOnly: true}
-            # Directories, never subPath: a rotated Secret is seen.
+            # Mount directories, never subPath, so that rotated Secrets are picked up.
             - {name: tls, mountPath: /refs/secrets/isthmus-tls, readOnly: true}
             - {name: peer-ca, mountPath: /refs/secrets/peer-ca, readOnly: true}
             - {name: run, mountPath: /run/isthmus}
@@ -66,9 +66,9 @@ spec:
         - {name: peer-ca, secret: {secretName: peer-ca, defaultMode: 0440, optional: true}}
         - {name: run, emptyDir: {sizeLimit: 8Mi}}
         - {name: scratch, emptyDir: {sizeLimit: 64Mi}}
-        # The CAs in ConfigMap isthmus-peers, as soon as they are there.
+        # The peers' CAs from ConfigMap isthmus-peers, once it exists.
         - {name: peers, emptyDir: {sizeLimit: 8Mi}}
-        # A token by which this site joins another one.
+        # The token with which this site joins another one.
         - {name: join, secret: {secretName: isthmus-join, defaultMode: 0440, optional: true}}
   volumeClaimTemplates:
     - metadata: {name: journal}

@@ -1,5 +1,5 @@
-# What the controller does, and no more. It reads no Secret: they are mounted. `secrets: watched` needs get, list and watch
-# on those the documents name, by resourceNames.
+# Least-privilege RBAC for the controller. Secrets are mounted, not read. `secrets: watched` needs get, list and watch
+# on the Secrets that the resources name, by resourceNames.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: isthmus-replicator}
@@ -7,11 +7,11 @@ rules:
   - apiGroups: [replication.isthmus.dev]
     resources: [sites, peers, replicationrules, replicationjobs, failoverdrills, storeusers]
     verbs: [get, list, watch]
-  # `site_file`: the Site is made of a file, once its definition is there.
+  # With `site_file`, the replicator creates the Site from a file once the CRD is installed.
   - apiGroups: [replication.isthmus.dev]
     resources: [sites]
     verbs: [create, patch]
-  # `isthmus join`, `replicate` and `leave`: they write what a person would have written, and the CA of each peer.
+  # `isthmus join`, `replicate` and `leave` write Peers, rules and the CA of each peer.
   - apiGroups: [replication.isthmus.dev]
     resources: [peers, replicationrules]
     verbs: [create, patch, delete]
@@ -41,7 +41,7 @@ rules:
     resources: [events]
     verbs: [create, patch]
 ---
-# Drills break things on purpose: whoever may start one is given this Role by name.
+# Drills inject failures, so bind this Role only to users who may start them.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: isthmus-drill-editor}

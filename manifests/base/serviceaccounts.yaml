@@ -3,7 +3,7 @@ kind: ServiceAccount
 metadata: {name: isthmus-store}
 automountServiceAccountToken: false
 ---
-# Its pods ask for the token themselves.
+# The replicator's pods opt in to the token themselves.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: isthmus-replicator}

@@ -1,4 +1,4 @@
-# What applications speak to: https://isthmus-s3.isthmus.svc:9000.
+# The S3 endpoint for applications: https://isthmus-s3.isthmus.svc:9000.
 apiVersion: v1
 kind: Service
 metadata: {name: isthmus-s3}
@@ -6,7 +6,7 @@ spec:
   selector: {app.kubernetes.io/component: store}
   ports: [{name: s3, port: 9000, targetPort: s3, appProtocol: https}]
 ---
-# What the replicator asks its store. Headless: a StatefulSet wants one, and names stay the same with more replicas.
+# The store's private API. The Service is headless, as a StatefulSet requires.
 apiVersion: v1
 kind: Service
 metadata: {name: isthmus-store}
@@ -16,7 +16,7 @@ spec:
   selector: {app.kubernetes.io/component: store}
   ports: [{name: api, port: 9001, targetPort: api}]
 ---
-# What peers dial; an overlay says how it is reached from outside.
+# The endpoint for peers. An overlay exposes it outside the cluster.
 apiVersion: v1
 kind: Service
 metadata: {name: isthmus-peers}

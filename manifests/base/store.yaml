@@ -1,4 +1,4 @@
-# One replica owns all its volumes until the store spans nodes. Nothing else in these manifests depends on it.
+# A store runs on one node, so a single replica owns all volumes.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -37,7 +37,7 @@ spec:
             - {name: s3, containerPort: 9000}
             - {name: api, containerPort: 9001}
             - {name: admin, containerPort: 9090}
-          # Opening the drives replays their logs: it may take a while and is no failure.
+          # Opening the drives replays their commit logs, which can take a while.
           startupProbe: {httpGet: {path: /livez, port: admin}, periodSeconds: 5, failureThreshold: 120}
           livenessProbe: {httpGet: {path: /livez, port: admin}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /readyz, port: admin}, periodSeconds: 5, timeoutSeconds: 3}
@@ -61,9 +61,9 @@ spec:
       volumes:
         - {name: config, configMap: {name: store-config}}
         - {name: tls, secret: {secretName: isthmus-store-tls, defaultMode: 0440}}
-        # What applications are shown at the S3 listener.
+        # The certificate of the S3 listener.
         - {name: s3-tls, secret: {secretName: isthmus-s3-tls, defaultMode: 0440}}
-        # A key for each user of the configuration.
+        # One secret key for each user in the configuration.
         - {name: users, secret: {secretName: isthmus-users, defaultMode: 0440}}
         - {name: scratch, emptyDir: {sizeLimit: 64Mi}}
   volumeClaimTemplates:

@@ -1,5 +1,5 @@
-//! `isthmus backlog`: what is not at the peers yet, for each link; or the versions that failed, with their reasons; or
-//! the deletes that a brake holds back.
+//! `isthmus backlog`: shows what each link has not replicated yet. With options, lists the failed versions or the
+//! deletes held by a mass-delete brake.
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket::{self, Method};
@@ -8,28 +8,28 @@ use crate::exit;
 use crate::report::answer::{DeleteReport, RowReport};
 use crate::report::{LinkReport, SiteReport};
 
-/// What to show.
+/// Arguments of `isthmus backlog`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
-    /// The versions that wait for a person, with the reason.
+    /// List parked versions, which need a manual retry, and the reason for each.
     #[arg(long)]
     parked: bool,
-    /// The versions that failed and go again by themselves, too.
+    /// List all failed versions, including those that are retried automatically.
     #[arg(long)]
     failed: bool,
-    /// The deletes a brake holds back; they go with isthmus release.
+    /// List the deletes held by a mass-delete brake; `isthmus release-deletes` replicates them.
     #[arg(long, conflicts_with_all = ["parked", "failed"])]
     deletes: bool,
-    /// At most so many versions of each link.
+    /// List at most this many versions per link.
     #[arg(long, value_name = "N", default_value_t = 100)]
     limit: usize,
     #[command(flatten)]
     pub watch: Watch,
 }
 
-/// Asks and prints. Exit code: 0 nothing waits, 1 something waits, 2 not known.
+/// Prints the backlog. Exit code: 0 if it is empty, 1 if it is not, 2 if it is unknown.
 pub async fn run(args: &Args) -> u8 {
     let code = match args {
         Args { deletes: true, .. } => deletes(args).await,
@@ -62,18 +62,20 @@ async fn links(args: &Args) -> Result<u8, socket::Error> {
 /// The first line of the answer, and the exit code.
 fn verdict(links: &[LinkReport]) -> (String, u8) {
     if let Some(link) = links.iter().find(|l| l.backlog_versions.is_none()) {
-        let headline =
-            format!("UNKNOWN  the backlog of {} to {} is not known. Next: isthmus status", link.rule, link.peer);
+        let headline = format!(
+            "UNKNOWN  cannot determine the backlog of rule {} to {}. Next: isthmus status",
+            link.rule, link.peer
+        );
         return (headline, exit::UNKNOWN);
     }
     let versions: u64 = links.iter().filter_map(|l| l.backlog_versions).sum();
     let bytes = links.iter().filter_map(|l| l.backlog_bytes).sum();
     let parked: u64 = links.iter().map(|l| l.parked_versions).sum();
     match (versions, parked) {
-        (0, 0) => (format!("EMPTY  nothing waits on {} links", links.len()), exit::OK),
+        (0, 0) => (format!("EMPTY  no backlog on {}", output::count(links.len(), "link")), exit::OK),
         (_, 0) => (format!("WAITING  {versions} versions, {}", output::bytes(bytes)), exit::DEGRADED),
         _ => {
-            let next = "Next: isthmus backlog --parked, mend the cause, isthmus retry";
+            let next = "Next: isthmus backlog --parked, fix the cause, then isthmus retry";
             let headline = format!("WAITING  {versions} versions, {}, {parked} parked. {next}", output::bytes(bytes));
             (headline, exit::DEGRADED)
         }
@@ -87,17 +89,20 @@ async fn deletes(args: &Args) -> Result<u8, socket::Error> {
         output::data(args.request.output, &deletes);
     } else {
         match deletes.len() {
-            0 => say!("EMPTY  no brake holds anything back"),
+            0 => say!("EMPTY  no deletes are held by a mass-delete brake"),
             n => {
-                say!("HELD  {n} deletes shown. Next: restore what was deleted by mistake, or isthmus release RULE")
+                say!(
+                    "HELD  {n} deletes shown. Next: restore the objects if they were deleted by mistake, or run \
+                     isthmus release-deletes RULE"
+                )
             }
         }
         let row = |d: &DeleteReport| {
-            let what = if d.is_permanent { "deleted for good" } else { "delete marker" };
+            let what = if d.is_permanent { "permanent delete" } else { "delete marker" };
             let names = [d.rule.clone(), d.peer.clone(), output::object(&d.bucket, &d.key), d.version_id.clone()];
             [names.to_vec(), vec![what.into(), output::utc(d.pending_since)]].concat()
         };
-        let head = ["RULE", "PEER", "OBJECT", "VERSION", "WHAT", "SINCE"];
+        let head = ["RULE", "PEER", "OBJECT", "VERSION", "TYPE", "SINCE"];
         say!("\n{}", output::table(&head, deletes.iter().map(row).collect()));
     }
     Ok(if deletes.is_empty() { exit::OK } else { exit::DEGRADED })
@@ -112,9 +117,9 @@ async fn rows(args: &Args) -> Result<u8, socket::Error> {
     } else {
         let parked = rows.iter().filter(|row| row.is_parked).count();
         match (rows.len(), parked) {
-            (0, _) => say!("EMPTY  none"),
-            (all, 0) => say!("WAITING  {all} versions failed and go again by themselves"),
-            (all, _) => say!("PARKED  {parked} of {all} versions. Next: mend the cause, then isthmus retry RULE"),
+            (0, _) => say!("EMPTY  no matching versions"),
+            (all, 0) => say!("WAITING  {all} versions failed and will be retried automatically"),
+            (all, _) => say!("PARKED  {parked} of {all} versions. Next: fix the cause, then run isthmus retry RULE"),
         }
         let head = ["RULE", "PEER", "OBJECT", "VERSION", "SINCE", "ATTEMPTS", "NEXT", "REASON"];
         say!("\n{}", output::table(&head, rows.iter().map(row).collect()));

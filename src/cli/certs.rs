@@ -1,32 +1,34 @@
-//! `isthmus certs`: makes a CA and three certificates for each site, for its replicator, its store and its S3 listener.
+//! `isthmus certs`: generates a CA and, for each site, certificates for its replicator, its store and its S3 listener.
 //!
-//! For trying out and for tests, never for production, where certificates come from a real CA. The work is done in
-//! `certificate.rs`.
+//! They are meant for testing; in production, certificates come from a real CA. `certificate.rs` does the work.
 use crate::certificate::make;
 use crate::exit;
 use std::path::PathBuf;
 
-/// What to make.
+/// Arguments of `isthmus certs`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Folder to write to.
+    /// Directory to write the certificates to.
     dir: PathBuf,
-    /// SPIFFE trust domain, as in the Site documents.
+    /// Use this SPIFFE trust domain; it must match the Site resources.
     #[arg(long)]
     trust_domain: String,
-    /// A site and the DNS names and IP addresses it is reached by: `fra=127.0.0.1,localhost`.
+    /// Issue certificates for a site with these DNS names and IP addresses, such as `fra=127.0.0.1,localhost`. Repeat
+    /// for each site.
     #[arg(long = "site", value_name = "ID=HOST,...", required = true)]
     sites: Vec<String>,
 }
 
-/// Makes them; returns the exit code.
+/// Generates the certificates and returns the exit code.
 pub fn run(args: &Args) -> u8 {
     let mut sites: Vec<(&str, Vec<&str>)> = Vec::new();
     for site in &args.sites {
         match site.split_once('=') {
             Some((id, hosts)) if !id.is_empty() && !id.contains('/') => sites.push((id, hosts.split(',').collect())),
             _ => {
-                eprintln!("isthmus certs: --site {site}: write ID=HOST,HOST such as fra=127.0.0.1,localhost");
+                eprintln!(
+                    "isthmus certs: invalid --site {site}: expected ID=HOST,HOST such as fra=127.0.0.1,localhost"
+                );
                 return exit::USAGE;
             }
         }

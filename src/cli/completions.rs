@@ -1,19 +1,19 @@
-//! `isthmus completions SHELL`: prints the script with which a shell completes verbs and options.
+//! `isthmus completions SHELL`: prints a shell completion script.
 use super::Cli;
 use crate::exit;
 use clap::CommandFactory;
 use clap_complete::Shell;
 use std::io::Write;
 
-/// For which shell.
+/// Arguments of `isthmus completions`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The shell that is to read it.
+    /// Shell to generate the script for.
     #[arg(value_enum)]
     shell: Shell,
 }
 
-/// Prints it; returns the exit code.
+/// Prints the script and returns the exit code.
 pub fn run(args: &Args) -> u8 {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "isthmus", &mut script);

@@ -1,22 +1,22 @@
-//! `isthmus conflicts`: pairs of versions written on two sites without knowing each other. Both are kept; the list says
-//! which one reads as the newer.
+//! `isthmus conflicts`: lists pairs of versions of one key that were written concurrently at two sites. Both versions
+//! are kept, and the list shows which one is ordered as the newer.
 use super::RequestArgs;
 use super::output;
 use super::socket::{self, Method};
 use crate::exit;
 use crate::report::answer::{ConflictReport, VersionMark};
 
-/// What to show.
+/// Arguments of `isthmus conflicts`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
-    /// At most so many, the newest first; a site keeps its last 1,000.
+    /// List at most this many conflicts, newest first. A site remembers the last 1,000.
     #[arg(long, value_name = "N", default_value_t = 20)]
     limit: usize,
 }
 
-/// Asks and prints. Exit code: 0 also with conflicts, because nobody has to do anything about them; 2 not known.
+/// Prints the conflicts. Exit code: 0 with or without conflicts, because they need no action; 2 if they are unknown.
 pub async fn run(args: &Args) -> u8 {
     let path = socket::with_query("/conflicts", &[("limit", &args.limit.to_string())]);
     let pairs: Vec<ConflictReport> = match socket::ask(&args.request.socket, Method::GET, &path).await {
@@ -29,21 +29,21 @@ pub async fn run(args: &Args) -> u8 {
     }
     match pairs.len() {
         0 => say!("NONE  no conflicts seen"),
-        n => say!("CONFLICTS  {n} shown, the newest first; both versions of each are kept. Nothing to do."),
+        n => say!("CONFLICTS  {n} shown, newest first. Both versions are kept; no action is needed."),
     }
     let row = |c: &ConflictReport| {
         let seen = output::utc(c.seen_millis);
         vec![output::object(&c.bucket, &c.key), mark(&c.later), mark(&c.earlier), why(c).into(), seen]
     };
-    let head = ["OBJECT", "READS AS NEWER", "KEPT BELOW", "WHY", "SEEN"];
+    let head = ["OBJECT", "NEWER VERSION", "OLDER VERSION", "DECIDED BY", "SEEN"];
     say!("\n{}", output::table(&head, pairs.iter().map(row).collect()));
     exit::OK
 }
 
 fn mark(version: &VersionMark) -> String {
-    let gone = if version.is_purged == Some(true) { " (deleted since)" } else { "" };
+    let gone = if version.is_purged == Some(true) { " (since deleted)" } else { "" };
     match &version.origin {
-        Some(origin) => format!("{} of {origin}{gone}", version.version_id),
+        Some(origin) => format!("{} from {origin}{gone}", version.version_id),
         None => format!("{}{gone}", version.version_id),
     }
 }
@@ -51,8 +51,8 @@ fn mark(version: &VersionMark) -> String {
 /// Why one version reads as the newer: versions are ordered by clock, then origin, then version id.
 fn why(pair: &ConflictReport) -> &'static str {
     match (pair.later.born_millis, pair.earlier.born_millis) {
-        (Some(later), Some(earlier)) if later > earlier => "later clock",
-        (Some(_), Some(_)) => "same millisecond: counter, site, id",
-        _ => "not held any more",
+        (Some(later), Some(earlier)) if later > earlier => "later timestamp",
+        (Some(_), Some(_)) => "tie-break (counter, site, ID)",
+        _ => "unknown (version no longer stored)",
     }
 }

@@ -1,28 +1,28 @@
-//! `isthmus store consumers`: who reads the change feeds of the store, and what it costs to keep them.
-//! `isthmus store drop-consumer` drops one that is gone for good.
+//! `isthmus store consumers` lists the consumers of the store's change feeds with their backlog. `isthmus store
+//! drop-consumer` removes one that is no longer needed.
 use super::output::{self, Format};
 use super::socket::{self, Method};
 use super::{RequestArgs, heal};
 use crate::exit;
 use crate::report::{ConsumerReport, DroppedConsumer};
 
-/// Which consumer to drop.
+/// Arguments of `isthmus store drop-consumer`.
 #[derive(clap::Args, Debug)]
 pub struct DropArgs {
     #[command(flatten)]
     request: RequestArgs,
-    /// Bucket whose changes it reads.
+    /// Bucket whose change feed the consumer reads.
     #[arg(value_name = "BUCKET")]
     bucket: String,
-    /// Its name, as `isthmus store consumers` shows it.
+    /// Name of the consumer, as shown by `isthmus store consumers`.
     #[arg(value_name = "CONSUMER")]
     consumer: String,
-    /// Name of the bucket again; needed if changes wait for the consumer.
+    /// Repeat the bucket name to confirm. Required if the consumer has unread changes.
     #[arg(long, value_name = "BUCKET")]
     confirm: Option<String>,
 }
 
-/// Lists them. Exit code: 0 a rule or a receiver of events needs each of them, 1 nobody needs one, 2 not known.
+/// Lists the consumers. Exit code: 0 if a rule or a notification target uses each, 1 if one is unused, 2 if unknown.
 pub async fn run(args: &heal::Args) -> u8 {
     let request = &args.request;
     let consumers: Vec<ConsumerReport> = match socket::ask(&request.socket, Method::GET, "/consumers").await {
@@ -32,14 +32,14 @@ pub async fn run(args: &heal::Args) -> u8 {
     match request.output {
         format @ (Format::Json | Format::Yaml) => output::data(format, &consumers),
         Format::Table | Format::Wide => {
-            let head = ["BUCKET", "RULE", "PEER", "WAITING", "SIZE", "SINCE", "LAST MOVED", "CONSUMER"];
+            let head = ["BUCKET", "RULE", "PEER", "WAITING", "SIZE", "SINCE", "LAST PROGRESS", "CONSUMER"];
             say!("{}", output::table(&head, consumers.iter().map(row).collect()));
         }
     }
     if consumers.iter().any(|c| c.rule.is_none() && c.receiver.is_none()) { exit::DEGRADED } else { exit::OK }
 }
 
-/// Drops one and prints it. Exit code: 0 done, 2 could not be done, 64 refused.
+/// Removes a consumer. Exit code: 0 if it was removed, 2 if that failed, 64 if the request was refused.
 pub async fn drop_one(args: &DropArgs) -> u8 {
     let mut query = vec![("bucket", args.bucket.as_str()), ("consumer", args.consumer.as_str())];
     query.extend(args.confirm.as_deref().map(|bucket| ("confirm", bucket)));
@@ -50,7 +50,7 @@ pub async fn drop_one(args: &DropArgs) -> u8 {
     };
     match args.request.output {
         format @ (Format::Json | Format::Yaml) => output::data(format, &answer),
-        _ => say!("DROPPED  {} of bucket {}", answer.dropped.consumer, answer.dropped.bucket),
+        _ => say!("DROPPED  consumer {} of bucket {}", answer.dropped.consumer, answer.dropped.bucket),
     }
     exit::OK
 }

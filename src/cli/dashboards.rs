@@ -1,21 +1,21 @@
-//! `isthmus dashboards`: writes the dashboards for Grafana (`dashboard.rs`), one file for each board, or checks the
-//! files that exist.
+//! `isthmus dashboards`: writes the Grafana dashboards (`dashboard.rs`), one file each, or checks that the files are up
+//! to date.
 use super::generated_files::GeneratedFiles;
 use crate::dashboard::grafana;
 use std::path::PathBuf;
 
-/// Where to.
+/// Arguments of `isthmus dashboards`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Folder of the dashboards; made where it is absent.
+    /// Write the dashboards to this directory, creating it if needed.
     #[arg(long, default_value = "manifests/components/monitoring/dashboards")]
     dir: PathBuf,
-    /// Write nothing; exit with 1 when a file differs from what this version would write.
+    /// Only check the files, and exit with 1 if one is out of date.
     #[arg(long)]
     check: bool,
 }
 
-/// Writes or checks; returns the exit code.
+/// Writes or checks the dashboard files and returns the exit code.
 pub fn run(args: &Args) -> u8 {
     let all = grafana::files();
     let files = GeneratedFiles { verb: "dashboards", what: "dashboards", all: &all };

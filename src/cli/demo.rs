@@ -1,7 +1,7 @@
-//! `isthmus demo`: starts three sites on this machine, writes real files, kills one site halfway, and finally compares
+//! `isthmus demo`: starts three sites on this machine, uploads real files, kills one site halfway, and finally compares
 //! all sites version by version over S3.
 //!
-//! It starts real processes and uses only what users use: configuration files, documents, S3 and the status.
+//! It runs real processes and uses only public interfaces: configuration files, resources, S3 and the status report.
 pub mod compare;
 pub mod load;
 pub mod sites;
@@ -24,16 +24,16 @@ const CONVERGE: Duration = Duration::from_secs(120);
 /// How often the lag of every link is sampled.
 const SAMPLE: Duration = Duration::from_millis(200);
 
-/// What the demo takes.
+/// Arguments of `isthmus demo`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Files to write: this directory's, without `.git` and build output, up to 200 MiB.
+    /// Upload the files in this directory, up to 200 MiB, skipping `.git` and build output.
     #[arg(long, value_name = "DIR", default_value = ".")]
     from: PathBuf,
     /// Leave the sites running and print how to reach them.
     #[arg(long)]
     keep: bool,
-    /// How to print the verdict; `json` is one object on the last line.
+    /// Choose the output format; `json` prints one object on the last line.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
 }
@@ -44,9 +44,10 @@ pub struct Args {
 /// When the sites cannot be started or reached.
 pub async fn run(args: Args) -> anyhow::Result<u8> {
     let started = Instant::now();
-    let inputs = load::inputs(&args.from).with_context(|| format!("read the files of {}", args.from.display()))?;
-    eprintln!("Three sites, full mesh, {} files as input.", inputs.len());
-    let mut sites = Sites::start().await.context("start three sites")?;
+    let inputs =
+        load::inputs(&args.from).with_context(|| format!("cannot read the files in {}", args.from.display()))?;
+    eprintln!("Starting three sites in a full mesh, with {} input files.", inputs.len());
+    let mut sites = Sites::start().await.context("cannot start the three sites")?;
     match play(&mut sites, inputs, started).await {
         Ok(verdict) => {
             let is_clean = verdict.verdict == "converged";
@@ -69,23 +70,23 @@ async fn play(sites: &mut Sites, inputs: Vec<load::Input>, started: Instant) -> 
     let watch = watch_lag(sites);
     let load = Arc::new(Load::new(inputs));
 
-    eprintln!("Writing on all three sites at once.");
-    load.first_half(sites).await.context("write the first half")?;
-    eprintln!("kill -9 of site {}; writing goes on elsewhere.", sites.last().name);
+    eprintln!("Writing to all three sites concurrently.");
+    load.first_half(sites).await.context("cannot upload the first half of the files")?;
+    eprintln!("Killing site {} with SIGKILL; writes continue at the other sites.", sites.last().name);
     sites.kill_last().await?;
-    load.second_half(&sites.all()[..2]).await.context("write the second half")?;
-    eprintln!("Starting site {} again.", sites.last().name);
-    sites.restart_last().await.context("start the killed site again")?;
+    load.second_half(&sites.all()[..2]).await.context("cannot upload the second half of the files")?;
+    eprintln!("Restarting site {}.", sites.last().name);
+    sites.restart_last().await.context("cannot restart the killed site")?;
     let back = Instant::now();
     sites.until_drained(CONVERGE).await?;
     let catch_up = back.elapsed();
     // Versions written on the returned site must be replicated too.
-    load.after_return(sites.last()).await.context("write on the returned site")?;
+    load.after_return(sites.last()).await.context("cannot write to the restarted site")?;
     sites.until_drained(CONVERGE).await?;
     let lag = watch.stop().await;
 
     eprintln!("Comparing all sites version by version.");
-    let comparison = compare::all(sites.all()).await.context("compare the sites")?;
+    let comparison = compare::all(sites.all()).await.context("cannot compare the sites")?;
     Ok(Verdict::new(&comparison, lag, catch_up, started.elapsed()))
 }
 

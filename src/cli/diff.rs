@@ -1,4 +1,4 @@
-//! `isthmus diff`: compares all versions of one bucket on two sites, over the sockets of both.
+//! `isthmus diff`: compares all versions of one bucket on two sites, using the admin sockets of both.
 use super::output::{self, Format};
 use super::socket;
 use crate::exit;
@@ -22,7 +22,7 @@ pub struct Difference {
     pub samples: Vec<String>,
 }
 
-/// Asks both and prints. Exit code: 0 equal, 1 different, 2 not known.
+/// Compares the two sites and prints the result. Exit code: 0 if equal, 1 if different, 2 if unknown.
 pub async fn run(a: &Path, b: &Path, bucket: &str, format: Format) -> u8 {
     let difference = match tokio::try_join!(versions(a, bucket), versions(b, bucket)) {
         Ok((a, b)) => compare(&a, &b),

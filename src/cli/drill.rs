@@ -1,5 +1,5 @@
-//! `isthmus drill run|list|report|abort`: rehearses a failure with a peer and shows the reports. The running process
-//! carries the drill out (`replicator/drill.rs`), on a canary bucket or on the rules that are named.
+//! `isthmus drill run|list|report|abort`: starts failover drills and shows their reports. The running process performs
+//! the drill (`replicator/drill.rs`), on a temporary canary bucket or on the named rules.
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket::{self, Method};
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 /// How often the state of a running drill is asked for.
 const POLL: Duration = Duration::from_millis(250);
 
-/// What to do with drills.
+/// Arguments of `isthmus drill`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(subcommand)]
@@ -25,23 +25,23 @@ pub struct Args {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Injects one failure between this site and a peer, on a bucket of its own unless told otherwise, measures, and puts
-    /// all back.
+    /// Inject a failure between this site and a peer, measure its effect, and recover. Uses a temporary bucket by
+    /// default.
     Run(Run),
-    /// The drills this site drove, newest first.
+    /// List the drills started from this site, newest first.
     List(RequestArgs),
-    /// The report of one drill, or of the last.
+    /// Show the report of a drill.
     Report(ReportArgs),
-    /// Ends the drill that runs, and removes what a killed one left.
+    /// Abort the running drill, and clean up after an interrupted one.
     Abort(RequestArgs),
 }
 
 /// What a drill touches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Scope {
-    /// A bucket made for the drill at both sites, and removed after it.
+    /// Use a temporary bucket at both sites, removed after the drill.
     Canary,
-    /// The links of the rules that are named, both ways: clients feel it.
+    /// Use the links of the named rules, in both directions; clients are affected.
     Live,
 }
 
@@ -49,37 +49,37 @@ enum Scope {
 struct Run {
     #[command(flatten)]
     request: RequestArgs,
-    /// Name of the Peer; its own Peer document for this site must say `drills: Enabled`.
+    /// Run the drill with this Peer. Its Peer resource for this site must set `drills: Enabled`.
     #[arg(long)]
     peer: String,
-    /// Which failure.
+    /// Choose the failure to inject.
     #[arg(long = "type", value_enum, default_value_t)]
     kind: Type,
-    /// Which way a partition cuts, seen from this site; the other one goes on.
+    /// Choose the direction that a partition blocks, as seen from this site.
     #[arg(long, value_enum, default_value_t)]
     direction: Direction,
-    /// How long the fault stays, or the peer serves.
+    /// Set how long the fault lasts, or how long the peer serves clients.
     #[arg(long, value_parser = millis, default_value = "30s")]
     duration: u64,
-    /// The drill is over so long after its start, whatever happens; left out: 2m more than the duration.
+    /// End the drill after this time in any case [default: the duration plus 2m].
     #[arg(long, value_parser = millis)]
     deadline: Option<u64>,
-    /// What the drill touches.
+    /// Choose what the drill affects.
     #[arg(long, value_enum, default_value = "canary")]
     scope: Scope,
-    /// A rule whose link to the peer a live drill acts on; may be given several times.
+    /// Include this rule in a live drill. Repeat for several rules.
     #[arg(long = "rule")]
     rules: Vec<String>,
-    /// The names of these rules once more, with commas between, for a live drill.
+    /// Confirm a live drill by repeating the rule names, separated by commas.
     #[arg(long, value_delimiter = ',')]
     confirm: Vec<String>,
-    /// Writes a second of the workload; a live drill makes at most 200.
+    /// Set the write rate of the test workload; at most 200 in a live drill.
     #[arg(long, default_value_t = Load::default().writes_per_second)]
     writes_per_second: u32,
-    /// Bytes of each object.
+    /// Set the size of each test object, in bytes.
     #[arg(long, default_value_t = Load::default().object_bytes)]
     object_bytes: u32,
-    /// Share of the writes that are deletes.
+    /// Set the percentage of writes that are deletes.
     #[arg(long, default_value_t = Load::default().delete_percent)]
     delete_percent: u32,
 }
@@ -88,18 +88,19 @@ struct Run {
 struct ReportArgs {
     #[command(flatten)]
     request: RequestArgs,
-    /// Id of the drill; left out: the last one.
+    /// ID of the drill [default: the most recent].
     id: Option<String>,
-    /// The whole report as Markdown.
+    /// Print the full report as Markdown.
     #[arg(long)]
     markdown: bool,
 }
 
 fn millis(text: &str) -> Result<u64, String> {
-    parse_duration(&DurationText(text.into())).ok_or_else(|| "write a duration as 30s or 1m30s".into())
+    parse_duration(&DurationText(text.into())).ok_or_else(|| "expected a duration such as 30s or 1m30s".into())
 }
 
-/// Exit code: 0 pass (or shown), 1 failed, aborted or refused by its preflight, 2 could not find out, 64 no such peer.
+/// Runs a drill subcommand. Exit code: 0 if the drill passed or was listed; 1 if it failed, was aborted or failed its
+/// preflight checks; 2 if unknown; 64 if the peer does not exist.
 pub async fn run(args: &Args) -> u8 {
     match &args.verb {
         Verb::Run(run) => start(run).await,
@@ -112,8 +113,8 @@ pub async fn run(args: &Args) -> u8 {
 async fn start(run: &Run) -> u8 {
     let is_allowed = match run.scope {
         Scope::Canary if run.rules.is_empty() && run.confirm.is_empty() => Ok(()),
-        Scope::Canary => Err("--rule and --confirm are for --scope live: a canary has a rule of its own".into()),
-        Scope::Live if run.rules.is_empty() => Err("--scope live needs --rule, for each rule it is to act on".into()),
+        Scope::Canary => Err("--rule and --confirm require --scope live; a canary drill creates its own rule".into()),
+        Scope::Live if run.rules.is_empty() => Err("--scope live requires at least one --rule".into()),
         Scope::Live => confirmed(&run.rules, &run.confirm).map_err(|why| format!("{why} (--confirm)")),
     };
     if let Err(why) = is_allowed {
@@ -196,9 +197,9 @@ async fn list(request: &RequestArgs) -> u8 {
         ]
     };
     match all.first() {
-        None => say!("NONE  this site drove no drill. Next: isthmus drill run --peer PEER"),
+        None => say!("NONE  no drills have been run from this site. Next: isthmus drill run --peer PEER"),
         Some(last) => {
-            let head = ["ID", "BEGAN", "TYPE", "PEER", "VERDICT", "RPO", "RTO"];
+            let head = ["ID", "STARTED", "TYPE", "PEER", "VERDICT", "RPO", "RTO"];
             let (passed, of) = trend::passed(&all);
             let passed = if of > 0 { format!("; {passed} of the last {of} passed") } else { String::new() };
             let headline = last.headline();

@@ -1,5 +1,5 @@
-//! `isthmus explain BUCKET/KEY`: shows which sites have each version of an object, and why others do not. With
-//! `--peer`: why that peer is behind.
+//! `isthmus explain BUCKET/KEY`: shows which sites have each version of an object, and why the others do not. With
+//! `--peer`, shows why that peer is behind.
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket::{self, Method};
@@ -8,21 +8,21 @@ use crate::report::answer::{Explained, VersionPlaces};
 use crate::report::verdict::why;
 use crate::report::{LinkReport, PeerReport, SiteReport};
 
-/// What to explain.
+/// Arguments of `isthmus explain`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
-    /// The object; with `?versionId=ID` behind it, that version alone, deleted for good or not.
+    /// Object to explain. Append `?versionId=ID` to select one version, even a permanently deleted one.
     #[arg(value_name = "BUCKET/KEY", required_unless_present = "peer")]
     object: Option<String>,
-    /// Instead of an object: why this peer is behind.
+    /// Explain why this peer is behind, instead of explaining an object.
     #[arg(long, value_name = "PEER", conflicts_with = "object")]
     peer: Option<String>,
 }
 
-/// Asks and prints. Exit code: 0 every version is where it should be, 1 one is not, 2 not known, 64 there is no such
-/// object here.
+/// Prints the explanation. Exit code: 0 if every version is replicated, 1 if one is not, 2 if unknown, 64 if the object
+/// does not exist at this site.
 pub async fn run(args: &Args) -> u8 {
     if let Some(peer) = &args.peer {
         return of_peer(args, peer).await.unwrap_or_else(|e| e.report());
@@ -33,7 +33,7 @@ pub async fn run(args: &Args) -> u8 {
         None => (named, None),
     };
     let Some((bucket, key)) = object.split_once('/') else {
-        eprintln!("REFUSED  {object} is no BUCKET/KEY");
+        eprintln!("REFUSED  invalid object {object}: expected BUCKET/KEY");
         return exit::USAGE;
     };
     let mut query = vec![("bucket", bucket), ("key", key)];
@@ -48,9 +48,9 @@ pub async fn run(args: &Args) -> u8 {
         format @ (Format::Json | Format::Yaml) => output::data(format, &explained),
         Format::Table | Format::Wide => {
             let rows = explained.versions.iter().flat_map(|version| rows(&explained.site, version)).collect();
-            say!("{headline}\n\n{}", output::table(&["VERSION", "ORIGIN", "BORN", "SITE", "STATE", "WHY"], rows));
+            say!("{headline}\n\n{}", output::table(&["VERSION", "ORIGIN", "CREATED", "SITE", "STATE", "WHY"], rows));
             for problem in &explained.not_in_force {
-                say!("\nNOT IN FORCE  {problem}");
+                say!("\nNOT APPLIED  {problem}");
             }
         }
     }
@@ -61,7 +61,7 @@ async fn of_peer(args: &Args, name: &str) -> Result<u8, socket::Error> {
     let mut report: SiteReport = socket::ask(&args.request.socket, Method::GET, "/status").await?;
     let Some(peer) = report.peers.iter().find(|p| p.peer == name).cloned() else {
         let known: Vec<_> = report.peers.iter().map(|p| p.peer.as_str()).collect();
-        return Err(socket::Error::Refused(format!("no peer {name}; there are: {}", known.join(", "))));
+        return Err(socket::Error::Refused(format!("peer {name} not found; known peers: {}", known.join(", "))));
     };
     report.links.retain(|l| l.peer == name && l.state != "standby");
     let (headline, code) = peer_verdict(&peer, &report.links);
@@ -83,17 +83,26 @@ async fn of_peer(args: &Args, name: &str) -> Result<u8, socket::Error> {
 fn peer_verdict(peer: &PeerReport, links: &[LinkReport]) -> (String, u8) {
     let name = &peer.peer;
     if !peer.is_up {
-        let why = peer.last_error.as_deref().unwrap_or("dialling");
-        return (format!("UNREACHABLE  {name} at {}: {why}. Changes wait and go by themselves", peer.endpoint), 1);
+        let why = peer.last_error.as_deref().unwrap_or("still connecting");
+        return (
+            format!(
+                "UNREACHABLE  {name} at {}: {why}. Changes are queued and replicate when it reconnects",
+                peer.endpoint
+            ),
+            1,
+        );
     }
     if links.iter().any(|l| l.backlog_versions.is_none()) {
-        return (format!("UNKNOWN  what waits for {name} cannot be counted now"), exit::UNKNOWN);
+        return (format!("UNKNOWN  cannot determine the backlog for {name}"), exit::UNKNOWN);
     }
     let waiting: u64 = links.iter().filter_map(|l| l.backlog_versions).sum();
     match links.iter().filter(|l| l.is_held() || l.parked_versions > 0).count() {
-        0 if waiting == 0 => (format!("CURRENT  {name} has everything"), exit::OK),
-        0 => (format!("BEHIND  {waiting} versions are on their way to {name}"), exit::DEGRADED),
-        n => (format!("HELD  {n} of {} links to {name} need a person, {waiting} versions wait", links.len()), 1),
+        0 if waiting == 0 => (format!("CURRENT  {name} is up to date"), exit::OK),
+        0 => (format!("BEHIND  {waiting} versions are being replicated to {name}"), exit::DEGRADED),
+        n => (
+            format!("HELD  {n} of {} links to {name} need manual action; {waiting} versions are waiting", links.len()),
+            1,
+        ),
     }
 }
 
@@ -104,16 +113,16 @@ fn verdict(explained: &Explained) -> (String, u8) {
     let (unknown, fine) = (count(&["unknown"]), count(&["there", "not_in_scope"]));
     let object = output::object(&explained.bucket, &explained.key);
     match places().count() - fine - unknown {
-        0 if unknown == 0 => (format!("THERE  {object} is at every peer that is to have it"), exit::OK),
-        0 => (format!("UNKNOWN  {unknown} answers about {object} are missing"), exit::UNKNOWN),
-        n => (format!("PENDING  {object}: {n} times a version is not yet where it is to be"), exit::DEGRADED),
+        0 if unknown == 0 => (format!("THERE  {object} is replicated to every peer that its rules select"), exit::OK),
+        0 => (format!("UNKNOWN  cannot determine the state of {unknown} replicas of {object}"), exit::UNKNOWN),
+        n => (format!("PENDING  {object}: {n} replicas are not up to date yet"), exit::DEGRADED),
     }
 }
 
 /// A row for the version at this site, and one for each peer.
 fn rows(site: &str, version: &VersionPlaces) -> Vec<Vec<String>> {
     let kind = match (version.is_purged, version.is_delete_marker) {
-        (true, _) => "deleted for good",
+        (true, _) => "permanently deleted",
         (_, true) => "delete marker",
         _ => "here",
     };
@@ -121,8 +130,9 @@ fn rows(site: &str, version: &VersionPlaces) -> Vec<Vec<String>> {
     let origin = version.origin.clone().unwrap_or("-".into());
     let here = vec![version.version_id.clone(), origin, born, site.into(), kind.into(), "-".into()];
     let place = |p: &crate::report::answer::Place| {
+        let state = if p.state == "flying" { "in flight" } else { p.state.as_str() };
         let why = if p.why.is_empty() { "-".into() } else { p.why.clone() };
-        vec![String::new(), String::new(), String::new(), p.peer.clone(), p.state.clone(), why]
+        vec![String::new(), String::new(), String::new(), p.peer.clone(), state.into(), why]
     };
     std::iter::once(here).chain(version.places.iter().map(place)).collect()
 }

@@ -1,7 +1,8 @@
-//! `isthmus failover --dry-run --peer P`: what would be lost if this site failed now, and how to switch to the peer
-//! step by step.
+//! `isthmus failover-plan --peer PEER`: shows what would be lost if this site failed now, and the steps to fail over to
+//! the peer.
 //!
-//! It reads the status of the site, asks what the peer lacks (`joining/readiness.rs`), and changes nothing.
+//! It reads the site's status, asks which settings and users the peer lacks (`joining/readiness.rs`), and changes
+//! nothing.
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket::{self, Method};
@@ -17,7 +18,7 @@ use serde::Serialize;
 pub struct PlanArgs {
     #[command(flatten)]
     request: RequestArgs,
-    /// Name of the Peer that would take over.
+    /// Plan a failover to this Peer.
     #[arg(long)]
     peer: String,
 }
@@ -38,8 +39,7 @@ pub struct Args {
 struct Cost {
     peer: String,
     is_peer_up: bool,
-    /// Versions that are not at the peer: lost if this site is gone for good, sent before a planned switch. `None`: not
-    /// known.
+    /// Versions that the peer does not have yet, and that are lost if this site fails permanently; `None` if unknown.
     versions: Option<u64>,
     bytes: Option<u64>,
     /// Age of the oldest of them.
@@ -59,7 +59,7 @@ struct Link {
     versions: Option<u64>,
     bytes: Option<u64>,
     lag_seconds: Option<f64>,
-    /// Versions that need a person: parked, or held by the brake.
+    /// Versions that need manual action: parked, or held by the mass-delete brake.
     stuck: u64,
 }
 
@@ -68,8 +68,8 @@ pub async fn run(args: &Args) -> u8 {
     plan(&args.plan).await
 }
 
-/// Asks and prints. Exit code: 0 nothing would be lost, 1 something would, 2 not known, 64 nothing is sent to this
-/// peer.
+/// Prints the plan. Exit code: 0 if nothing would be lost, 1 if something would, 2 if unknown, 64 if no rule replicates
+/// to the peer.
 pub async fn plan(args: &PlanArgs) -> u8 {
     let report: SiteReport = match socket::ask(&args.request.socket, Method::GET, "/status").await {
         Ok(report) => report,
@@ -95,7 +95,9 @@ async fn ask_readiness(args: &PlanArgs) -> Readiness {
     let path = socket::with_query("/readiness", &[("peer", &args.peer)]);
     let why = match socket::ask_within(&args.request.socket, Method::GET, &path, readiness::TIMEOUT * 2).await {
         Ok(readiness) => return readiness,
-        Err(socket::Error::Refused(why)) if why.is_empty() => "the running site is an older version".into(),
+        Err(socket::Error::Refused(why)) if why.is_empty() => {
+            "the running site is an older version; restart it with this one".into()
+        }
         Err(socket::Error::Refused(why)) => why,
         Err(socket::Error::Unknown(error)) => format!("{error:#}"),
     };
@@ -113,16 +115,19 @@ fn readiness_lines(readiness: &Readiness, peer: &str) -> Vec<String> {
         };
         let state = match gap.state {
             Difference::Missing => "is missing",
-            Difference::Different if gap.kind == "access key" => "has another secret key or user",
+            Difference::Different if gap.kind == "access key" => "has a different secret key or user",
             Difference::Different => "is different",
             Difference::Disabled => "is disabled or has expired",
             Difference::OnlyAtPeer => "is set only",
         };
         lines.push(format!("GAP  {what} {state} at {peer}"));
     }
-    lines.extend(unreplicated_buckets.iter().map(|bucket| format!("GAP  no rule sends bucket {bucket} to {peer}")));
+    lines
+        .extend(unreplicated_buckets.iter().map(|bucket| format!("GAP  no rule replicates bucket {bucket} to {peer}")));
     lines.extend(partial_rules.iter().map(|limit| format!("GAP  {limit}")));
-    lines.extend(unknown.iter().map(|why| format!("UNCHECKED  settings, users or keys at {peer} are unknown: {why}")));
+    lines.extend(
+        unknown.iter().map(|why| format!("UNCHECKED  cannot compare settings, users or keys with {peer}: {why}")),
+    );
     if lines.is_empty() {
         lines.push(format!("READY  {peer} has every bucket, setting, user and key of this site"));
     }
@@ -136,13 +141,13 @@ fn readiness_lines(readiness: &Readiness, peer: &str) -> Vec<String> {
 fn cost(report: &SiteReport, peer: &str) -> Result<Cost, String> {
     let Some(peer_report) = report.peers.iter().find(|p| p.peer == peer) else {
         let names: Vec<_> = report.peers.iter().map(|p| p.peer.as_str()).collect();
-        return Err(format!("no peer {peer}; there are: {}", names.join(", ")));
+        return Err(format!("peer {peer} not found; known peers: {}", names.join(", ")));
     };
     // Nobody misses what a drill wrote to its canary bucket.
     let counts = |l: &&LinkReport| l.peer == peer && !crate::drill::is_canary(&l.bucket);
     let links: Vec<Link> = report.links.iter().filter(counts).map(link).collect();
     if links.is_empty() {
-        return Err(format!("no rule of this site sends to {peer}: it holds nothing that could take over"));
+        return Err(format!("no rule replicates from this site to {peer}, so it cannot take over"));
     }
     let sum = |of: fn(&Link) -> Option<u64>| links.iter().map(of).sum::<Option<u64>>();
     let lags = links.iter().map(|l| l.lag_seconds).collect::<Option<Vec<_>>>();
@@ -172,27 +177,29 @@ fn steps(links: &[Link], peer: &str, is_up: bool) -> Vec<String> {
     let mut all = Vec::new();
     if !is_up {
         all.push(format!(
-            "bring {peer} back first (isthmus explain --peer {peer}): without it only a loss is left to count"
+            "restore the connection to {peer} first (isthmus explain --peer {peer}); otherwise its backlog is lost"
         ));
     }
     for stuck in links.iter().filter(|l| l.stuck > 0) {
         let (rule, versions) = (&stuck.rule, stuck.stuck);
         all.push(format!(
-            "rule {rule}: {versions} versions do not go by themselves; isthmus backlog --parked, retry, release {rule}"
+            "rule {rule}: {versions} versions need manual action; see isthmus backlog, then run isthmus retry \
+             {rule} or isthmus release-deletes {rule}"
         ));
     }
     for blocked in links.iter().filter(|l| matches!(l.state.as_str(), "suspended" | "blocked" | "braked")) {
         all.push(format!(
-            "rule {} is {}: mend that, or count its backlog as lost (isthmus explain --peer {peer})",
+            "rule {} is {}: fix that, or accept the loss of its backlog (isthmus explain --peer {peer})",
             blocked.rule, blocked.state
         ));
     }
-    all.push("stop the writers of these buckets here".into());
+    all.push("stop the clients that write to these buckets at this site".into());
     all.push(format!("wait until isthmus backlog shows nothing for {peer}"));
-    all.extend(links.iter().map(|l| format!("prove it: isthmus verify {}", l.rule)));
-    all.push(format!("point clients at {peer}; write, read, list and delete there"));
+    all.extend(links.iter().map(|l| format!("verify replication: isthmus verify {}", l.rule)));
+    all.push(format!("point clients at {peer}, and test a write, a read, a listing and a delete"));
     all.push(
-        "to fail back: stop the writers there, wait for its backlog to this site, verify there, point clients here"
+        "to fail back: stop the writers at the peer, wait for its backlog to drain, verify there, and point clients \
+         at this site"
             .into(),
     );
     all
@@ -204,13 +211,18 @@ fn text(cost: &Cost) -> String {
     let bytes = cost.bytes.map_or("unknown".into(), output::bytes);
     let state = if cost.is_peer_up { "" } else { ", which is down" };
     let verdict = match cost.versions {
-        Some(0) => format!("NOTHING  would be lost now: {}{state} holds all that was acked here", cost.peer),
+        Some(0) => format!("NOTHING  would be lost now: every acknowledged write is at {}{state}", cost.peer),
         Some(n) => format!(
-            "{n} VERSIONS  ({bytes}) are not at {}{state}; the oldest waits since {seconds}: lost if this site is gone, drained by a planned switch",
+            "{n} VERSIONS  ({bytes}) are not at {}{state}; the oldest has waited {seconds}. They are lost if this \
+             site fails now; a planned failover replicates them first",
             cost.peer
         ),
         None => {
-            format!("UNKNOWN  what {}{state} lacks is not known here; ask the process that pushes the links", cost.peer)
+            format!(
+                "UNKNOWN  this process does not know the backlog for {}{state}; query the replicator that owns the \
+                 links",
+                cost.peer
+            )
         }
     };
     let known = |n: Option<u64>| n.map_or("unknown".into(), |n| n.to_string());
@@ -218,7 +230,7 @@ fn text(cost: &Cost) -> String {
         let lag = l.lag_seconds.map_or("unknown".into(), output::seconds);
         vec![l.rule.clone(), l.bucket.clone(), l.state.clone(), lag, known(l.versions), l.stuck.to_string()]
     };
-    let head = ["RULE", "BUCKET", "STATE", "LAG", "NOT THERE", "STUCK"];
+    let head = ["RULE", "BUCKET", "STATE", "LAG", "BACKLOG", "STUCK"];
     let table = output::table(&head, cost.links.iter().map(row).collect());
     let steps: String = cost.steps.iter().zip(1..).map(|(step, n)| format_escaped!("{n}. {step}\n")).collect();
     let gaps: String = readiness_lines(&cost.readiness, &cost.peer).iter().map(|it| printable(it) + "\n").collect();
@@ -257,7 +269,7 @@ mod tests {
         let cost = cost.unwrap();
         assert_eq!((cost.versions, cost.bytes, cost.rpo_seconds), (Some(2), Some(20), Some(0.5)));
         assert!(
-            text(&cost).starts_with("2 VERSIONS  (20B) are not at ams; the oldest waits since 0.5s"),
+            text(&cost).starts_with("2 VERSIONS  (20B) are not at ams; the oldest has waited 0.5s"),
             "{}",
             text(&cost)
         );
@@ -274,10 +286,10 @@ mod tests {
 
     #[test]
     fn a_peer_nothing_is_sent_to_cannot_take_over() {
-        assert!(cost(&report(vec![]), "nyc").unwrap_err().contains("there are: ams"));
+        assert!(cost(&report(vec![]), "nyc").unwrap_err().contains("known peers: ams"));
         assert!(cost(&report(vec![]), "ams").unwrap_err().contains("no rule"));
         let parked = LinkReport { parked_versions: 3, ..live("a", Some(3), Some(9.0)) };
         let steps = cost(&report(vec![parked]), "ams").unwrap().steps;
-        assert!(steps[0].contains("3 versions do not go by themselves"), "{steps:?}");
+        assert!(steps[0].contains("3 versions need manual action"), "{steps:?}");
     }
 }

@@ -1,6 +1,6 @@
-//! `isthmus store heal`: which drives lack something, and how far each is with getting it.
+//! `isthmus store heal-status`: shows the health of each drive and the progress of rebuilds.
 //!
-//! The store heals by itself; this verb only shows it. With `--watch` it can be waited for.
+//! The store heals its drives automatically; this command only reports. Use `--watch` to follow a rebuild.
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket::{self, Method};
@@ -8,7 +8,7 @@ use super::watch::Watch;
 use crate::exit;
 use crate::report::{DriveReport, SiteReport, StoreReport};
 
-/// Whom to ask.
+/// Arguments of the `isthmus store` subcommands that show a state and support `--watch`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
@@ -17,7 +17,7 @@ pub struct Args {
     pub watch: Watch,
 }
 
-/// Asks and prints. Exit code: 0 every drive is whole, 1 one is not, 2 not known.
+/// Prints the drives. Exit code: 0 if every drive is in sync, 1 if one is not, 2 if unknown.
 pub async fn run(request: &RequestArgs) -> u8 {
     let report: SiteReport = match socket::ask(&request.socket, Method::GET, "/status").await {
         Ok(report) => report,
@@ -27,7 +27,7 @@ pub async fn run(request: &RequestArgs) -> u8 {
     match request.output {
         format @ (Format::Json | Format::Yaml) => output::data(format, &store.drives),
         Format::Table | Format::Wide => {
-            let head = ["DRIVE", "STATE", "DONE", "LEFT", "FREE", "ERROR"];
+            let head = ["DRIVE", "STATE", "DONE", "ETA", "FREE", "ERROR"];
             let headline = headline(&store);
             say!("{headline}\n\n{}", output::table(&head, store.drives.iter().map(row).collect()));
         }
@@ -35,9 +35,9 @@ pub async fn run(request: &RequestArgs) -> u8 {
     if store.drives.iter().all(is_whole) { exit::OK } else { exit::DEGRADED }
 }
 
-/// Says that the store told nothing, and why.
+/// Reports that the store's state is unknown, with the reason, and returns the exit code.
 pub fn unknown(why: Option<String>) -> u8 {
-    eprintln!("UNKNOWN  {}", why.unwrap_or("the store does not tell its state".into()));
+    eprintln!("UNKNOWN  {}", why.unwrap_or("the store has not reported its state".into()));
     exit::UNKNOWN
 }
 
@@ -53,11 +53,11 @@ fn headline(store: &StoreReport) -> String {
     );
     let lost = match all - whole - healing {
         0 => String::new(),
-        n => format!(", {n} offline: put the old disk or an empty one in place"),
+        n => format!(", {n} offline: remount the disk or replace it with an empty one"),
     };
     match whole == all {
-        true => format!("WHOLE  {all} drives"),
-        false => format!("HEALING  {whole} of {all} drives are whole, {healing} on the way{lost}"),
+        true => format!("WHOLE  {all} drives in sync"),
+        false => format!("HEALING  {whole} of {all} drives in sync, {healing} healing{lost}"),
     }
 }
 
@@ -94,11 +94,11 @@ mod tests {
         let store = |drives: &[DriveReport]| StoreReport { drives: drives.to_vec(), ..StoreReport::default() };
         let (whole, lost) = (drive(None, None), drive(Some("gone"), None));
         let (compared, filled) = (drive(None, Some("compared")), drive(Some("it is being filled"), Some("filled")));
-        assert_eq!(headline(&store(&[whole.clone(), whole.clone()])), "WHOLE  2 drives");
+        assert_eq!(headline(&store(&[whole.clone(), whole.clone()])), "WHOLE  2 drives in sync");
         assert!(!is_whole(&compared) && !is_whole(&filled) && !is_whole(&lost));
         assert_eq!(
             headline(&store(&[whole, lost.clone(), compared, filled.clone()])),
-            "HEALING  1 of 4 drives are whole, 2 on the way, 1 offline: put the old disk or an empty one in place"
+            "HEALING  1 of 4 drives in sync, 2 healing, 1 offline: remount the disk or replace it with an empty one"
         );
         assert_eq!(row(&filled)[1..4], ["rebuilding", "12.3 %", "1m30s"]);
         assert_eq!((row(&lost)[1].as_str(), row(&lost)[5].as_str()), ("offline", "gone"));

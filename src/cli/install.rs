@@ -1,4 +1,5 @@
-//! `isthmus install`: prints what a cluster needs for a site, for `kubectl apply --server-side -f -`. `install.rs` makes it.
+//! `isthmus install`: prints the Kubernetes manifests for a site, for `kubectl apply --server-side -f -`. The `install`
+//! module generates them.
 use crate::certificate;
 use crate::config;
 use crate::exit;
@@ -11,49 +12,50 @@ use std::path::{Path, PathBuf};
 /// Port that peers dial, where none is given.
 const PEER_PORT: u16 = 8443;
 
-/// Which site, and what the cluster shall have.
+/// Arguments of `isthmus install`.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
 Example: isthmus install --site fra | kubectl apply --server-side -f -
 
-Everything is in namespace isthmus, one site a cluster. What was installed is changed by the same line with other options.")]
+Everything is installed in the namespace isthmus, one site per cluster. To change an installation, run the command again \
+with different options.")]
 pub struct Args {
-    /// Name of the site among all sites, for ever.
+    /// Set the site's name. It must be unique among all sites and cannot be changed.
     #[arg(long, value_name = "NAME")]
     site: String,
-    /// Name or IP address by which other sites reach this one, with a port if it is not 8443. Peers are then let in by a load
-    /// balancer, or by each node where the port is one of nodes (30000 to 32767) [default: no site from outside is].
+    /// Expose the site to peers at this host name or IP address, optionally with a port other than 8443. Creates a
+    /// LoadBalancer Service, or a NodePort Service for ports 30000 to 32767 [default: not exposed].
     #[arg(long, value_name = "HOST")]
     address: Option<String>,
-    /// Image of the pods [default: isthmus with the version of this program].
+    /// Use this container image [default: isthmus, tagged with this binary's version].
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
-    /// Buckets that the store begins with, versioned.
+    /// Create these buckets, with versioning enabled.
     #[arg(long, value_name = "NAME", num_args = 1..)]
     bucket: Vec<String>,
-    /// More than the store and its replicator.
+    /// Install these optional components.
     #[arg(long, value_name = "COMPONENT", value_enum, value_delimiter = ',', num_args = 1..)]
     with: Vec<Component>,
-    /// Size of each of the four drives, such as 200Gi.
+    /// Set the size of each of the four drives, such as 200Gi.
     #[arg(long, value_name = "SIZE", default_value = "20Gi")]
     drive_size: String,
-    /// Storage class of the volumes [default: the cluster's own default].
+    /// Use this StorageClass for the volumes [default: the cluster's default].
     #[arg(long, value_name = "CLASS")]
     storage_class: Option<String>,
-    /// What `isthmus invite` printed at another site: this one joins it when it is up. Needs --address.
+    /// Join another site on startup, using the token from its `isthmus invite`. Requires --address.
     #[arg(long, value_name = "TOKEN", requires = "address")]
     join: Option<String>,
-    /// Write the manifests to this folder instead, as an overlay of kustomize, for Git. Only the Secrets are printed: they do
-    /// not belong there.
+    /// Write the manifests to this directory as a kustomize overlay. Only the Namespace and Secrets are printed, so
+    /// that Secrets stay out of Git.
     #[arg(long, value_name = "DIR")]
     write: Option<PathBuf>,
-    /// Folder with the site's certificates and the key of its first user; made where it is missing, and to be kept
-    /// [default: isthmus-NAME].
+    /// Keep the site's certificates and first secret key in this directory, creating it if needed [default:
+    /// isthmus-NAME].
     #[arg(long, value_name = "DIR")]
     keys: Option<PathBuf>,
 }
 
-/// Prints the documents. Exit code: 0 printed, 64 refused.
+/// Prints the manifests. Exit code: 0 on success, 64 if an option is invalid.
 pub fn run(args: &Args) -> u8 {
     match documents(args) {
         Ok(text) => {
@@ -70,7 +72,7 @@ pub fn run(args: &Args) -> u8 {
 fn documents(args: &Args) -> Result<String, String> {
     if !is_site(&args.site) {
         return Err(format!(
-            "--site {:?}: write 1 to 32 lower-case letters, digits and hyphens, such as fra",
+            "invalid --site {:?}: use 1 to 32 lower-case letters, digits and hyphens, such as fra",
             args.site
         ));
     }
@@ -79,13 +81,15 @@ fn documents(args: &Args) -> Result<String, String> {
     let token = args.join.as_deref().map(|text| Token::read(text).map(|token| (text, token))).transpose()?;
     if let Some((_, token)) = token.as_ref().filter(|(_, token)| token.to != args.site) {
         let (from, to, site) = (&token.from, &token.to, &args.site);
-        return Err(format!("the token is for site {to}; at {from} type: isthmus invite {site}"));
+        return Err(format!(
+            "the join token is for site {to}; to get one for this site, run at {from}: isthmus invite {site}"
+        ));
     }
     let mut components = args.with.clone();
     components.sort();
     components.dedup();
     if components.contains(&Component::Postgres) && !components.contains(&Component::Ha) {
-        return Err("--with postgres is the database of two replicators; write --with ha,postgres".into());
+        return Err("--with postgres requires the ha component; use --with ha,postgres".into());
     }
     let mut site = ClusterSite {
         site: args.site.clone(),
@@ -119,7 +123,7 @@ fn documents(args: &Args) -> Result<String, String> {
     Ok(all.iter().map(|document| format!("---\n{}", yaml(document))).collect())
 }
 
-/// Writes the manifests. The overlay is a person's once it is there, and stays.
+/// Writes the kustomize tree. An existing overlay is left unchanged, because the operator may have edited it.
 fn write(tree: &Path, site: &ClusterSite) -> Result<(), String> {
     let own = tree.join(site.folder());
     let is_there = own.exists();
@@ -129,28 +133,34 @@ fn write(tree: &Path, site: &ClusterSite) -> Result<(), String> {
             certificate::write(&path, &text, 0o644).map_err(|e| format!("{e:#}"))?;
         }
     }
-    let what = if is_there { "was there and stays as it is; all else is new" } else { "is yours to edit" };
-    eprintln!("{} {what}. Apply it, or let Argo CD or Flux: kubectl apply --server-side -k {0}", own.display());
+    let what = if is_there {
+        "already exists and was not changed; the other files were regenerated"
+    } else {
+        "was created and is yours to edit"
+    };
+    eprintln!("{} {what}. Apply it with Argo CD, Flux or: kubectl apply --server-side -k {0}", own.display());
     Ok(())
 }
 
-/// What a person must know, beside the documents.
+/// Prints the endpoint, credentials and prerequisites to standard error.
 fn say_what_it_needs(site: &ClusterSite, keys: &Keys, dir: &Path) {
-    let made = if keys.are_new { "were made in" } else { "are those in" };
+    let made = if keys.are_new { "were created in" } else { "were read from" };
     let (name, dir, image) = (&site.site, dir.display(), &site.image);
-    eprintln!("Site {name}. Its keys {made} {dir}: keep that folder, the same line needs it again.");
-    eprintln!("  image       {image}, which the nodes must have or find");
+    eprintln!("Site {name}: the keys {made} {dir}. Keep that directory; you need it to run this command again.");
+    eprintln!("  image       {image}; the nodes must have it or be able to pull it");
     eprintln!("  S3          https://isthmus-s3.isthmus.svc:9000, for namespaces with this label:");
     eprintln!("              kubectl label namespace NAMESPACE replication.isthmus.dev/s3-client=true");
     eprintln!("  access key  {USER}, with the secret key in {}", keys.secret_key.display());
     match &keys.ca {
         Some(ca) => eprintln!("  CA          {}", ca.display()),
-        None => eprintln!("  CA          ca.crt in Secret isthmus-s3-tls, by cert-manager, which must be installed"),
+        None => {
+            eprintln!("  CA          ca.crt in Secret isthmus-s3-tls, issued by cert-manager, which must be installed")
+        }
     }
     if site.components.contains(&Component::Ha) && !site.components.contains(&Component::Postgres) {
-        eprintln!("  PostgreSQL  Secret isthmus-journal with uri and ca.crt, which you make");
+        eprintln!("  PostgreSQL  create the Secret isthmus-journal with the keys uri and ca.crt");
     }
-    eprintln!("  state       kubectl -n isthmus get sites,pods");
+    eprintln!("  status      kubectl -n isthmus get sites,pods");
 }
 
 /// A host with its port, as people type it.
@@ -164,7 +174,8 @@ fn host_and_port(typed: &str) -> Result<(String, u16), String> {
     match port.filter(|port| is_endpoint(&format!("{host}:{port}"))) {
         Some(port) => Ok((host.into(), port)),
         None => Err(format!(
-            "--address {typed:?} is no host name or IP address; write it like replication.fra.example.org or 10.0.0.4:30443"
+            "invalid --address {typed:?}: expected a host name or IP address, such as replication.fra.example.org \
+             or 10.0.0.4:30443"
         )),
     }
 }
@@ -174,11 +185,7 @@ fn check_quantity(size: &str) -> Result<(), String> {
     let digits = size.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let is_size = digits.parse::<u64>().is_ok_and(|n| n > 0)
         && ["Gi", "Ti", "Pi", "G", "T", "P"].contains(&&size[digits.len()..]);
-    if is_size {
-        Ok(())
-    } else {
-        Err(format!("--drive-size {size:?} is no size of a drive; write it like 200Gi or 2Ti"))
-    }
+    if is_size { Ok(()) } else { Err(format!("invalid --drive-size {size:?}: expected a size such as 200Gi or 2Ti")) }
 }
 
 #[cfg(test)]

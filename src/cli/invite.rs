@@ -1,5 +1,5 @@
-//! `isthmus invite`, `isthmus join` and `isthmus leave`: two sites become peers, and part. The running sites do the work
-//! (`joining.rs`).
+//! `isthmus invite`, `isthmus join` and `isthmus leave`: connect two sites as peers, or disconnect them. The running
+//! sites do the work (`joining.rs`).
 use super::RequestArgs;
 use super::output;
 use super::socket::{self, Method};
@@ -10,45 +10,45 @@ use crate::report::SiteReport;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-/// The other site may have to call back, and both wait until their documents are in force.
-const PATIENCE: Duration = Duration::from_secs(45);
+/// Timeout of a join or leave. The other site may have to call back, and both wait until their resources are applied.
+const TIMEOUT: Duration = Duration::from_secs(45);
 /// How long to wait for the connection between two new peers.
 const CONNECT_MAX: Duration = Duration::from_secs(15);
 
-/// Whom to invite.
+/// Arguments of `isthmus invite`.
 #[derive(clap::Args, Debug)]
 pub struct InviteArgs {
     #[command(flatten)]
     request: RequestArgs,
-    /// Name of the site that may join, as `isthmus status` says it there.
+    /// Name of the site to invite, as shown by `isthmus status` there.
     #[arg(value_name = "SITE")]
     site: String,
-    /// Where that site reaches this one [default: advertisedEndpoint in the Site document].
+    /// Tell the invited site to connect to this address [default: advertisedEndpoint in the Site resource].
     #[arg(long, value_name = "HOST:PORT")]
     address: Option<String>,
 }
 
-/// How to join.
+/// Arguments of `isthmus join`.
 #[derive(clap::Args, Debug)]
 pub struct JoinArgs {
     #[command(flatten)]
     request: RequestArgs,
-    /// What `isthmus invite` printed at the other site.
+    /// Join token printed by `isthmus invite` at the other site.
     #[arg(value_name = "TOKEN")]
     token: String,
 }
 
-/// From whom to part.
+/// Arguments of `isthmus leave`.
 #[derive(clap::Args, Debug)]
 pub struct LeaveArgs {
     #[command(flatten)]
     request: RequestArgs,
-    /// Name of the peer.
+    /// Name of the peer to remove.
     #[arg(value_name = "PEER")]
     peer: String,
 }
 
-/// Prints a token. Exit code: 0 made, 2 the site cannot be reached, 64 refused.
+/// Prints a join token. Exit code: 0 on success, 2 if the site is unreachable, 64 if the request was refused.
 pub async fn invite(args: &InviteArgs) -> u8 {
     let address = args.address.as_deref().map(|address| ("address", address));
     let query: Vec<_> = [("site", args.site.as_str())].into_iter().chain(address).collect();
@@ -58,7 +58,8 @@ pub async fn invite(args: &InviteArgs) -> u8 {
         Ok(Invited { site, token, until_millis, endpoint }) => {
             let until = output::utc(until_millis);
             say!(
-                "INVITED  {site}, once, until {until}; it will call {endpoint}. Type at {site}:\n\nisthmus join {token}"
+                "INVITED  {site}, which will connect to {endpoint}. The token is valid once, until {until}. Run \
+                 this at {site}:\n\nisthmus join {token}"
             );
         }
         Err(e) => return e.report(),
@@ -66,7 +67,8 @@ pub async fn invite(args: &InviteArgs) -> u8 {
     exit::OK
 }
 
-/// Joins. Exit code: 0 joined and connected, 1 joined but not connected yet, 2 no site runs here, 64 refused.
+/// Joins another site. Exit code: 0 if joined and connected, 1 if joined but not connected yet, 2 if the local site is
+/// not running, 64 if the request was refused.
 pub async fn join(args: &JoinArgs) -> u8 {
     let token = match Token::read(&args.token) {
         Ok(token) => token,
@@ -76,12 +78,13 @@ pub async fn join(args: &JoinArgs) -> u8 {
     if UnixStream::connect(socket).is_err() {
         let (from, at) = (&token.from, socket.display());
         eprintln!(
-            "UNKNOWN  no site runs at {at}. To start {to}, type `isthmus site {to}`; then join {from} from another terminal."
+            "UNKNOWN  no site is running at {at}. Start it with `isthmus site {to}`, then join {from} from another \
+             terminal."
         );
         return exit::UNKNOWN;
     }
     let path = socket::with_query("/join", &[("token", &args.token)]);
-    let joined: Joined = match socket::ask_within(socket, Method::POST, &path, PATIENCE).await {
+    let joined: Joined = match socket::ask_within(socket, Method::POST, &path, TIMEOUT).await {
         Ok(joined) => joined,
         Err(e) => return e.report(),
     };
@@ -94,17 +97,17 @@ pub async fn join(args: &JoinArgs) -> u8 {
         let state = if is_up {
             format!("JOINED  {peer}. Next: {next}")
         } else {
-            format!("JOINED  {peer}, but there is no connection yet: isthmus explain --peer {peer}")
+            format!("JOINED  {peer}, but it is not connected yet. Next: isthmus explain --peer {peer}")
         };
         say!("{state}\n");
         say_files("written here", &files);
         say_files(&format!("written at {peer}"), &there);
-        say!("{peer} reaches this site at {reached_at}");
+        say!("{peer} connects to this site at {reached_at}");
     }
     if is_up { exit::OK } else { exit::DEGRADED }
 }
 
-/// Waits until the line to a new peer stands.
+/// Waits until the new peer is connected.
 async fn connected(args: &JoinArgs, peer: &str) -> bool {
     let since = Instant::now();
     while since.elapsed() < CONNECT_MAX {
@@ -117,10 +120,11 @@ async fn connected(args: &JoinArgs, peer: &str) -> bool {
     false
 }
 
-/// Parts from a peer. Exit code: 0 done at both, 1 the other site must be told, 2 the site cannot be reached, 64 refused.
+/// Removes a peer. Exit code: 0 if removed at both sites, 1 if the command must also be run at the peer, 2 if the local
+/// site is unreachable, 64 if the request was refused.
 pub async fn leave(args: &LeaveArgs) -> u8 {
     let path = socket::with_query("/leave", &[("peer", &args.peer)]);
-    let left: Left = match socket::ask_within(&args.request.socket, Method::POST, &path, PATIENCE).await {
+    let left: Left = match socket::ask_within(&args.request.socket, Method::POST, &path, TIMEOUT).await {
         Ok(left) => left,
         Err(e) => return e.report(),
     };
@@ -130,16 +134,16 @@ pub async fn leave(args: &LeaveArgs) -> u8 {
         return code;
     }
     let Left { peer, own, files, there, trouble } = left;
-    say!("LEFT  {peer}. No object was deleted.\n");
+    say!("LEFT  {peer}. No objects were deleted.\n");
     say_files("removed here", &files);
     match trouble {
         None => say_files(&format!("removed at {peer}"), &there),
-        Some(why) => say!("{peer} still has {own} as its peer: {why}. Type there: isthmus leave {own}"),
+        Some(why) => say!("{peer} still has {own} as a peer: {why}. Run this at {peer}: isthmus leave {own}"),
     }
     code
 }
 
-/// Lists files below what happened to them.
+/// Prints the files after a label such as `written here`. Prints nothing if there are none.
 pub fn say_files(what: &str, files: &[String]) {
     if !files.is_empty() {
         say!("{what}: {}", files.join(", "));

@@ -1,4 +1,5 @@
-//! `isthmus lag`: how far behind each link is, worst first, compared with the objective of its rule.
+//! `isthmus lag`: shows the replication lag of each link, worst first, and compares it with the rule's recovery point
+//! objective.
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket::{self, Method};
@@ -6,7 +7,7 @@ use super::watch::Watch;
 use crate::exit;
 use crate::report::{LinkReport, SiteReport};
 
-/// Whom to ask.
+/// Arguments of `isthmus lag`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
@@ -15,7 +16,7 @@ pub struct Args {
     pub watch: Watch,
 }
 
-/// Asks and prints. Exit code: 0 every link is within its objective, 1 one is behind, 2 a lag is not known.
+/// Prints the lags. Exit code: 0 if every link is within its objective, 1 if one is not, 2 if a lag is unknown.
 pub async fn run(request: &RequestArgs) -> u8 {
     let report: SiteReport = match socket::ask(&request.socket, Method::GET, "/status").await {
         Ok(report) => report,
@@ -38,7 +39,7 @@ pub async fn run(request: &RequestArgs) -> u8 {
 fn verdict(links: &[LinkReport]) -> (String, u8) {
     let name = |l: &LinkReport| format!("{} to {}", l.rule, l.peer);
     if let Some(link) = links.iter().find(|l| l.lag_seconds.is_none()) {
-        let headline = format!("UNKNOWN  the lag of {} is not known. Next: isthmus status", name(link));
+        let headline = format!("UNKNOWN  cannot determine the lag of rule {}. Next: isthmus status", name(link));
         return (headline, exit::UNKNOWN);
     }
     let behind = links.iter().filter(|l| l.is_late()).count();
@@ -46,9 +47,18 @@ fn verdict(links: &[LinkReport]) -> (String, u8) {
         None => ("CURRENT  no links".into(), exit::OK),
         Some(worst) if behind > 0 => {
             let (lag, all) = (output::lag(worst), links.len());
-            (format!("BEHIND  {behind} of {all} links, the worst {lag}: {}. Next: isthmus backlog", name(worst)), 1)
+            (
+                format!(
+                    "BEHIND  {behind} of {all} links exceed their lag objective; the highest lag is {lag} ({}). Next: \
+                 isthmus backlog",
+                    name(worst)
+                ),
+                1,
+            )
         }
-        Some(worst) => (format!("CURRENT  {} links, the worst {}", links.len(), output::lag(worst)), exit::OK),
+        Some(worst) => {
+            (format!("CURRENT  {}, highest lag {}", output::count(links.len(), "link"), output::lag(worst)), exit::OK)
+        }
     }
 }
 

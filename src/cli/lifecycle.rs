@@ -1,5 +1,5 @@
-//! `isthmus store lifecycle`: what the rules of a bucket, or rules that are not set yet, would take until the next midnight;
-//! how far the store is with those that are set, and what waits. Only `--apply` changes something.
+//! `isthmus store lifecycle`: previews what a bucket's lifecycle rules, or rules from a file, would remove by the next
+//! midnight (UTC), and shows the progress of the current scan. Only `--apply` changes anything.
 mod rules;
 
 use super::RequestArgs;
@@ -12,21 +12,21 @@ use std::path::PathBuf;
 use storage_engine::object::lifecycle::{Forecast, ForecastRow, LifecyclePass};
 use storage_engine::object::{LifecycleAnswer, LifecycleQuestion};
 
-/// Which bucket.
+/// Arguments of `isthmus store lifecycle`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
-    /// The bucket.
+    /// Name of the bucket.
     #[arg(value_name = "BUCKET")]
     bucket: String,
-    /// Rules that are not set yet, as JSON or XML: what `aws s3api put-bucket-lifecycle-configuration` takes.
+    /// Preview the rules in this JSON or XML file, in the format of `aws s3api put-bucket-lifecycle-configuration`.
     #[arg(long, value_name = "FILE")]
     rules: Option<PathBuf>,
-    /// Sets those rules, unless they would empty the bucket at once.
+    /// Apply the rules from --rules, unless they would expire every object at once.
     #[arg(long, requires = "rules")]
     apply: bool,
-    /// Sets them even then.
+    /// Apply the rules even if they would expire every object.
     #[arg(long, requires = "apply")]
     empty_bucket: bool,
 }
@@ -39,7 +39,8 @@ struct Shown<'a> {
     answer: &'a LifecycleAnswer,
 }
 
-/// Asks and prints. Exit code: 0 done, 1 a rule would empty the bucket, 2 not known, 64 refused.
+/// Prints the preview, and applies the rules if asked to. Exit code: 0 on success, 1 if a rule would empty the bucket,
+/// 2 if unknown, 64 if the request was refused.
 pub async fn run(args: &Args) -> u8 {
     let rules = match args.rules.as_deref().map(read_rules).transpose() {
         Ok(rules) => rules,
@@ -69,7 +70,7 @@ pub async fn run(args: &Args) -> u8 {
         match set {
             Ok(set) if set.is_set => answer = LifecycleAnswer { forecast: answer.forecast, ..set },
             Ok(_) => {
-                return socket::Error::Refused("the store is too old to set rules this way; upgrade it".into())
+                return socket::Error::Refused("the running store does not support --apply; upgrade it".into())
                     .report();
             }
             Err(e) => return e.report(),
@@ -85,7 +86,10 @@ pub async fn run(args: &Args) -> u8 {
         }
     }
     if args.apply && needs_a_word {
-        eprintln!("isthmus: the rules were not set; add --empty-bucket if every object shall go");
+        eprintln!(
+            "isthmus: the rules were not applied because they would expire every object; add --empty-bucket to \
+             confirm"
+        );
     }
     if needs_a_word { exit::DEGRADED } else { exit::OK }
 }
@@ -118,31 +122,38 @@ fn text(bucket: &str, answer: &LifecycleAnswer, is_trial: bool) -> String {
     let LifecycleAnswer { state, forecast, is_set } = answer;
     let mut lines = Vec::new();
     let until = output::utc(forecast.until_millis);
-    let word = if is_trial { "would take" } else { "takes" };
+    let word = if is_trial { "would" } else { "will" };
     let all = |of: fn(&ForecastRow) -> u64| forecast.rules.iter().map(of).sum::<u64>();
     if forecast.rules.is_empty() {
-        lines.push(format!("NONE  bucket {bucket} has no enabled rules"));
+        lines.push(format!("NONE  bucket {bucket} has no enabled lifecycle rules"));
     } else if let Some(rule) = forecast.rules.iter().find(|rule| empties(rule)) {
         let (id, objects) = (&rule.id, rule.objects);
-        lines.push(format!("EMPTIES  rule {id:?} {word} all {objects} objects of bucket {bucket} by {until}"));
+        lines.push(format!("EMPTIES  rule {id:?} {word} expire all {objects} objects in bucket {bucket} by {until}"));
     } else {
         let (expires, others) = (all(|rule| rule.expires), all(|rule| rule.purges + rule.uploads));
         lines.push(format!(
-            "LIFECYCLE  bucket {bucket}: by {until} it {word} {expires} objects, and {others} older versions and uploads"
+            "LIFECYCLE  bucket {bucket}: by {until} the rules {word} expire {expires} objects, and remove {others} \
+             noncurrent versions and incomplete uploads"
         ));
     }
     if !forecast.rules.is_empty() {
-        let head = ["RULE", "PREFIX", "OBJECTS", "EXPIRE", "OLDER", "UPLOADS", "SIZE", "HELD", "SUCH AS"];
+        let head = ["RULE", "PREFIX", "OBJECTS", "EXPIRE", "NONCURRENT", "UPLOADS", "SIZE", "LOCKED", "EXAMPLES"];
         lines.push(format!("\n{}", output::table(&head, forecast.rules.iter().map(row).collect())));
     }
     let moves = forecast.rules.iter().filter(|rule| rule.moves > 0);
-    lines.extend(moves.map(|rule| format!("MOVES  rule {:?} {word} {} versions to its tier", rule.id, rule.moves)));
-    lines.extend(is_set.then(|| format!("SET  these are the rules of bucket {bucket}")));
+    lines.extend(
+        moves.map(|rule| format!("MOVES  rule {:?} {word} transition {} versions to its tier", rule.id, rule.moves)),
+    );
+    lines.extend(is_set.then(|| format!("SET  the rules were applied to bucket {bucket}")));
     if state.pass.begun_millis > 0 {
         lines.push(format!("\n{}", walk(&state.pass)));
     }
-    lines.extend(state.next_millis.map(|next| format!("NEXT WALK  {}", output::utc(next))));
-    let waits = state.pass.lacking.iter().map(|(whom, count)| format!("WAITS  {count} versions for {whom}"));
+    lines.extend(state.next_millis.map(|next| format!("NEXT SCAN  {}", output::utc(next))));
+    let waits = state
+        .pass
+        .lacking
+        .iter()
+        .map(|(whom, count)| format!("WAITS  {count} versions must first be delivered to {whom}"));
     lines.extend(waits);
     lines.join("\n")
 }
@@ -165,18 +176,19 @@ fn row(rule: &ForecastRow) -> Vec<String> {
 fn walk(pass: &LifecyclePass) -> String {
     let LifecyclePass { keys, expired, purged, uploads, guarded, postponed, .. } = pass;
     let when = match (pass.ended_millis, &pass.place) {
-        (Some(ended), _) => format!("LAST WALK  ended {}", output::utc(ended)),
+        (Some(ended), _) => format!("LAST SCAN  finished {}", output::utc(ended)),
         (None, Some(place)) => {
             let key = place.after.as_ref().unwrap_or(&place.prefix);
-            format!("WALK  since {}, behind {key}", output::utc(pass.begun_millis))
+            format!("SCAN  running since {}, last key {key}", output::utc(pass.begun_millis))
         }
-        (None, None) => format!("WALK  since {}", output::utc(pass.begun_millis)),
+        (None, None) => format!("SCAN  running since {}", output::utc(pass.begun_millis)),
     };
     let size = output::bytes(pass.bytes);
     let done = format!(
-        "{keys} keys, {expired} objects expired, {purged} older versions and {uploads} uploads removed ({size})"
+        "{keys} keys scanned, {expired} objects expired, {purged} noncurrent versions and {uploads} incomplete \
+         uploads removed ({size})"
     );
-    let held = (*guarded > 0).then(|| format!(", {guarded} held by object lock"));
+    let held = (*guarded > 0).then(|| format!(", {guarded} protected by Object Lock"));
     let later = (*postponed > 0).then(|| format!(", {postponed} postponed"));
     let moved = (pass.moved > 0).then(|| format!(", {} moved to tiers", pass.moved));
     format!("{when}: {done}{}{}{}", moved.unwrap_or_default(), held.unwrap_or_default(), later.unwrap_or_default())
@@ -196,8 +208,8 @@ mod tests {
         state.pass.lacking.insert("peer fra of rule logs".into(), 3);
         let mut answer = LifecycleAnswer { state, forecast, is_set: false };
         let shown = text("logs", &answer, true);
-        assert!(shown.starts_with("EMPTIES  rule \"all\" would take all 7 objects of bucket logs"), "{shown}");
-        assert!(shown.contains("WAITS  3 versions for peer fra of rule logs"), "{shown}");
+        assert!(shown.starts_with("EMPTIES  rule \"all\" would expire all 7 objects in bucket logs"), "{shown}");
+        assert!(shown.contains("WAITS  3 versions must first be delivered to peer fra of rule logs"), "{shown}");
         assert!(!empties(&ForecastRow { prefix: "x/".into(), ..rule.clone() }));
         add(
             &mut answer.forecast,

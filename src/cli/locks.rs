@@ -1,12 +1,12 @@
-//! `isthmus store locks`: every version of a bucket with what keeps it from being deleted, for auditors. Rows are printed
-//! as they are read, so a bucket may have any size.
+//! `isthmus store locks`: lists the Object Lock retention and legal hold of every version in a bucket, for audits. Rows
+//! are streamed, so the bucket can have any size.
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket::{self, Method};
 use crate::exit;
 use crate::report::lock::{LockPage, LockReport};
 
-/// Which versions to show.
+/// Arguments of `isthmus store locks`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
@@ -14,12 +14,13 @@ pub struct Args {
     /// Name of the bucket.
     #[arg(value_name = "BUCKET")]
     bucket: String,
-    /// Only keys that begin like this.
+    /// List only keys with this prefix.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
 }
 
-/// Exit code: 0 every version is under retention or legal hold, 1 some are not, 2 not known, 64 no such bucket.
+/// Lists the versions. Exit code: 0 if every version is under retention or legal hold, 1 if some are not, 2 if unknown,
+/// 64 if the bucket does not exist.
 pub async fn run(args: &Args) -> u8 {
     let (mut after, mut all, mut open) = (None::<String>, 0u64, 0u64);
     let is_table = matches!(args.request.output, Format::Table | Format::Wide);

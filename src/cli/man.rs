@@ -1,4 +1,4 @@
-//! `isthmus man`: writes the manual, one page for each verb, generated from the texts of `--help`.
+//! `isthmus man`: generates one man page for each command from the `--help` texts.
 use super::Cli;
 use super::generated_files::GeneratedFiles;
 use crate::exit;
@@ -6,25 +6,25 @@ use clap::{Command, CommandFactory};
 use clap_mangen::Man;
 use std::path::PathBuf;
 
-/// Where to.
+/// Arguments of `isthmus man`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Folder of the pages, such as /usr/local/share/man/man1; made where it is absent.
+    /// Write the pages to this directory, such as /usr/local/share/man/man1, creating it if needed.
     #[arg(long)]
     dir: PathBuf,
 }
 
-/// Writes it; returns the exit code.
+/// Writes the man pages and returns the exit code.
 pub fn run(args: &Args) -> u8 {
     let mut command = Cli::command();
-    // Fills in the full names of nested verbs, such as `isthmus-drill-run`.
+    // Fills in the full names of subcommands, such as `isthmus-drill-run`.
     command.build();
     let mut all = Vec::new();
     if let Err(e) = pages(&command, &mut all) {
         eprintln!("isthmus man: {e}");
         return exit::INTERNAL;
     }
-    GeneratedFiles { verb: "man", what: "pages", all: &all }.write(&args.dir)
+    GeneratedFiles { verb: "man", what: "man pages", all: &all }.write(&args.dir)
 }
 
 fn pages(command: &Command, all: &mut Vec<(String, String)>) -> std::io::Result<()> {

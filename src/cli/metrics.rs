@@ -1,22 +1,23 @@
-//! `isthmus metrics`: writes the page of all metrics (`telemetry/catalogue.rs`), or checks the page that exists.
+//! `isthmus metrics-reference`: writes the metrics reference page (`telemetry/catalogue.rs`), or checks that it is up
+//! to date.
 use super::generated_files::GeneratedFiles;
 use crate::telemetry::catalogue;
 use std::path::PathBuf;
 
-/// Where to.
+/// Arguments of `isthmus metrics-reference`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Folder of the page `metrics.md`; made where it is absent.
+    /// Write `metrics.md` to this directory, creating it if needed.
     #[arg(long, default_value = "docs")]
     dir: PathBuf,
-    /// Write nothing; exit with 1 when the page differs from what this version would write.
+    /// Only check the page, and exit with 1 if it is out of date.
     #[arg(long)]
     check: bool,
 }
 
-/// Writes or checks; returns the exit code.
+/// Writes or checks the page and returns the exit code.
 pub fn run(args: &Args) -> u8 {
     let all = [("metrics.md".to_owned(), catalogue::page())];
-    let files = GeneratedFiles { verb: "metrics", what: "page of metrics", all: &all };
+    let files = GeneratedFiles { verb: "metrics-reference", what: "metrics reference", all: &all };
     if args.check { files.check(&args.dir) } else { files.write(&args.dir) }
 }

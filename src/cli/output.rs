@@ -1,4 +1,5 @@
-//! How verbs print: answers on standard output with the verdict first, progress and errors on standard error.
+//! Output helpers for all commands. Results go to standard output with the verdict first; progress and errors go to
+//! standard error. Everything printed here is escaped (`words/terminal.rs`).
 pub use crate::report::verdict::{backlog, lag};
 use crate::words::printable;
 use crate::words::terminal::{escape_json, escape_lines, needs_escape};
@@ -14,12 +15,12 @@ use std::io::{IsTerminal, Write};
 /// Exit code that a shell reports for a process ended by SIGPIPE: 128 plus the signal's number.
 const PIPE_CLOSED: i32 = 141;
 
-/// Form of the output.
+/// The output format of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable text.
     Table,
-    /// For people, with more columns where there are more.
+    /// Human-readable text with additional columns.
     Wide,
     /// One JSON document, on one line.
     Json,
@@ -28,7 +29,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// Whether the output is for programs.
+    /// Whether the format is machine-readable.
     pub fn is_data(self) -> bool {
         matches!(self, Format::Json | Format::Yaml)
     }

@@ -1,11 +1,11 @@
-//! `isthmus release`: sends the deletes that the brake of a rule holds back.
+//! `isthmus release-deletes`: replicates the deletes that a rule's mass-delete brake is holding.
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket::{self, Method};
 use crate::exit;
 use crate::report::answer::ReleaseReport;
 
-/// Which rule.
+/// Arguments of `isthmus release-deletes`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
@@ -15,7 +15,7 @@ pub struct Args {
     rule: String,
 }
 
-/// Releases and prints. Exit code: 0 done, or nothing was held back; 2 could not be done, 64 no such rule.
+/// Releases the deletes. Exit code: 0 on success or if none were held, 2 on failure, 64 if the rule does not exist.
 pub async fn run(args: &Args) -> u8 {
     let path = socket::with_query("/release", &[("rule", &args.rule)]);
     let report: ReleaseReport = match socket::ask(&args.request.socket, Method::POST, &path).await {
@@ -24,8 +24,8 @@ pub async fn run(args: &Args) -> u8 {
     };
     match (args.request.output, report.deletes) {
         (format @ (Format::Json | Format::Yaml), _) => output::data(format, &report),
-        (_, 0) => say!("NONE  the brake of {} holds nothing back", args.rule),
-        (_, n) => say!("RELEASED  {n} deletes go now. Next: isthmus backlog"),
+        (_, 0) => say!("NONE  the mass-delete brake of rule {} is holding no deletes", args.rule),
+        (_, n) => say!("RELEASED  {n} deletes will now replicate. Next: isthmus backlog"),
     }
     exit::OK
 }

@@ -20,11 +20,10 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// A link may be blocked for this long while it starts or reconnects.
 const BLOCKED_MAX: Duration = Duration::from_secs(20);
 
-/// What to replicate, and with which peer.
+/// Arguments of `isthmus replicate`.
 #[derive(clap::Args, Debug)]
-#[command(group = ArgGroup::new("direction").required(true), after_help = "\
-A peer creates a bucket that it does not have. If the bucket exists at both sites, run the command at both: the first one \
-prints the second.")]
+#[command(group = ArgGroup::new("direction").required(true), after_help = "The peer creates the bucket if it does not have it. If the bucket exists at both sites, run this command at \
+     both; the first run prints the command for the second.")]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
@@ -103,11 +102,11 @@ pub async fn run(args: &Args) -> u8 {
     let is_data = args.request.output.is_data();
     if !is_data {
         say_files("written here", &done.files);
-        say_files(&format!("made at {peer}"), &done.there);
+        say_files(&format!("created at {peer}"), &done.there);
     }
     let ((word, code, message), notes) = match follow(args, &terms, !args.no_wait && done.run_at_peer.is_none()).await {
         Ok((verdict, state)) => (summary(args, &done, verdict), state.notes(&terms)),
-        Err(why) => (("UNKNOWN", exit::UNKNOWN, format!("cannot read the result back: {why}")), Vec::new()),
+        Err(why) => (("UNKNOWN", exit::UNKNOWN, format!("cannot confirm the result: {why}")), Vec::new()),
     };
     if is_data {
         output::data(args.request.output, &Outcome { done: &done, verdict: word, message, notes });
@@ -131,7 +130,7 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
     let (bucket, peer) = (&args.bucket, args.peer());
     if done.run_at_peer.is_some() {
         let why = done.peer_error.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-        let message = format!("this site accepts {bucket} from {peer}, but {peer} has not confirmed its half{why}");
+        let message = format!("this site accepts {bucket} from {peer}, but {peer} has not confirmed its side{why}");
         return (
             "WAITING",
             if args.no_wait { exit::OK } else { exit::DEGRADED },
@@ -144,7 +143,9 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
             (
                 "PARTIAL",
                 exit::DEGRADED,
-                format!("not all of {bucket} is replicated: {limits}. Edit that to replicate all of it"),
+                format!(
+                    "not all of {bucket} is replicated: {limits}. Change that setting to replicate the whole bucket"
+                ),
             )
         }
         Verdict::Copying { .. } | Verdict::Blocked(_) if args.no_wait => {
@@ -152,17 +153,19 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
         }
         Verdict::Copying { versions, .. } => ("HELD", exit::DEGRADED, format!("{versions} versions are left")),
         Verdict::Blocked(why) | Verdict::Parked(why) => {
-            ("HELD", exit::DEGRADED, format!("{why}; replication continues by itself once that is fixed"))
+            ("HELD", exit::DEGRADED, format!("{why}; replication resumes automatically once that is fixed"))
         }
         Verdict::Sent => {
-            let unread = "runs an older version, so the result could not be read back from it";
+            let unread = "runs an older version, so the result could not be verified there";
             ("SENT", exit::OK, format!("{peer} has acknowledged every version of {bucket} from here, but it {unread}"))
         }
         Verdict::Replicated => {
             let message = match (&args.to, &args.from) {
-                (Some(_), _) => format!("{bucket} is at {peer}, and new writes at this site go there"),
-                (_, Some(_)) => format!("{bucket} of {peer} is at this site, and new writes at {peer} come here"),
-                _ => format!("{bucket} is at both sites, and new writes at either site go to the other"),
+                (Some(_), _) => format!("{bucket} is at {peer}, and new writes at this site replicate there"),
+                (_, Some(_)) => {
+                    format!("{bucket} from {peer} is at this site, and new writes at {peer} replicate here")
+                }
+                _ => format!("{bucket} is at both sites, and new writes at either site replicate to the other"),
             };
             ("REPLICATED", exit::OK, message)
         }

@@ -1,11 +1,11 @@
-//! `isthmus retry`: sends failed versions again without waiting for their next attempt, including parked ones.
+//! `isthmus retry`: resends failed and parked versions now, without waiting for their backoff.
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket::{self, Method};
 use crate::exit;
 use crate::report::answer::RetryReport;
 
-/// Which versions.
+/// Arguments of `isthmus retry`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
@@ -13,22 +13,22 @@ pub struct Args {
     /// Name of the ReplicationRule.
     #[arg(value_name = "RULE", required_unless_present = "all")]
     rule: Option<String>,
-    /// Those of every rule.
+    /// Retry the versions of every rule.
     #[arg(long, conflicts_with = "rule")]
     all: bool,
-    /// Only this object.
+    /// Retry only the versions of this object key.
     #[arg(long)]
     key: Option<String>,
-    /// Only this version.
+    /// Retry only this version.
     #[arg(long, value_name = "VERSION ID")]
     version: Option<String>,
-    /// Only those that do not go by themselves.
+    /// Retry only parked versions.
     #[arg(long)]
     parked: bool,
 }
 
-/// Retries and prints. Exit code: 0 they are sent again, or none had failed; 1 the named object or version has not
-/// failed, 2 could not be done, 64 no such rule.
+/// Retries the versions. Exit code: 0 if they are resent or none had failed, 1 if the named object or version has not
+/// failed, 2 on failure, 64 if the rule does not exist.
 pub async fn run(args: &Args) -> u8 {
     let named = [("rule", &args.rule), ("key", &args.key), ("version", &args.version)];
     let mut query: Vec<(&str, &str)> = named.iter().filter_map(|(n, v)| Some((*n, v.as_deref()?))).collect();
@@ -42,8 +42,8 @@ pub async fn run(args: &Args) -> u8 {
     };
     match (args.request.output, report.versions) {
         (format @ (Format::Json | Format::Yaml), _) => output::data(format, &report),
-        (_, 0) => say!("NONE  no version that failed is meant. Next: isthmus backlog --failed"),
-        (_, n) => say!("RETRY  {n} go again now. Next: isthmus backlog --failed"),
+        (_, 0) => say!("NONE  no failed version matches. Next: isthmus backlog --failed"),
+        (_, n) => say!("RETRY  resending {}. Next: isthmus backlog --failed", output::count(n, "version")),
     }
     let matches_nothing = report.versions == 0 && (args.key.is_some() || args.version.is_some());
     if matches_nothing { exit::DEGRADED } else { exit::OK }

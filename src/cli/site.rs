@@ -1,7 +1,7 @@
-//! `isthmus site`: runs a site by its configuration file, or by its folder, which is made where there is none.
+//! `isthmus site`: runs a site from a configuration file or from a site directory, which is created if needed.
 //!
-//! Refuses before anything is written, with the line to type instead. `setup.rs` writes the folder, `role/site.rs` runs the
-//! site, and `site/lines.rs` says how to reach it.
+//! Options are validated before anything is written, and errors suggest a corrected command. `setup.rs` writes the
+//! directory, `role/site.rs` runs the site, and `site/lines.rs` prints how to connect to it.
 mod again;
 pub mod lines;
 
@@ -25,52 +25,55 @@ const SECRET_KEY_VARIABLE: &str = "ISTHMUS_SECRET_KEY";
 /// Longest path of a Unix socket, on any system.
 const SOCKET_CHARS_MAX: usize = 103;
 
-/// Which site, and what a new one shall be.
+/// Arguments of `isthmus site`.
 #[derive(clap::Args, Debug)]
-#[command(after_help = "\
-The first user of a new site is admin with a random secret key, or ISTHMUS_ACCESS_KEY and ISTHMUS_SECRET_KEY from the environment.")]
+#[command(
+    after_help = "The first user of a new site is admin, with a random secret key. Set ISTHMUS_ACCESS_KEY and ISTHMUS_SECRET_KEY \
+     to choose the credentials."
+)]
 pub struct Args {
-    /// Folder of the site. Where it is empty or missing, it is made with drives, certificates, documents and configuration;
-    /// the same line the next day goes on with the same site.
+    /// Directory of the site. If it is empty or missing, a new site is created there; otherwise the existing site is
+    /// started.
     #[arg(value_name = "DIR", required_unless_present = "config", conflicts_with = "config")]
     dir: Option<PathBuf>,
-    /// Configuration file (YAML).
+    /// Run the site with this YAML configuration file instead of a directory.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The drives are empty on purpose, although this site had a store: begin a new one. The peers bring back what
-    /// they hold.
+    /// Initialize a new store on empty drives, even though this site had a store before. Peers resync the data that
+    /// they have.
     #[arg(long)]
     pub new_store: bool,
-    /// The new site's name among all sites, for ever [default: DIR if it is one word, else the names of
-    /// this machine and of the folder].
+    /// Set the new site's name, which must be unique and cannot be changed [default: DIR if it is a plain name,
+    /// otherwise HOSTNAME-DIR].
     #[arg(long, conflicts_with = "config")]
     name: Option<String>,
-    /// The new site's drives, a folder each, such as /mnt/disk{0...7} [default: four below DIR].
+    /// Use these directories as the new site's drives, such as /mnt/disk{0...7} [default: four directories in DIR].
     #[arg(long, value_name = "PATH", num_args = 1.., conflicts_with = "config")]
     drives: Vec<String>,
-    /// Where the new site serves S3: a port, or an address with one [default: 0.0.0.0:9000]. Port 0 takes free ones.
+    /// Serve S3 on this port or address; port 0 picks free ports [default: 0.0.0.0:9000].
     #[arg(long, value_name = "ADDRESS", conflicts_with = "config")]
     listen: Option<String>,
-    /// Name or IP address by which other sites reach this machine [default: its own address].
+    /// Advertise this host name or IP address to other sites [default: this machine's address].
     #[arg(long, value_name = "HOST", conflicts_with = "config")]
     address: Option<String>,
-    /// Buckets that the new site begins with, versioned.
+    /// Create these buckets in the new site, with versioning enabled.
     #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with = "config")]
     bucket: Vec<String>,
 }
 
 /// A site that can be started.
 pub struct Prepared {
-    /// Its configuration file.
+    /// The site's configuration file.
     pub config: PathBuf,
     /// The listeners of a new site, bound since their ports were chosen.
     pub reserved: Vec<TcpListener>,
-    /// Its folder, if it was named by that.
+    /// The site directory, if the site was started from one.
     dir: Option<PathBuf>,
 }
 
 impl Prepared {
-    /// Says how to reach the site, once it listens.
+    /// Prints the endpoint and credentials of a site that was started from a directory. Call it once the site is
+    /// listening.
     pub fn say_how_to_reach(&self, addresses: &serde_json::Value) {
         if let Some(dir) = &self.dir {
             lines::say(dir, &self.config, addresses);
@@ -78,10 +81,10 @@ impl Prepared {
     }
 }
 
-/// Finds the configuration; makes the folder if there is none.
+/// Finds the site's configuration, and creates the site directory if needed.
 ///
 /// # Errors
-/// An exit code, after saying what is wrong.
+/// Prints the problem and returns the exit code.
 pub fn prepare(args: &Args) -> Result<Prepared, u8> {
     let typed = Typed::now();
     find_or_make(args, &typed).map_err(|why| {
@@ -94,23 +97,24 @@ fn find_or_make(args: &Args, typed: &Typed) -> Result<Prepared, String> {
     let Some(dir) = &args.dir else {
         let config = args.config.clone().expect("clap asks for one of them");
         if config.is_dir() {
-            return Err(format!("{0} is a folder; type: isthmus site {0}", config.display()));
+            return Err(format!("{0} is a directory; run: isthmus site {0}", config.display()));
         }
         return Ok(Prepared { config, reserved: Vec::new(), dir: None });
     };
     if dir.is_file() {
-        return Err(format!("{0} is a file; type: isthmus site --config {0}", dir.display()));
+        return Err(format!("{0} is a file; run: isthmus site --config {0}", dir.display()));
     }
     let config = dir.join(CONFIGURATION);
     let mut reserved = Vec::new();
-    match setup::look(dir).map_err(|e| format!("{} cannot be read: {e}", dir.display()))? {
+    match setup::look(dir).map_err(|e| format!("cannot read {}: {e}", dir.display()))? {
         Found::Site => again::check(args, dir, &config, typed)?,
         Found::Other(files) => {
             let new = dir.join("site");
             let shown = some(&files);
             let line = typed.with_dir(dir, &new);
             return Err(format!(
-                "{} holds no site, but {shown}. For a site in a new folder type: {line}",
+                "{} is not a site directory and is not empty: it contains {shown}. To create a site in a new \
+                 directory, run: {line}",
                 dir.display()
             ));
         }
@@ -126,11 +130,14 @@ fn some(names: &[String]) -> String {
     format!("{}{more}", names[..names.len().min(SHOWN)].join(", "))
 }
 
-/// Makes the folder of a new site, after everything that may be wrong was looked at. Returns its listeners.
+/// Validates the options, then creates the directory of a new site. Returns its bound listeners.
 fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> Result<Vec<TcpListener>, String> {
     let full = std::path::absolute(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
     if full.join("admin.sock").as_os_str().len() > SOCKET_CHARS_MAX && dir.is_absolute() {
-        return Err(format!("the path {} is too long for a socket; name a folder nearer to the root", dir.display()));
+        return Err(format!(
+            "the path {} is too long for a Unix socket; choose a shorter directory path",
+            dir.display()
+        ));
     }
     let name = name(args, &full, typed)?;
     let drives = new_drives(args, &full)?;
@@ -146,7 +153,7 @@ fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> Result<Vec<Tcp
     let secret_key = match std::env::var(SECRET_KEY_VARIABLE) {
         Ok(secret) if secret.trim().len() < storage_engine::config::SECRET_BYTES_MIN => {
             let least = storage_engine::config::SECRET_BYTES_MIN;
-            return Err(format!("{SECRET_KEY_VARIABLE} is too short; give it {least} characters or more, or unset it"));
+            return Err(format!("{SECRET_KEY_VARIABLE} is too short; use at least {least} characters, or unset it"));
         }
         Ok(secret) => secret.trim().into(),
         Err(_) => storage_engine::entropy::id().as_simple().to_string(),
@@ -175,8 +182,8 @@ fn in_words_of_options(problem: &Problem) -> String {
     option.map_or_else(|| problem.to_string(), |(_, option)| format!("{option}: {}", problem.message))
 }
 
-/// The siteID: as given, or the folder if that is one word, or else the names of machine and folder: so two machines with
-/// /data differ.
+/// Returns the site ID: `--name`, or DIR if it is a plain name, or else HOSTNAME-DIR, so that two machines that both
+/// use /data get different IDs.
 fn name(args: &Args, dir: &Path, typed: &Typed) -> Result<String, String> {
     const CHARS_MAX: usize = 32;
     let plain = |text: &str| {
@@ -191,7 +198,9 @@ fn name(args: &Args, dir: &Path, typed: &Typed) -> Result<String, String> {
         Some(name) => {
             let better = Some(plain(name)).filter(|name| !name.is_empty()).unwrap_or_else(|| "fra".into());
             let line = typed.with("--name", &better);
-            Err(format!("--name {name:?}: write lower-case letters, digits and hyphens, {CHARS_MAX} at most: {line}"))
+            Err(format!(
+                "invalid --name {name:?}: use at most {CHARS_MAX} lower-case letters, digits and hyphens; run: {line}"
+            ))
         }
         // Somebody who types `isthmus site fra` names it.
         None if plain(&folder) == folder && args.dir.as_deref() == Some(Path::new(&folder)) => Ok(folder),
@@ -203,7 +212,7 @@ fn name(args: &Args, dir: &Path, typed: &Typed) -> Result<String, String> {
     }
 }
 
-/// The drives: those below the folder, or the given ones, which must be empty.
+/// Returns the drives of a new site: those from `--drives`, which must be empty, or the defaults in the site directory.
 fn new_drives(args: &Args, dir: &Path) -> Result<Vec<String>, String> {
     if args.drives.is_empty() {
         return Ok((0..DRIVES).map(|n| format!("drives/{n}")).collect());
@@ -214,22 +223,22 @@ fn new_drives(args: &Args, dir: &Path) -> Result<Vec<String>, String> {
         let parent = path.parent().unwrap_or(&path);
         if !parent.is_dir() && !parent.starts_with(dir) {
             return Err(format!(
-                "--drives: there is no folder {}; mount the disk there, or name another one",
+                "--drives: directory {} does not exist; mount the disk there, or choose another path",
                 parent.display()
             ));
         }
-        match setup::look(&path).map_err(|e| format!("--drives: {drive} cannot be used: {e}"))? {
+        match setup::look(&path).map_err(|e| format!("--drives: cannot use {drive}: {e}"))? {
             Found::Nothing => {}
             Found::Other(files) if files.iter().any(|file| file.starts_with("superblock")) => {
-                return Err(format!("--drives: {drive} is a drive of another site; name an empty folder"));
+                return Err(format!("--drives: {drive} is a drive of another site; choose an empty directory"));
             }
             Found::Other(files) => {
                 return Err(format!(
-                    "--drives: {drive} holds {}; name an empty folder, such as {drive}/isthmus",
+                    "--drives: {drive} contains {}; choose an empty directory, such as {drive}/isthmus",
                     some(&files)
                 ));
             }
-            Found::Site => return Err(format!("--drives: {drive} is the folder of a site; name an empty one")),
+            Found::Site => return Err(format!("--drives: {drive} is a site directory; choose an empty directory")),
         }
         let inside = path.strip_prefix(dir).unwrap_or(&path);
         all.push(inside.to_str().expect("it was text before").to_string());
@@ -264,20 +273,18 @@ fn ports(args: &Args, typed: &Typed) -> Result<[TcpListener; 3], String> {
         (std::io::ErrorKind::AddrInUse, Some(other)) => {
             let port = other.local_addr().map_or(0, |address| address.port());
             let ip = if s3.ip().is_unspecified() { String::new() } else { s3.ip().to_string() };
-            format!(
-                "port {} is taken by another program; type: {}",
-                s3.port(),
-                typed.with("--listen", &format!("{ip}:{port}"))
-            )
+            format!("port {} is already in use; run: {}", s3.port(), typed.with("--listen", &format!("{ip}:{port}")))
         }
-        _ => format!("nothing can listen on {s3}: {e}"),
+        _ => format!("cannot listen on {s3}: {e}"),
     })?;
     // The status page is for this machine; it shows no keys, but neither is it anybody's business.
     let local = if s3.is_ipv6() { IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1]) } else { IpAddr::from([127, 0, 0, 1]) };
     let local = if s3.ip().is_unspecified() { local } else { s3.ip() };
     let other = |ip: IpAddr, port: u16| {
         let port = if s3.port() == 0 { 0 } else { port };
-        free(ip, port).ok_or_else(|| format!("no port from {port} is free on {ip}; end a program that listens there"))
+        free(ip, port).ok_or_else(|| {
+            format!("no free port at or just above {port} on {ip}; stop a program that uses one of these ports")
+        })
     };
     Ok([held, other(s3.ip(), PEER_PORT)?, other(local, ADMIN_PORT)?])
 }
@@ -296,5 +303,8 @@ fn checked_host(host: &str, typed: &Typed) -> Result<String, String> {
     }
     let bare = host.split("://").last().unwrap_or_default().split(['/', ':']).next().unwrap_or_default();
     let better = if is_name(bare) { bare } else { "fra.example.org" };
-    Err(format!("--address {host:?} is no host name or IP address; type: {}", typed.with("--address", better)))
+    Err(format!(
+        "invalid --address {host:?}: expected a host name or IP address; run: {}",
+        typed.with("--address", better)
+    ))
 }

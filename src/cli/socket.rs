@@ -1,5 +1,5 @@
-//! Asks a running process over its local socket: one request, one answer. Used by all verbs that need a running
-//! process; the other end is `replicator/admin.rs`.
+//! The HTTP client for the admin socket of a running process, used by every command that queries one. The server is in
+//! `replicator/admin.rs`.
 use crate::exit;
 use anyhow::{Context, bail};
 use bytes::Bytes;
@@ -13,19 +13,19 @@ use std::time::Duration;
 use tokio::net::UnixStream;
 
 /// Longest wait for an answer. The process answers from what it has in memory, so this is plenty.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why there is no answer.
+/// Why a request to the admin socket failed.
 #[derive(Debug)]
 pub enum Error {
-    /// The process refused, for example an unknown name or an unusable value.
+    /// The process rejected the request, for example because of an unknown name or an invalid value.
     Refused(String),
-    /// The process could not be reached, or does not know.
+    /// The process is unreachable, or could not determine the result.
     Unknown(anyhow::Error),
 }
 
 impl Error {
-    /// Prints it to standard error; returns the exit code.
+    /// Prints the error to standard error and returns the exit code.
     pub fn report(&self) -> u8 {
         match self {
             Error::Refused(why) => {
@@ -40,13 +40,13 @@ impl Error {
     }
 }
 
-/// File name of the socket in the folder of a site.
+/// File name of the admin socket in a site directory.
 pub const SOCKET: &str = "admin.sock";
 
-/// Finds the socket that `--socket` means: a folder stands for the site in it, or for the only one that runs just below it.
+/// Resolves `--socket`. A directory means the site in it, or the only running site directly below it.
 ///
 /// # Errors
-/// Several sites run there; they are named.
+/// Fails if several sites are running there, and lists them.
 pub fn find(typed: &str) -> Result<PathBuf, String> {
     let dir = Path::new(typed);
     let own = if dir == Path::new(".") { SOCKET.into() } else { dir.join(SOCKET) };
@@ -66,20 +66,20 @@ pub fn find(typed: &str) -> Result<PathBuf, String> {
     running.sort();
     if running.len() > 1 {
         let all: Vec<String> = running.iter().map(|socket| format_escaped!("--socket {}", socket.display())).collect();
-        return Err(format!("several sites run here; say which one is meant: {}", all.join(" or ")));
+        return Err(format!("several sites are running here; choose one with {}", all.join(" or ")));
     }
     Ok(running.pop().unwrap_or(own))
 }
 
-/// Sends the request of a verb and reads the JSON answer.
+/// Sends a request without a body and parses the JSON response.
 ///
 /// # Errors
-/// [`Error`], which the verb prints.
+/// Fails if the request is rejected or times out, or if the process is unreachable.
 pub async fn ask<T: DeserializeOwned>(socket: &Path, method: Method, path: &str) -> Result<T, Error> {
-    ask_within(socket, method, path, PATIENCE).await
+    ask_within(socket, method, path, TIMEOUT).await
 }
 
-/// The same for a request that takes its time.
+/// Sends a request like [`ask`], with a custom timeout.
 ///
 /// # Errors
 /// As [`ask`].
@@ -87,27 +87,27 @@ pub async fn ask_within<T: DeserializeOwned>(
     socket: &Path,
     method: Method,
     path: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<T, Error> {
-    read(socket, fetch(socket, method, path, None), patience).await
+    read(socket, fetch(socket, method, path, None), timeout).await
 }
 
 /// Sends a value as JSON and reads the JSON answer.
 ///
 /// # Errors
-/// [`Error`], which the verb prints.
+/// Fails if the request is rejected or times out, or if the process is unreachable.
 pub async fn send<T: DeserializeOwned>(socket: &Path, path: &str, value: &impl Serialize) -> Result<T, Error> {
     let body = serde_json::to_vec(value).expect("its keys are texts");
-    read(socket, fetch(socket, Method::POST, path, Some(body)), PATIENCE).await
+    read(socket, fetch(socket, Method::POST, path, Some(body)), TIMEOUT).await
 }
 
 async fn read<T: DeserializeOwned>(
     socket: &Path,
     answer: impl Future<Output = anyhow::Result<(hyper::StatusCode, Bytes)>>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<T, Error> {
-    let answer = tokio::time::timeout(patience, answer).await;
-    let late = || anyhow::anyhow!("no answer from {} within {}s", socket.display(), patience.as_secs());
+    let answer = tokio::time::timeout(timeout, answer).await;
+    let late = || anyhow::anyhow!("no response from {} within {}s", socket.display(), timeout.as_secs());
     let (status, body) = answer.map_err(|_| Error::Unknown(late()))?.map_err(Error::Unknown)?;
     let text = || String::from_utf8_lossy(&body).trim().to_string();
     match () {
@@ -115,22 +115,22 @@ async fn read<T: DeserializeOwned>(
         () if !status.is_success() => {
             Err(Error::Unknown(anyhow::anyhow!("{}: {status}: {}", socket.display(), text())))
         }
-        () => serde_json::from_slice(&body).context("read the answer").map_err(Error::Unknown),
+        () => serde_json::from_slice(&body).context("cannot parse the response").map_err(Error::Unknown),
     }
 }
 
-/// Reads a JSON document.
+/// Sends a GET request and parses the JSON response.
 ///
 /// # Errors
 /// When the process cannot be reached, answers too late, or refuses.
 pub async fn get<T: DeserializeOwned>(socket: &Path, path: &str) -> anyhow::Result<T> {
-    let (status, body) = tokio::time::timeout(PATIENCE, fetch(socket, Method::GET, path, None))
+    let (status, body) = tokio::time::timeout(TIMEOUT, fetch(socket, Method::GET, path, None))
         .await
-        .with_context(|| format!("no answer from {} within {}s", socket.display(), PATIENCE.as_secs()))??;
+        .with_context(|| format!("no response from {} within {}s", socket.display(), TIMEOUT.as_secs()))??;
     if !status.is_success() {
         bail!("{}: {status}: {}", socket.display(), String::from_utf8_lossy(&body).trim());
     }
-    serde_json::from_slice(&body).context("read the answer")
+    serde_json::from_slice(&body).context("cannot parse the response")
 }
 
 async fn fetch(
@@ -141,7 +141,7 @@ async fn fetch(
 ) -> anyhow::Result<(hyper::StatusCode, Bytes)> {
     let stream = UnixStream::connect(socket)
         .await
-        .with_context(|| format!("connect to {} (is the process running?)", socket.display()))?;
+        .with_context(|| format!("cannot connect to {} (is the process running?)", socket.display()))?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let request = hyper::Request::builder().method(method).uri(path);
     let request = match json {
@@ -158,13 +158,13 @@ async fn fetch(
     tokio::select! {
         answer = &mut ask => answer,
         ended = &mut connection => {
-            ended.context("the connection broke")?;
+            ended.context("the connection to the admin socket was lost")?;
             ask.await
         }
     }
 }
 
-/// A path with its query, percent-encoded.
+/// Returns the path with a percent-encoded query string.
 pub fn with_query(path: &str, query: &[(&str, &str)]) -> String {
     let mut out = String::from(path);
     for (i, (name, value)) in query.iter().enumerate() {

@@ -1,6 +1,6 @@
-//! `isthmus status`: shows the verdict on a running process, with its peers, links, store and journal.
+//! `isthmus status`: shows the health of a running process, with its peers, links, store and journal.
 //!
-//! `report/health.rs` decides the verdict; this file only lays out the report.
+//! `report/health.rs` decides the verdict; this file only formats the report.
 mod access;
 
 use super::output::{self, Format};
@@ -25,7 +25,7 @@ struct Status<'a> {
     peer_access: Option<Vec<PeerAccess>>,
 }
 
-/// Asks and prints. Exit code: 0 healthy, 1 degraded, 2 not known.
+/// Prints the status. Exit code: 0 if healthy, 1 if degraded, 2 if unknown.
 pub async fn run(path: &Path, format: Format) -> u8 {
     let report: SiteReport = match socket::get(path, "/status").await {
         Ok(report) => report,
@@ -44,7 +44,7 @@ pub async fn run(path: &Path, format: Format) -> u8 {
     if report.is_healthy() { exit::OK } else { exit::DEGRADED }
 }
 
-/// The report for people, verdict first.
+/// Formats the report as text, with the verdict first.
 pub fn text(report: &SiteReport) -> String {
     render(report, false)
 }
@@ -81,7 +81,7 @@ fn store_line(store: &StoreReport) -> String {
     };
     let (online, all) = (store.online(), store.drives.len());
     format!(
-        "{online}/{all} drives, least free {}{}",
+        "{online}/{all} drives online, lowest free space {}{}",
         output::bytes(free),
         store.drives.iter().filter_map(told).collect::<String>()
     )
@@ -90,13 +90,16 @@ fn store_line(store: &StoreReport) -> String {
 /// The live bytes, and the dead ones by what holds them; `None`: the store does not say.
 fn space_line(store: &StoreReport) -> Option<String> {
     let DeadReport { log_bytes, lock_bytes, reader_bytes } = store.dead?;
-    let holders =
-        [(log_bytes, "until logs are compacted"), (lock_bytes, "for object locks"), (reader_bytes, "for readers")];
+    let holders = [
+        (log_bytes, "awaiting log compaction"),
+        (lock_bytes, "kept for Object Lock"),
+        (reader_bytes, "kept for active reads"),
+    ];
     let told =
         holders.iter().filter(|(bytes, _)| *bytes > 0).map(|(bytes, why)| format!("{} {why}", output::bytes(*bytes)));
     let dead = Some(told.collect::<Vec<_>>().join(", ")).filter(|dead| !dead.is_empty()).unwrap_or("none".into());
     let live = store.buckets.iter().map(|bucket| bucket.bytes).reduce(|sum, bytes| sum + bytes);
-    Some(format!("live in objects: {}; dead on all drives: {dead}", or_dash(live.map(output::bytes))))
+    Some(format!("object data: {}; not yet reclaimed on all drives: {dead}", or_dash(live.map(output::bytes))))
 }
 
 /// What it costs to keep consumers that no rule needs; `None`: there are none.
@@ -105,7 +108,7 @@ fn consumers_line(unneeded: &[ConsumerReport]) -> Option<String> {
     let since = unneeded.iter().map(|c| c.oldest_pending.unwrap_or(c.last_moved)).min()?;
     let buckets: BTreeSet<&str> = unneeded.iter().map(|c| c.bucket.as_str()).collect();
     Some(format!(
-        "{} that no rule needs, of {}: {versions} versions ({}) wait since {}: isthmus store consumers",
+        "{} unused, in buckets {}, retaining {versions} versions ({}) since {}: isthmus store consumers",
         unneeded.len(),
         buckets.into_iter().collect::<Vec<_>>().join(", "),
         output::bytes(size),
@@ -113,10 +116,13 @@ fn consumers_line(unneeded: &[ConsumerReport]) -> Option<String> {
     ))
 }
 
-/// The journal in one line: its links, versions that failed, versions mapped to ids at S3 endpoints, and free space.
+/// The journal in one line: failed versions, version IDs mapped for external S3 targets, and free space. The number of
+/// links is left out: the journal is counted only once a minute, so it would read 0 after a start.
 fn journal_line(journal: &JournalReport) -> String {
     let rows = |table: &str| journal.rows.get(table).copied().unwrap_or_default();
-    let mapped = Some(rows("version_map")).filter(|n| *n > 0).map_or(String::new(), |n| format!(", {n} mapped"));
+    let mapped = Some(rows("version_map"))
+        .filter(|n| *n > 0)
+        .map_or(String::new(), |n| format!(", {n} version IDs mapped for S3 targets"));
     let free = journal.free_bytes.map_or(String::new(), |free| format!(", {} free", output::bytes(free)));
     format!("{} awaiting retry or parked{mapped}{free}", output::count(rows("link_row"), "version"))
 }
@@ -203,9 +209,12 @@ mod tests {
         let buckets = vec![BucketReport { bytes: 1 << 30, ..BucketReport::default() }; 2];
         let line = |dead| space_line(&StoreReport { buckets: buckets.clone(), dead, ..StoreReport::default() });
         assert_eq!(line(None), None);
-        assert_eq!(line(Some(DeadReport::default())).unwrap(), "live in objects: 2.0GiB; dead on all drives: none");
+        assert_eq!(
+            line(Some(DeadReport::default())).unwrap(),
+            "object data: 2.0GiB; not yet reclaimed on all drives: none"
+        );
         let dead = line(Some(DeadReport { log_bytes: 3 << 20, lock_bytes: 5 << 30, reader_bytes: 0 })).unwrap();
-        assert!(dead.ends_with("drives: 3.0MiB until logs are compacted, 5.0GiB for object locks"), "{dead}");
+        assert!(dead.ends_with("drives: 3.0MiB awaiting log compaction, 5.0GiB kept for Object Lock"), "{dead}");
     }
 
     #[test]
@@ -242,7 +251,7 @@ mod tests {
         let report = SiteReport { links, store, journal, last_drill, unneeded_consumers, ..SiteReport::default() };
         let report = SiteReport { site: "fra".into(), ..report };
         let costly =
-            "CONSUMERS  3 that no rule needs, of logs, media: 7 versions (7.0MiB) wait since 1970-01-01 00:00:00Z";
+            "CONSUMERS  3 unused, in buckets logs, media, retaining 7 versions (7.0MiB) since 1970-01-01 00:00:00Z";
         assert!(text(&report).contains(costly), "{}", text(&report));
         let drilled =
             "LAST DRILL  PASS  partition fra -> ams, 1970-01-01 00:00:00Z: isthmus drill report 0123456789ab\n";
@@ -253,7 +262,7 @@ mod tests {
             text(&report)
         );
         assert!(
-            text(&report).contains("STORE  1/2 drives, least free 3.0GiB, drive 1 offline: gone"),
+            text(&report).contains("STORE  1/2 drives online, lowest free space 3.0GiB, drive 1 offline: gone"),
             "{}",
             text(&report)
         );

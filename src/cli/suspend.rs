@@ -1,24 +1,25 @@
-//! `isthmus suspend` and `isthmus resume`: stop and continue sending for a rule, to a peer, or on one link.
+//! `isthmus suspend` and `isthmus resume`: pause and resume replication for a rule, for a peer, or on one link.
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket::{self, Method};
 use crate::exit;
 use crate::report::LinkReport;
 
-/// What is suspended or resumed.
+/// Arguments of `isthmus suspend` and `isthmus resume`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
-    /// Name of the ReplicationRule.
+    /// Select the links of this ReplicationRule.
     #[arg(long, value_name = "RULE", required_unless_present = "peer")]
     rule: Option<String>,
-    /// Name of the Peer; with a rule: only that rule's link to it.
+    /// Select the links to this Peer; with --rule, only that rule's link.
     #[arg(long, value_name = "PEER")]
     peer: Option<String>,
 }
 
-/// Stops sending; changes wait in the store's feed. Exit code: 0 done, 2 could not be done, 64 no such rule or peer.
+/// Pauses replication; changes stay in the change feed. Exit code: 0 on success, 2 on failure, 64 if the rule or peer
+/// does not exist.
 pub async fn suspend(args: &Args) -> u8 {
     let links = match ask(args, "/suspend").await {
         Ok(links) => links,
@@ -27,13 +28,16 @@ pub async fn suspend(args: &Args) -> u8 {
     let named = [("--rule", &args.rule), ("--peer", &args.peer)];
     let named: String =
         named.into_iter().filter_map(|(flag, name)| Some(format!(" {flag} {}", name.as_ref()?))).collect();
-    let headline = format!("SUSPENDED  {}, kept over restarts. Next: isthmus resume{named}", count(links.len()));
+    let headline = format!(
+        "SUSPENDED  {}; this persists across restarts. Next: isthmus resume{named}",
+        output::count(links.len(), "link")
+    );
     print(args.request.output, &headline, &links);
     exit::OK
 }
 
-/// Continues sending. Exit code: 0 done, 1 a link is still suspended by something else, 2 could not be done, 64 no such
-/// rule or peer.
+/// Resumes replication. Exit code: 0 on success, 1 if something else still suspends a link, 2 on failure, 64 if the
+/// rule or peer does not exist.
 pub async fn resume(args: &Args) -> u8 {
     let links = match ask(args, "/resume").await {
         Ok(links) => links,
@@ -41,8 +45,11 @@ pub async fn resume(args: &Args) -> u8 {
     };
     let suspended = links.iter().filter(|l| l.suspended.is_some()).count();
     let headline = match suspended {
-        0 => format!("RESUMED  {}", count(links.len())),
-        _ => format!("HELD  {suspended} of {} still suspended: see BY, and end it there", count(links.len())),
+        0 => format!("RESUMED  {}", output::count(links.len(), "link")),
+        _ => format!(
+            "HELD  {suspended} of {} still suspended; the BY column shows the command or setting to undo",
+            output::count(links.len(), "link")
+        ),
     };
     print(args.request.output, &headline, &links);
     if suspended == 0 { exit::OK } else { exit::DEGRADED }
@@ -52,10 +59,6 @@ async fn ask(args: &Args, path: &str) -> Result<Vec<LinkReport>, socket::Error> 
     let names = [("rule", &args.rule), ("peer", &args.peer)];
     let query: Vec<(&str, &str)> = names.iter().filter_map(|(n, v)| Some((*n, v.as_deref()?))).collect();
     socket::ask(&args.request.socket, Method::POST, &socket::with_query(path, &query)).await
-}
-
-fn count(links: usize) -> String {
-    if links == 1 { "1 link".into() } else { format!("{links} links") }
 }
 
 fn print(format: Format, headline: &str, links: &[LinkReport]) {

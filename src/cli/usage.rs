@@ -1,11 +1,11 @@
-//! `isthmus store usage`: what each bucket has, and how much of its quota that is.
+//! `isthmus store usage`: shows the object count, size and quota usage of each bucket.
 use super::output::{self, Format};
 use super::socket::{self, Method};
 use super::{RequestArgs, heal};
 use crate::exit;
 use crate::report::{BucketReport, SiteReport};
 
-/// Asks and prints. Exit code: 0 every bucket has room, 1 one has reached its quota, 2 not known.
+/// Prints the usage. Exit code: 0 if every bucket is below its quota, 1 if one has reached it, 2 if unknown.
 pub async fn run(request: &RequestArgs) -> u8 {
     let report: SiteReport = match socket::ask(&request.socket, Method::GET, "/status").await {
         Ok(report) => report,

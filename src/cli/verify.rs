@@ -12,23 +12,23 @@ const POLL: Duration = Duration::from_millis(500);
 /// Time between two lines of progress.
 const PROGRESS: Duration = Duration::from_secs(10);
 
-/// What to compare.
+/// Arguments of `isthmus verify`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Name of the rule.
+    /// Name of the ReplicationRule.
     rule: String,
-    /// Send again what a peer lacks or holds in another state.
+    /// Resend the versions that are missing or different at a peer.
     #[arg(long)]
     repair: bool,
-    /// Look too at what the rule leaves where it is, and send it: what was there before the rule, or in a bucket that was
-    /// deleted and made again.
+    /// Also compare and send objects the rule skips: those older than the rule, and those found in a recreated bucket.
     #[arg(long, requires = "repair")]
     existing: bool,
     #[command(flatten)]
     request: RequestArgs,
 }
 
-/// Compares and prints. Exit code: 0 equal or repaired, 1 different or behind, 2 not known.
+/// Runs the comparison and prints the result. Exit code: 0 if equal or repaired, 1 if different or behind, 2 if
+/// unknown.
 pub async fn run(args: &Args) -> u8 {
     let report = match compare(args).await {
         Ok(report) => report,
@@ -51,10 +51,10 @@ async fn compare(args: &Args) -> Result<VerifyReport, socket::Error> {
     if (report.repair, report.existing) != (args.repair, args.existing) {
         let how = match (report.repair, report.existing) {
             (false, _) => "without --repair",
-            (true, false) => "with --repair alone",
+            (true, false) => "with --repair but without --existing",
             (true, true) => "with --repair --existing",
         };
-        let why = format!("a comparison of {} {how} is running; wait for its end", args.rule);
+        let why = format!("a verification of rule {} is already running {how}; wait for it to finish", args.rule);
         return Err(socket::Error::Refused(why));
     }
     let mut last_progress = tokio::time::Instant::now();
@@ -83,7 +83,7 @@ fn code(report: &VerifyReport) -> u8 {
     }
 }
 
-/// The report for people, verdict first.
+/// Formats the report as text, with each link's verdict first.
 pub fn text(report: &VerifyReport) -> String {
     report.links.iter().map(|link| of_link(report, link)).collect()
 }
@@ -91,7 +91,7 @@ pub fn text(report: &VerifyReport) -> String {
 fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
     let place = format!("{} to {}", link.bucket, link.peer);
     let cost = format!(
-        "{} versions compared by {} digests and lists in {}, {} on the wire",
+        "{} versions compared with {} requests in {}, {} transferred",
         link.versions,
         link.questions,
         output::seconds(link.seconds),
@@ -101,8 +101,8 @@ fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
     let mut out = match (&link.error, link.verdict.as_str()) {
         (Some(error), _) => format!("{verdict}  {place}: {error}\n{cost}\n"),
         (None, "equal") => format!("{verdict}  {place}: {cost}\n"),
-        (None, "behind") => format!("{verdict}  {place}: {} versions are under way. {cost}\n", link.pending),
-        (None, "repaired") => format!("{verdict}  {place}: {} versions sent again. {cost}\n", link.repaired),
+        (None, "behind") => format!("{verdict}  {place}: {} versions are still replicating. {cost}\n", link.pending),
+        (None, "repaired") => format!("{verdict}  {place}: {} versions resent. {cost}\n", link.repaired),
         (None, _) => {
             let next = format!(" Next: isthmus verify {} --repair", report.rule);
             let next = if report.repair || link.held.is_some() { "" } else { next.as_str() };
@@ -122,11 +122,11 @@ fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
         None => {}
     }
     if let Some(held) = &link.held {
-        out += &format!("nothing is sent on this link: {held}\n");
+        out += &format!("replication on this link is paused: {held}\n");
     }
     if link.differences() + link.repaired + link.covered + link.pending > 0 {
         out += &format!(
-            "missing there {}  unlike {}  missing here {}  under way {}  repaired {}  held there already {}\n",
+            "missing at peer {}  mismatched {}  missing here {}  pending {}  repaired {}  already at peer {}\n",
             link.missing_there, link.unlike, link.missing_here, link.pending, link.repaired, link.covered
         );
     }

@@ -1,19 +1,19 @@
-//! `--watch`: repeats a verb until Ctrl-C. `main.rs` wraps it around the verbs that show a state.
+//! `--watch`: repeats a command until Ctrl-C. `main.rs` applies it to the commands that show a state.
 use std::time::Duration;
 
 /// Pause between two answers.
 const EVERY: Duration = Duration::from_secs(2);
 
-/// Whether to ask once.
+/// The `--watch` option.
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub struct Watch {
-    /// Ask again every 2 s, until Ctrl-C; the exit code is that of the last answer.
+    /// Refresh every 2 seconds until Ctrl-C, then exit with the code of the last result.
     #[arg(short, long)]
     watch: bool,
 }
 
 impl Watch {
-    /// Asks and prints, once or until Ctrl-C.
+    /// Runs `once` a single time, or repeatedly with `--watch`, and returns its last exit code.
     pub async fn run(self, once: impl AsyncFn() -> u8) -> u8 {
         if !self.watch {
             return once().await;

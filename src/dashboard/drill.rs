@@ -1,16 +1,17 @@
-//! The board for failover drills: the results of the last ones, and the effect of a running one on clients and links.
+//! The failover drill dashboard: the results of recent drills, and the effect of a running drill on clients and links.
 use super::{Board, Chart, Choice, Colour, Panel, Unit};
 use crate::drill::machine::Step;
 
 const PAGE: &str = "guides/drills.md";
 const PEER: &str = r#"peer=~"$peer""#;
-const NONE: &str = "no drill since the process began";
+const NONE: &str = "no drill since the process started";
 
 pub(super) fn board() -> Board {
     Board {
         name: "drill",
         title: "isthmus / Failover drill",
-        about: "RPO and RTO of the last drills against their objectives, the steps of one that runs, and what clients see.",
+        about: "RPO and RTO of recent drills compared with their objectives, the progress of a running drill, and its \
+             effect on clients.",
         choices: &[Choice::Peer],
         panels: [figures(), course()].concat(),
     }
@@ -26,21 +27,23 @@ fn figures() -> Vec<Panel> {
     };
     vec![
         versus(
-            "How much would the last drill have lost, and how much may it?",
+            "What was the RPO of the last drill?",
             "rpo",
-            "Above the objective: what was lost is in `isthmus drill report`. Look at lag at that moment.",
+            "If it exceeds the objective, run `isthmus drill report` to see which versions were at risk, and check \
+             the lag at that time.",
         ),
         versus(
-            "How long was nobody served, and how long may it be?",
+            "What was the RTO of the last drill?",
             "rto",
-            "Above the objective: `isthmus drill report` has the time of each step.",
+            "If it exceeds the objective, run `isthmus drill report` to see how long each step took.",
         ),
         Panel::new(
             Chart::Number,
-            "When did the last drill end, and how?",
+            "When did the last drill end, and with what result?",
             Unit::Days,
             PAGE,
-            "fail and aborted have their reason in `isthmus drill list`. Rehearse again after mending.",
+            "For a failed or aborted drill, find the reason with `isthmus drill report`, fix it, and run the drill \
+             again.",
         )
         .asks(
             "{{result}}: {{type}} to {{peer}}",
@@ -52,10 +55,10 @@ fn figures() -> Vec<Panel> {
             over: Some("90d"),
             ..Panel::new(
                 Chart::Lines,
-                "Do drills get better?",
+                "Are RPO and RTO improving?",
                 Unit::Seconds,
                 PAGE,
-                "Figures begin with the process; the reports of the last 50 are in `isthmus drill list`.",
+                "These metrics reset when the process restarts. `isthmus drill list` shows the last 50 drills.",
             )
         }
         .asks("RPO: {{type}} to {{peer}}", figure("rpo"))
@@ -77,10 +80,10 @@ fn course() -> Vec<Panel> {
     vec![
         Panel::new(
             Chart::States,
-            "Which step is a drill at?",
+            "Which step is the drill in?",
             Unit::Plain,
             PAGE,
-            "`isthmus drill abort` ends it at once; by its deadline it ends by itself, at both sites.",
+            "Run `isthmus drill abort` to stop a drill now. Otherwise both sites end it at its deadline.",
         )
         .asks("{{type}} to {{peer}}", format!("max by (peer, type) (isthmus_drill_step{{{PEER}}})"))
         .words([(0.0, "none", Colour::Blue)].into_iter().chain(numbers))
@@ -90,7 +93,7 @@ fn course() -> Vec<Panel> {
             "Do clients see errors?",
             Unit::RequestsPerSecond,
             "IsthmusQuorumFailures",
-            "A drill touches its own bucket only: errors here are no part of it.",
+            "A canary drill uses only its own bucket, so errors here have another cause.",
         )
         .asks(
             "{{site}}",
@@ -102,19 +105,21 @@ fn course() -> Vec<Panel> {
             "Where do clients write?",
             Unit::RequestsPerSecond,
             PAGE,
-            "In a real switch-over writes stop at one site and begin at the other; the gap is what clients feel.",
+            "In a real failover, writes stop at one site and start at the other. The gap is the downtime that \
+             clients see.",
         )
         .asks(
             "{{site}}: {{operation}}",
             "sum by (site, operation) (rate(isthmus_store_requests_total{operation=~\"PutObject|CompleteMultipartUpload|DeleteObject|DeleteObjects\", code=~\"2..\"}[$__rate_interval]))",
         )
-        .absent("nobody writes"),
+        .absent("no writes"),
         Panel::new(
             Chart::Lines,
-            "How far behind are the links meanwhile?",
+            "What is the replication lag during the drill?",
             Unit::Seconds,
             "IsthmusLagHigh",
-            "The canary's link rises while it is cut and falls after; a rise of any other has another cause.",
+            "The lag of the canary link rises during the fault and falls afterwards. A rise on any other link has \
+             another cause.",
         )
         .asks(
             "{{site}}: {{rule}} to {{peer}}",

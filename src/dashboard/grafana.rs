@@ -1,4 +1,4 @@
-//! Turns boards into Grafana's JSON, one file for each. Called by `cli/dashboards.rs`.
+//! Converts the dashboards to Grafana's JSON model, one file each. Called by `cli/dashboards.rs`.
 //!
 //! # Source
 //! Grafana 11, "Dashboard JSON model" and "Panels" of its documentation; what is left out takes Grafana's defaults.
@@ -13,7 +13,7 @@ const COLUMNS: u32 = 24;
 /// dashes.
 const HUES: [&str; 5] = ["#0072B2", "#D55E00", "#009E73", "#CC79A7", "#56B4E9"];
 
-/// Names and texts of all files.
+/// Returns the file name and JSON text of every dashboard.
 pub fn files() -> Vec<(String, String)> {
     super::boards().iter().map(|board| (format!("{}.json", board.name), text(board))).collect()
 }
@@ -22,7 +22,7 @@ fn text(board: &Board) -> String {
     serde_json::to_string_pretty(&json(board)).expect("a board has string keys") + "\n"
 }
 
-/// A board in Grafana's JSON model.
+/// Returns a dashboard in Grafana's JSON model.
 pub fn json(board: &Board) -> Json {
     let (mut layout, mut panels) = (Layout::default(), Vec::new());
     for (id, shown) in (1..).zip(&board.panels) {
@@ -78,7 +78,7 @@ fn variables(choices: &[Choice]) -> Vec<Json> {
     let source = json!({"name": "datasource", "label": "Data source", "type": "datasource", "query": "prometheus"});
     let pages = "https://example.org/isthmus/docs";
     let runbooks = json!({
-        "name": "docs", "label": "Pages at", "type": "textbox", "query": pages,
+        "name": "docs", "label": "Documentation URL", "type": "textbox", "query": pages,
         "current": {"text": pages, "value": pages},
     });
     let chosen = choices.iter().map(|choice| {

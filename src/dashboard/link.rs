@@ -1,4 +1,4 @@
-//! The board for chosen links: what reaches the peer, how late, and what holds up the rest.
+//! The link dashboard: lag, throughput, backlog and failures of the selected buckets and peers.
 use super::{Board, CHOSEN, Chart, Choice, Colour, Panel, Unit, quantile};
 use crate::telemetry::report_gauges::LINK_STATES;
 
@@ -6,7 +6,7 @@ pub(super) fn board() -> Board {
     Board {
         name: "link",
         title: "isthmus / Link and bucket",
-        about: "Chosen buckets and peers: lag against the objective, what gets there, what waits and why.",
+        about: "Lag, throughput, backlog and failures for the selected buckets and peers.",
         choices: &[Choice::Bucket, Choice::Peer],
         panels: [lateness(), flow(), trouble(), proof()].concat(),
     }
@@ -21,33 +21,36 @@ fn lateness() -> Vec<Panel> {
     vec![
         Panel::new(
             Chart::Lines,
-            "How far behind is each link, and how far may it be?",
+            "Is each link's lag within its objective?",
             Unit::Seconds,
             "IsthmusLagAboveObjective",
-            "Above its objective: `isthmus lag` names the link, `isthmus explain --peer P` the reason.",
+            "If a link exceeds its objective, find it with `isthmus lag` and get the reason with `isthmus explain \
+             --peer PEER`.",
         )
         .asks(EACH, format!("max by ({LINK}) (time() - isthmus_link_oldest_pending_timestamp_seconds{{{CHOSEN}}})"))
         .asks("objective of {{rule}}", format!("max by (rule) (isthmus_link_rpo_seconds{{{CHOSEN}}})"))
         .worse_from(60.0, 900.0),
         Panel::new(
             Chart::Lines,
-            "How long from commit here to durable there?",
+            "How long does a version take to become durable at the peer?",
             Unit::Seconds,
             "IsthmusLagHigh",
-            "p99 far above p50: large objects, retries or limits. All of them up: the line, or the peer's drives. A point is one sampled version: its trace says where its time went.",
+            "If only p99 is high, look for large objects, retries or rate limits. If all percentiles are high, \
+             check the network and the peer's drives. Each exemplar links to the trace of one version.",
         )
         .asks("p50", quantile(0.5, ack, CHOSEN, ""))
         .asks("p99", quantile(0.99, ack, CHOSEN, ""))
         .with_exemplars()
         .asks("p99.9", quantile(0.999, ack, CHOSEN, ""))
         .worse_from(3.0, 60.0)
-        .absent("nothing was acked"),
+        .absent("no versions replicated"),
         Panel::new(
             Chart::Heatmap,
-            "How are these times spread?",
+            "How is replication latency distributed?",
             Unit::Seconds,
             "IsthmusLagHigh",
-            "Two bands: two kinds of versions (small and large, two peers). Choose one peer, one bucket.",
+            "Two bands indicate two groups of versions, such as small and large objects. Select one peer and one \
+             bucket to separate them.",
         )
         .asks(
             "{{le}}",
@@ -55,10 +58,10 @@ fn lateness() -> Vec<Panel> {
         ),
         Panel::new(
             Chart::States,
-            "In which state is each link?",
+            "What state is each link in?",
             Unit::Plain,
             "IsthmusLinkStuck",
-            "`isthmus status` has the reason of every state that is not live or catching_up.",
+            "For any state other than live or catching_up, `isthmus status` shows the reason.",
         )
         .asks(EACH, states())
         .words(LINK_STATES.iter().zip(1u8..).map(|(state, number)| (f64::from(number), *state, colour(state)))),
@@ -86,10 +89,11 @@ fn flow() -> Vec<Panel> {
     vec![
         Panel::new(
             Chart::Lines,
-            "How many versions get there?",
+            "How many versions are replicated per second?",
             Unit::VersionsPerSecond,
             "reference/benchmarks.md",
-            "already_present in numbers: the same is sent twice, as after a lost place in the feed. None at all with a backlog: stuck.",
+            "A high already_present rate means that versions are being resent, for example after a change feed \
+             cursor expired. A rate of zero with a backlog means that the link is stuck.",
         )
         .asks(
             "{{peer}}: {{result}}",
@@ -97,10 +101,11 @@ fn flow() -> Vec<Panel> {
         ),
         Panel::new(
             Chart::Lines,
-            "What kind of changes get there?",
+            "Which kinds of changes are replicated?",
             Unit::VersionsPerSecond,
             "metrics.md",
-            "More markers or purges than anybody meant: `isthmus suspend --rule RULE` now, `isthmus backlog --deletes` then.",
+            "If there are more delete markers or permanent deletes than expected, run `isthmus suspend --rule \
+             RULE`, then review `isthmus backlog --deletes`.",
         )
         .asks(
             "{{peer}}: {{op}}",
@@ -108,10 +113,10 @@ fn flow() -> Vec<Panel> {
         ),
         Panel::new(
             Chart::Lines,
-            "How many bytes get there?",
+            "What is the replication throughput?",
             Unit::BytesPerSecond,
             "guides/replication-rules.md",
-            "Flat at one height: a limit of bandwidth, or the line is full. Compare with the panel of limits.",
+            "A flat line indicates a bandwidth limit or a saturated network. Compare with the rate limit panel.",
         )
         .asks(
             "{{site}} to {{peer}}",
@@ -119,19 +124,20 @@ fn flow() -> Vec<Panel> {
         ),
         Panel::new(
             Chart::Lines,
-            "How many versions wait?",
+            "How many versions are in the backlog?",
             Unit::Versions,
             "IsthmusBacklogGrows",
-            "What stays after everything else went is parked or held: `isthmus backlog`.",
+            "A backlog that never drains consists of parked versions or held deletes. Run `isthmus backlog`.",
         )
         .asks(EACH, format!("sum by ({LINK}) (isthmus_link_backlog_versions{{{CHOSEN}}})"))
         .worse_from(1000.0, 100_000.0),
         Panel::new(
             Chart::Lines,
-            "How many bytes wait?",
+            "How many bytes are in the backlog?",
             Unit::Bytes,
             "IsthmusBacklogGrows",
-            "They wait in this site's store, which keeps them: look at its free space if this lasts.",
+            "The local store retains this data until it is replicated. If the backlog persists, watch the store's \
+             free space.",
         )
         .asks(EACH, format!("sum by ({LINK}) (isthmus_link_backlog_bytes{{{CHOSEN}}})"))
         .worse_from(1e9, 1e11),
@@ -142,10 +148,11 @@ fn trouble() -> Vec<Panel> {
     vec![
         Panel::new(
             Chart::Lines,
-            "What fails?",
+            "Why do replication attempts fail?",
             Unit::VersionsPerSecond,
             "IsthmusParked",
-            "unavailable, digest, drill and clock_ahead go again by themselves. grant, bucket, rejected and own_store are parked after five.",
+            "The reasons unavailable, digest, drill and clock_ahead are retried automatically. With grant, bucket, \
+             rejected or own_store, a version is parked after five attempts.",
         )
         .asks(
             "{{peer}}: {{reason}}",
@@ -154,22 +161,26 @@ fn trouble() -> Vec<Panel> {
         .worse_from(1.0, 10.0),
         Panel::new(
             Chart::Lines,
-            "Do limits hold versions up?",
+            "Are rate limits delaying replication?",
             Unit::Plain,
             "guides/replication-rules.md",
-            "Seconds waited a second, added up over versions. If lag grows with it: raise `bandwidth` or `maxConcurrentTransfers`.",
+            "This is the wait time per second, summed over versions. If lag grows with it, raise `bandwidth` or \
+             `maxConcurrentTransfers`.",
         )
         .asks(
             "{{site}}: {{rule}} to {{peer}}, {{limit}}",
-            format!("sum by ({LINK}, limit) (rate(isthmus_link_throttled_seconds_total{{{CHOSEN}}}[$__rate_interval]))"),
+            format!(
+                "sum by ({LINK}, limit) (rate(isthmus_link_throttled_seconds_total{{{CHOSEN}}}[$__rate_interval]))"
+            ),
         )
         .worse_from(10.0, 1000.0),
         Panel::new(
             Chart::Lines,
-            "What does not go by itself, or not yet?",
+            "How many versions are parked or held?",
             Unit::Versions,
             "IsthmusParked",
-            "parked: mend and `isthmus retry`. braked: `isthmus release`. clock_ahead: the time service of the writer.",
+            "For parked versions, fix the cause and run `isthmus retry`. For braked deletes, review them and run \
+             `isthmus release-deletes`. For clock ahead, check time synchronization at the writing site.",
         )
         .asks(
             "parked, {{reason}}: {{rule}} to {{peer}}",
@@ -183,15 +194,13 @@ fn trouble() -> Vec<Panel> {
         .bad_from(1.0),
         Panel::new(
             Chart::Lines,
-            "Does exactly one process push each link?",
+            "Does exactly one process own each link?",
             Unit::Plain,
             "IsthmusLinkWithoutOwner",
-            "0: no replicator runs or none reaches the journal. 2 for long: two journals; `isthmus status -o json` names the owner.",
+            "At 0, no replicator is running or none can reach the journal. If it stays at 2, the replicators use \
+             different journals; `isthmus status -o json` shows the owner.",
         )
-        .asks(
-            "{{rule}} to {{peer}}, pods together",
-            format!("sum by (rule, bucket, peer) (isthmus_link_owned{{{CHOSEN}}})"),
-        )
+        .asks("{{rule}} to {{peer}}, all pods", format!("sum by (rule, bucket, peer) (isthmus_link_owned{{{CHOSEN}}})"))
         .good_between(1.0, 2.0),
     ]
 }
@@ -200,33 +209,35 @@ fn proof() -> Vec<Panel> {
     vec![
         Panel::new(
             Chart::Number,
-            "Did a comparison find differences in 24 h?",
+            "Did verification find differences in the last 24 h?",
             Unit::Versions,
             "IsthmusDifferences",
-            "Each is a bug or a loss at the peer. `isthmus verify RULE` proves where; it was sent again already.",
+            "Each difference indicates data loss at the peer or a bug. The versions were resent automatically; \
+             confirm with `isthmus verify RULE`.",
         )
         .asks("differences", format!("sum(increase(isthmus_link_differences_total{{{CHOSEN}}}[24h]))"))
         .bad_from(0.5),
         Panel::new(
             Chart::Number,
-            "How old is the proof that the peers hold everything?",
+            "How long ago did the last full verification start?",
             Unit::Seconds,
             "operations/verifying-replication.md",
-            "The slow comparison goes on by itself; `isthmus verify RULE` proves it now.",
+            "Background verification runs continuously. To verify a rule now, run `isthmus verify RULE`.",
         )
         .asks("oldest", format!("time() - min(isthmus_link_verified_timestamp_seconds{{{CHOSEN}}})"))
         .worse_from(7.0 * 86_400.0, 30.0 * 86_400.0)
-        .absent("no whole pass yet"),
+        .absent("no complete pass yet"),
         Panel::new(
             Chart::Number,
-            "How much of deleted versions is kept?",
+            "How many tombstones are stored?",
             Unit::Versions,
             "decisions/tombstones.md",
-            "Tombstones cost an index row each and are never dropped; unacked ones the peer did not have at the last whole comparison.",
+            "Each tombstone takes one index entry and is kept permanently. Unacknowledged ones were missing at the \
+             peer during the last full verification.",
         )
         .asks("tombstones", format!("sum(isthmus_link_tombstones{{{CHOSEN}}})"))
-        .asks("unacked", format!("sum(isthmus_link_tombstones_unacked{{{CHOSEN}}})"))
+        .asks("unacknowledged", format!("sum(isthmus_link_tombstones_unacked{{{CHOSEN}}})"))
         .worse_from(1e7, 1e8)
-        .absent("no whole pass yet"),
+        .absent("no complete pass yet"),
     ]
 }

@@ -1,4 +1,4 @@
-//! The board for all sites together: how far behind they are, and what would be lost if one failed now.
+//! The overview dashboard for all sites: replication lag, peer health, and what would be lost if a site failed now.
 use super::{BUCKET, Board, Chart, Choice, Colour, Panel, Unit};
 
 /// Labels that identify what is replicated from where to where.
@@ -8,7 +8,7 @@ pub(super) fn board() -> Board {
     Board {
         name: "mesh",
         title: "isthmus / Mesh",
-        about: "All sites together: how far behind the worst link is, who is down, what waits for a person.",
+        about: "Overview of all sites: the highest lag, unreachable peers, and problems that need manual action.",
         choices: &[Choice::Bucket],
         panels: [verdicts(), matrix(), peers()].concat(),
     }
@@ -19,71 +19,74 @@ fn verdicts() -> Vec<Panel> {
     vec![
         Panel::new(
             Chart::Number,
-            "How stale is the worst link?",
+            "What is the highest replication lag?",
             Unit::Seconds,
             "IsthmusLagHigh",
-            "What was acked within this time would be lost with its site. Find the link below; `isthmus explain --peer P` says why.",
+            "Writes acknowledged within this time could be lost if their site failed now. Find the link below, then \
+             run `isthmus explain --peer PEER`.",
         )
-        .asks("worst", format!("time() - min(isthmus_link_oldest_pending_timestamp_seconds{{{BUCKET}}})"))
+        .asks("highest", format!("time() - min(isthmus_link_oldest_pending_timestamp_seconds{{{BUCKET}}})"))
         .worse_from(60.0, 900.0),
         Panel::new(
             Chart::Number,
-            "When is the backlog drained?",
+            "How long until the backlog drains?",
             Unit::Seconds,
             "IsthmusBacklogGrows",
-            "At the rate of the last 5 minutes. Unknown: next to nothing gets through; look at peers and failures.",
+            "The estimate uses the throughput of the last 5 minutes. If it is unknown, almost nothing is \
+             replicating: check the peers and failed attempts.",
         )
         .asks(
             "at this rate",
-            format!(
-                "{bytes} / clamp_min(sum(rate(isthmus_link_bytes_total{{{BUCKET}}}[5m])), 1) and {bytes} > 0"
-            ),
+            format!("{bytes} / clamp_min(sum(rate(isthmus_link_bytes_total{{{BUCKET}}}[5m])), 1) and {bytes} > 0"),
         )
         .worse_from(900.0, 3600.0)
         .word_from(30.0 * 86_400.0, "unknown")
-        .absent("nothing waits"),
+        .absent("no backlog"),
         Panel::new(
             Chart::Number,
-            "How many versions are not everywhere yet?",
+            "How many versions are waiting to replicate?",
             Unit::Versions,
             "IsthmusBacklogGrows",
-            "Nothing while it falls. If it grows, compare what is written with what gets there on the board of links.",
+            "No action is needed while the backlog shrinks. If it grows, compare the write rate with the \
+             replication rate on the link dashboard.",
         )
         .asks("versions", format!("sum(isthmus_link_backlog_versions{{{BUCKET}}})"))
         .worse_from(1000.0, 100_000.0),
         Panel::new(
             Chart::Number,
-            "Do versions wait for a person?",
+            "How many versions are parked?",
             Unit::Versions,
             "IsthmusParked",
-            "`isthmus backlog --parked` gives the reason of each; mend it, then `isthmus retry`.",
+            "Run `isthmus backlog --parked` to see the reasons, fix the cause, then run `isthmus retry`.",
         )
         .asks("parked", format!("sum(isthmus_link_parked_versions{{{BUCKET}}})"))
         .bad_from(1.0),
         Panel::new(
             Chart::Number,
-            "Does a brake hold deletes?",
+            "How many deletes is the mass-delete brake holding?",
             Unit::Versions,
             "IsthmusBrakeEngaged",
-            "`isthmus backlog --deletes` shows them. Wanted: `isthmus release RULE`. Not wanted: restore first.",
+            "Review them with `isthmus backlog --deletes`. If they were intended, run `isthmus release-deletes \
+             RULE`; otherwise restore the objects first.",
         )
         .asks("deletes", format!("sum(isthmus_link_braked_versions{{{BUCKET}}})"))
         .bad_from(1.0),
         Panel::new(
             Chart::Number,
-            "How many conflicts in 24 h?",
+            "How many conflicts occurred in the last 24 h?",
             Unit::Versions,
             "guides/consistency.md",
-            "Both versions of each are kept: nothing is lost. `isthmus conflicts` shows which reads as newer, and why.",
+            "Both versions are kept, so nothing is lost. `isthmus conflicts` shows which one is ordered as the \
+             newer, and why.",
         )
         .asks("{{kind}}", "sum by (kind) (increase(isthmus_conflicts_total[24h]))")
         .worse_from(100.0, 10_000.0),
         Panel::new(
             Chart::Number,
-            "Are documents not in force?",
+            "How many resources were rejected?",
             Unit::Plain,
             "IsthmusRulesRejected",
-            "`isthmus status` names each with file, line and reason.",
+            "Run `isthmus status` to see the file, line and reason for each rejected resource.",
         )
         .asks("rejected", r#"sum(isthmus_rules{state="rejected"})"#)
         .bad_from(1.0),
@@ -92,11 +95,11 @@ fn verdicts() -> Vec<Panel> {
             "How long ago was the last drill?",
             Unit::Days,
             "guides/drills.md",
-            "Rehearse: `isthmus drill run --peer P`. A drill touches its own bucket only.",
+            "Run a drill with `isthmus drill run --peer PEER`. By default it uses only a temporary bucket.",
         )
         .asks("days", "(time() - max(isthmus_drill_last_timestamp_seconds)) / 86400")
         .worse_from(30.0, 90.0)
-        .absent("none since the process began"),
+        .absent("none since the process started"),
     ]
 }
 
@@ -105,33 +108,35 @@ fn matrix() -> Vec<Panel> {
     vec![
         Panel::new(
             Chart::Table,
-            "From where to where is what behind, and is it getting better?",
+            "Which links are behind, and are they catching up?",
             Unit::Plain,
             "IsthmusLagHigh",
-            "A lag that grows with a backlog that grows: the peer is away or the line too thin. One that grows alone: one version waits.",
+            "If lag and backlog both grow, the peer is unreachable or the network is too slow. If only the lag \
+             grows, a single version is stuck.",
         )
         .asks_in(
             Some(Unit::Seconds),
             "lag",
             links("max", &format!("time() - isthmus_link_oldest_pending_timestamp_seconds{{{BUCKET}}}")),
         )
-        .asks_in(
-            Some(Unit::Versions),
-            "backlog",
-            links("sum", &format!("isthmus_link_backlog_versions{{{BUCKET}}}")),
-        )
+        .asks_in(Some(Unit::Versions), "backlog", links("sum", &format!("isthmus_link_backlog_versions{{{BUCKET}}}")))
         .asks_in(
             Some(Unit::Versions),
             "change in 1 h",
             links("sum", &format!("delta(isthmus_link_backlog_versions{{{BUCKET}}}[1h])")),
         )
-        .asks_in(Some(Unit::Versions), "parked", links("sum", &format!("isthmus_link_parked_versions{{{BUCKET}}}"))),
+        .asks_in(
+            Some(Unit::Versions),
+            "parked",
+            links("sum", &format!("isthmus_link_parked_versions{{{BUCKET}}}")),
+        ),
         Panel::new(
             Chart::Lines,
-            "In which state are the links?",
+            "How many links are in each state?",
             Unit::Plain,
             "IsthmusLinkStuck",
-            "live and catching_up are well. For any other, `isthmus status` has the reason, `isthmus explain --peer P` more.",
+            "The states live and catching_up are healthy. For any other, see `isthmus status` and `isthmus explain \
+             --peer PEER`.",
         )
         .asks("{{state}}", format!("sum by (state) (isthmus_link_state{{{BUCKET}}})")),
         Panel::new(
@@ -139,13 +144,12 @@ fn matrix() -> Vec<Panel> {
             "How far behind is each peer?",
             Unit::Seconds,
             "IsthmusLagAboveObjective",
-            "One line that rises by a second a second: nothing at all gets there. Several with one peer: that peer; with one site: that site.",
+            "Lag that rises by one second per second means that nothing is replicating. If the affected links share \
+             a peer or a source site, look there first.",
         )
         .asks(
             "{{site}} to {{peer}}",
-            format!(
-                "max by (site, peer) (time() - isthmus_link_oldest_pending_timestamp_seconds{{{BUCKET}}})"
-            ),
+            format!("max by (site, peer) (time() - isthmus_link_oldest_pending_timestamp_seconds{{{BUCKET}}})"),
         )
         .worse_from(60.0, 900.0),
     ]
@@ -158,69 +162,72 @@ fn peers() -> Vec<Panel> {
             "Which sites are not healthy, and why?",
             Unit::Plain,
             "IsthmusDegraded",
-            "`isthmus status` at that site names the next step for each reason. The value is how many drives, peers, links or versions it is about.",
+            "Run `isthmus status` at that site for the next step. The value is the number of affected drives, \
+             peers, links or versions.",
         )
         .asks("{{site}}: {{reason}}", "max by (site, reason) (isthmus_site_degraded)")
         .bad_from(1.0)
-        .absent("all are healthy"),
+        .absent("all sites are healthy"),
         Panel::new(
             Chart::States,
-            "Which peers answer?",
+            "Which peers are reachable?",
             Unit::Plain,
             "IsthmusPeerDown",
-            "Down: network, certificate or process; `isthmus explain --peer P` has the error. Changes wait in the feed, nothing is lost.",
+            "If a peer is down, run `isthmus explain --peer PEER` and check its network, certificate and process. \
+             Changes are queued, so nothing is lost.",
         )
         .asks("{{site}} sees {{peer}}", "min by (site, peer) (isthmus_peer_up)")
         .words([(0.0, "down", Colour::Vermillion), (1.0, "up", Colour::Blue)])
         .good_from(1.0, 1.0),
         Panel::new(
             Chart::Lines,
-            "How far away are the peers?",
+            "What is the round-trip time to each peer?",
             Unit::Seconds,
             "reference/benchmarks.md",
-            "Distance costs little by itself (figures). A jump is another route or a line that is full.",
+            "A steady round-trip time has little effect on throughput. A sudden rise indicates a route change or a \
+             saturated network.",
         )
         .asks("{{site}} to {{peer}}", "max by (site, peer) (isthmus_peer_rtt_seconds)")
         .worse_from(0.3, 1.0)
-        .absent("no peer answers"),
+        .absent("no peer is reachable"),
         Panel::new(
             Chart::Lines,
-            "Do the clocks agree?",
+            "Are the clocks synchronized?",
             Unit::Seconds,
             "IsthmusClockOff",
-            "A peer that is off against all others: set its clock right. Of two writes at two sites the older may read as the newer.",
+            "Correct the clock of a site that differs from all others. With clock skew, the earlier of two \
+             concurrent writes can be ordered as the newer.",
         )
         .asks("{{site}} sees {{peer}}", "max by (site, peer) (abs(isthmus_peer_clock_offset_seconds))")
         .worse_from(0.5, 5.0)
-        .absent("no peer answers"),
+        .absent("no peer is reachable"),
         Panel::new(
             Chart::Lines,
-            "How long do the peers' certificates hold?",
+            "When do the peers' certificates expire?",
             Unit::Days,
             "IsthmusPeerDown",
-            "Near 0: the peer's certificate was not renewed, and soon nothing gets there. `openssl x509 -noout -dates -in tls.crt` there shows until when its file holds.",
+            "A value near 0 means that the peer's certificate was not renewed, and replication will stop. Check it \
+             at the peer with `openssl x509 -noout -dates -in tls.crt`.",
         )
         .asks(
             "{{site}} sees {{peer}}",
             "(min by (site, peer) (isthmus_peer_certificate_expiry_timestamp_seconds) - time()) / 86400",
         )
-        .absent("no peer answers"),
+        .absent("no peer is reachable"),
         Panel::new(
             Chart::Lines,
-            "Who is refused?",
+            "Which peer requests are rejected?",
             Unit::RequestsPerSecond,
             "guides/replication-rules.md",
-            "What a proven peer sent and may not: its rules and the `inbound` of its Peer document here do not fit.",
+            "An authenticated peer sent something that it is not permitted to send. Compare its rules with \
+             `inbound` in its Peer resource at this site.",
         )
         .asks(
             "{{peer}}: {{reason}}",
             "sum by (peer, reason) (rate(isthmus_peer_frames_refused_total[$__rate_interval]))",
         )
-        .asks(
-            "listener: {{reason}}",
-            "sum by (reason) (rate(isthmus_peer_listener_refused_total[$__rate_interval]))",
-        )
+        .asks("listener: {{reason}}", "sum by (reason) (rate(isthmus_peer_listener_refused_total[$__rate_interval]))")
         .bad_from(0.1)
-        .absent("nobody"),
+        .absent("none"),
     ]
 }

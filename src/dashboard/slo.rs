@@ -1,4 +1,4 @@
-//! The board for the service level objective: 99.9 % of versions are durable at the peer within 60 s, over 30 days.
+//! The dashboard for the replication SLO: over 30 days, 99.9 % of versions are durable at the peer within 60 s.
 use super::{BUCKET, Board, Chart, Choice, Panel, Unit};
 
 /// Share of versions that may be late.
@@ -7,8 +7,9 @@ const BUDGET: &str = "0.001";
 pub(super) fn board() -> Board {
     Board {
         name: "slo",
-        title: "isthmus / Objective",
-        about: "99.9 % of versions, deletes included, durable at the peer within 60 s, over 30 days: attained, left, burning?",
+        title: "isthmus / Replication SLO",
+        about: "Attainment, error budget and burn rate of the SLO: over 30 days, 99.9 % of versions, including \
+             deletes, are durable at the peer within 60 s.",
         choices: &[Choice::Bucket],
         panels: [standing(), burning()].concat(),
     }
@@ -28,39 +29,39 @@ fn standing() -> Vec<Panel> {
     vec![
         Panel::new(
             Chart::Number,
-            "How many versions were in time in 30 days?",
+            "What share of versions met the SLO in the last 30 days?",
             Unit::Share,
             "IsthmusBudgetWillNotLast",
-            "Below 99.9 %: the objective is missed. Which bucket and peer: below.",
+            "Below 99.9 %, the SLO is missed. The panels below show which bucket and peer are responsible.",
         )
-        .asks("in time", format!("1 - {month}"))
+        .asks("on time", format!("1 - {month}"))
         .good_from(0.999, 0.9995),
         Panel::new(
             Chart::Number,
-            "How much of the budget is left?",
+            "How much error budget is left?",
             Unit::Share,
             "IsthmusBudgetWillNotLast",
-            "Nothing left: put off what is risky (upgrades, drills) until it is back.",
+            "If the budget is used up, postpone risky work such as upgrades and drills until it recovers.",
         )
         .asks("left", format!("1 - ({month}) / {BUDGET}"))
         .good_from(0.0, 0.25),
         Panel::new(
             Chart::Number,
-            "How many alerts fire?",
+            "How many alerts are firing?",
             Unit::Plain,
             "operations/troubleshooting.md",
-            "Each has its page under docs/runbooks.",
+            "Follow the alert's runbook in docs/runbooks.",
         )
         .asks("firing", r#"count(ALERTS{alertname=~"Isthmus.+", alertstate="firing"}) or vector(0)"#)
         .bad_from(1.0),
         Panel::new(
             Chart::Table,
-            "Which alerts fire or are about to?",
+            "Which alerts are firing or pending?",
             Unit::Plain,
             "operations/troubleshooting.md",
-            "Its page under docs/runbooks says what to look at, the usual cause, and what to do.",
+            "Each alert has a runbook in docs/runbooks that explains its impact, diagnosis and fix.",
         )
-        .asks("how many", r#"sum by (alertname, severity, alertstate) (ALERTS{alertname=~"Isthmus.+"})"#)
+        .asks("count", r#"sum by (alertname, severity, alertstate) (ALERTS{alertname=~"Isthmus.+"})"#)
         .absent("none"),
     ]
 }
@@ -73,28 +74,29 @@ fn burning() -> Vec<Panel> {
             .asks(slow, burn(slow))
             .worse_from(1.0, factor)
     };
-    let todo =
-        "Both above the upper line: the alert fires. Look for the cause on the board of the mesh, worst link first.";
+    let todo = "The alert fires when both burn rates exceed the upper threshold. Look for the cause on the mesh dashboard, \
+         starting with the highest lag.";
     vec![
-        burns("Does it burn within 2 days?", "5m", "1h", 14.4, "IsthmusBudgetBurnsFast", todo),
-        burns("Does it burn within 5 days?", "30m", "6h", 6.0, "IsthmusBudgetBurns", todo),
-        burns("Does it burn within 10 days?", "2h", "24h", 3.0, "IsthmusBudgetBurnsSlowly", todo),
-        burns("Will it last the 30 days?", "6h", "3d", 1.0001, "IsthmusBudgetWillNotLast", todo),
+        burns("Will the error budget run out within 2 days?", "5m", "1h", 14.4, "IsthmusBudgetBurnsFast", todo),
+        burns("Will the error budget run out within 5 days?", "30m", "6h", 6.0, "IsthmusBudgetBurns", todo),
+        burns("Will the error budget run out within 10 days?", "2h", "24h", 3.0, "IsthmusBudgetBurnsSlowly", todo),
+        burns("Will the error budget last 30 days?", "6h", "3d", 1.0001, "IsthmusBudgetWillNotLast", todo),
         Panel::new(
             Chart::Lines,
-            "Which bucket and peer burns it?",
+            "Which bucket and peer consume the error budget?",
             Unit::Plain,
             "IsthmusBudgetBurns",
-            "1 is what the objective allows for 30 days. `isthmus explain --peer P` for the worst.",
+            "A burn rate of 1 uses up the budget in exactly 30 days. Run `isthmus explain --peer PEER` for the \
+             highest one.",
         )
         .asks("{{bucket}} to {{peer}}", format!("({}) / {BUDGET}", late("rate", "1h", "bucket, peer")))
         .worse_from(1.0, 14.4),
         Panel::new(
             Chart::Lines,
-            "How many are in time, and how many late?",
+            "How many versions are on time, and how many are late?",
             Unit::VersionsPerSecond,
             "metrics.md",
-            "late is counted at the moment 60 s have passed, so an outage burns while it lasts.",
+            "A version counts as late as soon as 60 s have passed, so an outage consumes the budget while it lasts.",
         )
         .asks(
             "{{outcome}}",

@@ -1,11 +1,12 @@
-//! The board for the stores: drives, quorum, requests and space. Metrics of stores have no label for the bucket.
+//! The store dashboard: drives, quorum, requests and capacity. It has no bucket variable, because most store metrics
+//! have no bucket label.
 use super::{Board, Chart, Panel, Unit, quantile};
 
 pub(super) fn board() -> Board {
     Board {
         name: "store",
         title: "isthmus / Store",
-        about: "The stores below: are their drives there, do requests find their quorum, how fast are they, what is full?",
+        about: "Drive health, quorum, request rates, latency and capacity of the stores.",
         choices: &[],
         panels: [safety(), requests(), drives()].concat(),
     }
@@ -18,61 +19,65 @@ fn safety() -> Vec<Panel> {
             "How many drives are offline?",
             Unit::Plain,
             "IsthmusDriveOffline",
-            "Put the disk back, or an empty one in its place. Within the parity nothing is lost.",
+            "Remount the disk, or replace it with an empty one. No data is lost while the number of failed drives \
+             is within the parity.",
         )
         .asks("offline", r#"sum(isthmus_store_drive_state{state="offline"})"#)
         .worse_from(1.0, 2.0),
         Panel::new(
             Chart::Lines,
-            "How far are drives with getting what they lack?",
+            "How far along are drive rebuilds?",
             Unit::Share,
             "IsthmusDriveOffline",
-            "A new disk is filled from the others. `isthmus store heal` tells how long it still takes.",
+            "A replaced disk is rebuilt from the other drives. `isthmus store heal-status` shows the remaining time.",
         )
         .asks("{{site}} drive {{drive}}", "max by (site, drive) (isthmus_store_drive_healed_ratio)")
-        .absent("all are whole"),
+        .absent("all drives are in sync"),
         Panel::new(
             Chart::Number,
-            "What was damaged on the drives in the last 30 days?",
+            "How much corruption did scrubbing find in the last 30 days?",
             Unit::Plain,
             "IsthmusDataDamaged",
-            "mended: made again from the other drives. A disk with many of them is failing. failed: too few others are whole.",
+            "The result mended means repaired from the other drives; many repairs suggest a failing disk. The \
+             result failed means that too few intact shards remain.",
         )
         .asks("{{site}}: {{result}}", "sum by (site, result) (increase(isthmus_store_scrub_repairs_total[30d]))")
         .worse_from(1.0, 100.0),
         Panel::new(
             Chart::Number,
-            "Did requests find too few drives in the last hour?",
+            "Did requests fail to reach quorum in the last hour?",
             Unit::Plain,
             "IsthmusQuorumFailures",
-            "503 is right then, and nothing is lost: bring drives or nodes back.",
+            "These requests get a 503 response, and no acknowledged data is lost. Bring the offline drives back.",
         )
         .asks("{{site}}: {{kind}}", "sum by (site, kind) (increase(isthmus_store_quorum_failures_total[1h]))")
         .bad_from(0.5),
         Panel::new(
             Chart::Number,
-            "How many commits of the last hour lack a drive?",
+            "How many writes in the last hour missed a drive?",
             Unit::Versions,
             "IsthmusDriveOffline",
-            "They are durable at the write quorum, with less parity to lose. A drive is offline or slow.",
+            "These writes reached quorum but have reduced redundancy. Look for an offline or slow drive.",
         )
         .asks("{{site}}", "sum by (site) (increase(isthmus_store_commits_below_target_total[1h]))")
         .worse_from(1.0, 1000.0),
         Panel::new(
             Chart::Number,
-            "How many links get nothing from the feed, or have lost their place in it?",
+            "How many links have an unavailable or expired change feed?",
             Unit::Plain,
             "IsthmusFeedIncomplete",
-            "incomplete: too few drives answer, bring them back. expired: every key is compared with the peer, which takes its time.",
+            "If incomplete, too few drives respond: bring them back. If expired, the link is comparing every key \
+             with the peer, which can take a long time.",
         )
         .asks("{{site}}: {{state}}", r#"sum by (site, state) (isthmus_link_feed_state{state!="live"})"#)
         .worse_from(1.0, 2.0),
         Panel::new(
             Chart::Number,
-            "Were permanent deletes made void in the last hour?",
+            "Did Object Lock override permanent deletes in the last hour?",
             Unit::Versions,
             "IsthmusPurgeVoided",
-            "A retention or legal hold was set elsewhere at the same time: the version stays, everywhere.",
+            "A retention period or legal hold was set concurrently at another site, so the version is kept at every \
+             site.",
         )
         .asks("voided", "sum(increase(isthmus_store_purges_voided_total[1h]))")
         .worse_from(0.5, 100.0),
@@ -85,18 +90,18 @@ fn requests() -> Vec<Panel> {
     vec![
         Panel::new(
             Chart::Lines,
-            "What is asked of the stores?",
+            "What is the request rate by operation?",
             Unit::RequestsPerSecond,
             "metrics.md",
-            "Apply is what comes from peers. Changes is a replicator's question for the feed.",
+            "Apply counts writes replicated from peers. Changes counts the replicator's reads of the change feed.",
         )
         .asks("{{operation}}", format!("sum by (operation) ({all})")),
         Panel::new(
             Chart::Lines,
-            "Which share of requests fails?",
+            "What share of requests fails?",
             Unit::Share,
             "IsthmusQuorumFailures",
-            "5xx only: a refusal (4xx) is an answer. Look at drives and quorum first.",
+            "Only 5xx responses count as failures. Check the drives and quorum first.",
         )
         .asks(
             "{{site}}",
@@ -105,34 +110,40 @@ fn requests() -> Vec<Panel> {
         .worse_from(0.001, 0.01),
         Panel::new(
             Chart::Lines,
-            "Which requests are refused or fail?",
+            "Which requests return errors?",
             Unit::RequestsPerSecond,
             "operations/troubleshooting.md",
-            "403: credentials or a lock. 404 in numbers: readers ask before versions are here. 503: too few drives.",
+            "For 403, check credentials, policies and Object Lock. Many 404s can mean that clients read objects \
+             before they have replicated. For 503, check the drives.",
         )
         .asks("{{operation}}: {{code}}", format!("sum by (operation, code) ({})", rate("{code=~\"[45]..\"}")))
         .absent("none"),
         Panel::new(
             Chart::Lines,
-            "Who cannot log in?",
+            "Why does authentication fail?",
             Unit::RequestsPerSecond,
             "metrics.md",
-            "signature: a wrong secret, or a user there is none of. clock: a client more than 15 min off. too_often: somebody guesses.",
+            "The reason signature means a wrong secret key or an unknown user; clock, a client clock off by more \
+             than 15 minutes; too_often, throttling after repeated failures.",
         )
-        .asks("{{site}}: {{reason}}", "sum by (site, reason) (rate(isthmus_store_logins_failed_total[$__rate_interval]))")
+        .asks(
+            "{{site}}: {{reason}}",
+            "sum by (site, reason) (rate(isthmus_store_logins_failed_total[$__rate_interval]))",
+        )
         .bad_from(0.1),
         Panel::new(
             Chart::Lines,
-            "How long does an answer take?",
+            "What is the request latency?",
             Unit::Seconds,
             "reference/benchmarks.md",
-            "To the head of the answer. p99 of writes follows the sync of the commit log below.",
+            "Latency is measured until the response headers are sent. If p99 of writes is high, check the fsync \
+             latency of the commit log.",
         )
         .asks("p50 {{operation}}", quantile(0.5, "store_request_seconds", "", "operation"))
         .asks("p99 {{operation}}", quantile(0.99, "store_request_seconds", "", "operation"))
         .with_exemplars()
         .worse_from(0.5, 5.0)
-        .absent("nothing is asked"),
+        .absent("no requests"),
     ]
 }
 
@@ -141,20 +152,21 @@ fn drives() -> Vec<Panel> {
     vec![
         Panel::new(
             Chart::Lines,
-            "How long does a sync of the commit log take?",
+            "What is the fsync latency of the commit log?",
             Unit::Seconds,
             "reference/benchmarks.md",
-            "One drive above the others is failing or shared; all of them: the load, or one controller.",
+            "A single slow drive is failing or shared with another workload. If all are slow, check the load and \
+             the disk controller.",
         )
         .asks("p99 {{site}} drive {{drive}}", quantile(0.99, "store_log_fsync_seconds", "", "site, drive"))
         .worse_from(0.1, 1.0)
-        .absent("nothing is written"),
+        .absent("no writes"),
         Panel::new(
             Chart::Lines,
-            "How many records share a sync?",
+            "How many records are committed per fsync?",
             Unit::Plain,
             "reference/benchmarks.md",
-            "More under load is right: it is what keeps writes fast on slow drives.",
+            "A higher number under load is normal: group commit keeps writes fast on slow drives.",
         )
         .asks(
             "{{site}}",
@@ -165,77 +177,82 @@ fn drives() -> Vec<Panel> {
             "How much space is free?",
             Unit::Bytes,
             "IsthmusDriveFull",
-            "Space of what is deleted or overwritten is free again after some minutes.",
+            "Space from deleted or overwritten objects is reclaimed after a few minutes.",
         )
-        .asks("least of {{site}}", format!("min by (site) ({free})"))
+        .asks("lowest at {{site}}", format!("min by (site) ({free})"))
         .good_from(10e9, 100e9),
         Panel::new(
             Chart::Lines,
-            "How much has each bucket?",
+            "How large is each bucket?",
             Unit::Bytes,
             "IsthmusDriveFull",
-            "All versions, without delete markers. `isthmus store usage` has objects and quotas as well.",
+            "The size includes all versions. `isthmus store usage` also shows object counts and quotas.",
         )
         .asks("{{site}} {{bucket}}", "topk(20, isthmus_bucket_bytes)"),
         Panel::new(
             Chart::Lines,
-            "How many objects has each bucket?",
+            "How many objects does each bucket have?",
             Unit::Plain,
             "IsthmusDriveFull",
-            "Versions count, delete markers do not.",
+            "Every version counts as an object; delete markers do not.",
         )
         .asks("{{site}} {{bucket}}", "topk(20, isthmus_bucket_objects)"),
         Panel::new(
             Chart::Lines,
-            "How much of its quota has a bucket reached?",
+            "How much of its quota does each bucket use?",
             Unit::Share,
             "IsthmusDriveFull",
-            "At 100 % writes to it are refused with 403 QuotaExceeded.",
+            "At 100 %, writes to the bucket fail with 403 QuotaExceeded.",
         )
         .asks("{{site}} {{bucket}}", "isthmus_bucket_quota_used_ratio")
         .worse_from(0.8, 1.0)
         .absent("no bucket has a quota"),
         Panel::new(
             Chart::Lines,
-            "How much is dead, and what holds it?",
+            "How much space is waiting to be reclaimed?",
             Unit::Bytes,
             "IsthmusDriveFull",
-            "Logs are freed by and by: a segment once half of it is dead. Readers and object locks keep what they may still need.",
+            "A log segment is compacted once half of it is garbage. Data of deleted versions is kept while a read \
+             or Object Lock may still need it.",
         )
         .asks("{{site}} logs", "sum by (site) (isthmus_store_log_dead_bytes)")
         .asks("{{site}} {{reason}}", "sum by (site, reason) (isthmus_store_kept_dead_bytes)"),
         Panel::new(
             Chart::Lines,
-            "How much is free in 4 hours, if it goes on like this?",
+            "How much space will be free in 4 hours at this rate?",
             Unit::Bytes,
             "IsthmusDriveFull",
-            "Below nothing: full within 4 hours. Stop the largest writer, or make room.",
+            "A negative value means that a drive will be full within 4 hours. Stop the largest writer, or free up \
+             space.",
         )
-        .asks("least of {{site}}", format!("min by (site) (predict_linear({free}[6h], 4 * 3600))"))
+        .asks("lowest at {{site}}", format!("min by (site) (predict_linear({free}[6h], 4 * 3600))"))
         .good_from(0.0, 10e9),
         Panel::new(
             Chart::Lines,
-            "How much room has the journal?",
+            "How much free space does the journal have?",
             Unit::Bytes,
             "IsthmusJournalFull",
-            "Where replicators share a database, only that knows. A full journal stops links and loses nothing.",
+            "A full journal stops replication but loses no data. With PostgreSQL, monitor the database's free space \
+             instead.",
         )
         .asks("{{site}}", "min by (site) (isthmus_journal_free_bytes)")
         .good_from(1e9, 10e9),
         Panel::new(
             Chart::Lines,
-            "What does the journal keep?",
+            "How many rows does the journal have?",
             Unit::Plain,
             "IsthmusJournalFull",
-            "link_row: versions that failed, wait or are parked. version_map: those at S3 endpoints. The rest is small.",
+            "The table link_row holds failed and parked versions, and version_map holds version IDs at external S3 \
+             targets. The other tables are small.",
         )
         .asks("{{site}} {{table}}", "sum by (site, table) (isthmus_journal_rows)"),
         Panel::new(
             Chart::Lines,
-            "Whom does the private API turn away?",
+            "Which private API connections are rejected?",
             Unit::RequestsPerSecond,
             "operations/separate-processes.md",
-            "Where store and replicator are processes apart: the caller's certificate or name does not fit.",
+            "This applies when store and replicator run as separate processes. Check the client's certificate and \
+             identity.",
         )
         .asks(
             "{{site}}: {{reason}}",

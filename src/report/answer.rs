@@ -1,17 +1,16 @@
-//! What the commands of `isthmus` are answered with, as JSON. Produced by the admin listener (`replicator/admin.rs`),
-//! read by `cli`.
+//! The JSON responses of the admin API. `replicator/admin.rs` produces them and `cli` reads them.
 use serde::{Deserialize, Serialize};
 
-/// Why a link sends nothing.
+/// What suspended a link, and when.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspended {
-    /// The command as it was typed, or the field of a document.
+    /// The command that suspended the link, or the resource field that does.
     pub by: String,
-    /// Unix milliseconds; absent if a document suspends it.
+    /// When the link was suspended, in Unix milliseconds; absent if a resource suspends it.
     pub since: Option<u64>,
 }
 
-/// A version that failed although its peer answered.
+/// A version that failed to replicate although its peer was reachable.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RowReport {
     pub rule: String,
@@ -19,18 +18,18 @@ pub struct RowReport {
     pub peer: String,
     pub key: String,
     pub version_id: String,
-    /// A person must look at it; the others are sent again automatically.
+    /// Whether the version needs a manual retry. Other failed versions are retried automatically.
     pub is_parked: bool,
     /// Commit time of its oldest change that is not at the peer, in Unix milliseconds.
     pub pending_since: u64,
     pub bytes: u64,
     pub attempts: u32,
-    /// Unix milliseconds; absent while parked.
+    /// Time of the next retry, in Unix milliseconds; absent while parked.
     pub next_attempt: Option<u64>,
     pub reason: String,
 }
 
-/// Two versions of a key of which the later was born without knowing the earlier. Both are kept.
+/// Two versions of one key that were written concurrently at different sites. Both are kept.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ConflictReport {
     pub bucket: String,
@@ -42,25 +41,25 @@ pub struct ConflictReport {
     pub seen_millis: u64,
 }
 
-/// A version and its present state in the own store; whatever the store does not tell is absent.
+/// A version and its current state in the local store. Fields that the store cannot provide are absent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct VersionMark {
     pub version_id: String,
-    /// siteID of the site where it was born.
+    /// ID of the site where the version was written.
     pub origin: Option<String>,
-    /// Clock reading at its birth, in Unix milliseconds.
+    /// When the version was written, by its origin's clock, in Unix milliseconds.
     pub born_millis: Option<u64>,
-    /// Whether it was permanently deleted since.
+    /// Whether the version has since been permanently deleted.
     pub is_purged: Option<bool>,
 }
 
-/// How many deletes a brake held back.
+/// The number of deletes that `isthmus release-deletes` released.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ReleaseReport {
     pub deletes: u64,
 }
 
-/// A delete that a brake holds back.
+/// A delete that a mass-delete brake is holding.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DeleteReport {
     pub rule: String,
@@ -74,22 +73,22 @@ pub struct DeleteReport {
     pub pending_since: u64,
 }
 
-/// How many versions are sent again.
+/// The number of versions that `isthmus retry` resends.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RetryReport {
     pub versions: usize,
 }
 
-/// Where the versions of one object are.
+/// The replication state of all versions of one object.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Explained {
     /// siteID of the site that answers; it holds all of these versions.
     pub site: String,
     pub bucket: String,
     pub key: String,
-    /// Newest first.
+    /// The object's versions, newest first.
     pub versions: Vec<VersionPlaces>,
-    /// Rules of this site that are not in force, and why. Such a rule sends nothing.
+    /// Rules of this site that were rejected and so replicate nothing, each with the reason.
     #[serde(default)]
     pub not_in_force: Vec<String>,
 }
@@ -98,23 +97,24 @@ pub struct Explained {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct VersionPlaces {
     pub version_id: String,
-    /// siteID of the site where it was born; absent while only its tags or its deletion have arrived.
+    /// ID of the site where the version was written; absent if only its tags or its deletion have arrived.
     pub origin: Option<String>,
-    /// Clock reading at its birth, in Unix milliseconds.
+    /// When the version was written, by its origin's clock, in Unix milliseconds.
     pub born_millis: Option<u64>,
     pub is_delete_marker: bool,
     pub is_purged: bool,
     pub places: Vec<Place>,
 }
 
-/// One version at one peer.
+/// The replication state of one version at one peer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Place {
     pub rule: String,
     pub peer: String,
-    /// there, not_in_scope, flying, pending, failed, parked, clock_ahead, suspended, braked, blocked, unknown.
+    /// One of `there`, `not_in_scope`, `flying` (in flight), `pending`, `failed`, `parked`, `clock_ahead`, `suspended`,
+    /// `braked`, `blocked` and `unknown`.
     pub state: String,
-    /// Empty if there is nothing to add.
+    /// An explanation of the state; may be empty.
     pub why: String,
 }
 

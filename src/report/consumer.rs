@@ -1,4 +1,4 @@
-//! Who reads the change feeds of the own store, and what it costs to keep them.
+//! Reports on the consumers of the local store's change feeds, and on the changes retained for them.
 use serde::{Deserialize, Serialize};
 
 /// A consumer that is registered for the feed of a bucket.
@@ -6,26 +6,26 @@ use serde::{Deserialize, Serialize};
 pub struct ConsumerReport {
     pub bucket: String,
     pub consumer: String,
-    /// The rule that needs it; absent: no rule in force here does.
+    /// The rule that uses the consumer; absent if no active rule does.
     pub rule: Option<String>,
-    /// The peer of its link; absent: it belongs to no link.
+    /// The peer of the consumer's link; absent if it belongs to no link.
     pub peer: Option<String>,
-    /// The receiver of events that is told with it; absent: it is there for something else.
+    /// The notification target that the consumer delivers events to, if any.
     #[serde(default)]
     pub receiver: Option<String>,
-    /// Changes that it does not have yet.
+    /// Number of changes that the consumer has not processed yet.
     pub versions: u64,
-    /// Bytes of their objects.
+    /// Total object size of the unprocessed changes.
     pub bytes: u64,
-    /// When the oldest of them was committed, in Unix milliseconds; absent: it has everything.
+    /// Commit time of the oldest unprocessed change, in Unix milliseconds; absent if there is none.
     pub oldest_pending: Option<u64>,
-    /// When it was registered or last moved on, in Unix milliseconds.
+    /// When the consumer was registered or last advanced its cursor, in Unix milliseconds.
     pub last_moved: u64,
-    /// Versioning of the bucket cannot be suspended while it exists.
+    /// Whether the consumer prevents versioning from being suspended on the bucket.
     pub keeps_versioning: bool,
 }
 
-/// What was dropped.
+/// The response to `isthmus store drop-consumer`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DroppedConsumer {
     pub dropped: ConsumerReport,

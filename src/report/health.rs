@@ -1,7 +1,7 @@
-//! Finds the reasons why a site is not healthy. Without a reason it is healthy.
+//! Determines why a site is not healthy. A site with no reasons is healthy.
 //!
-//! The verdict and the exit code of `isthmus status`, the status page and the metric `site_degraded` all use this list,
-//! so that they cannot disagree.
+//! The verdict and exit code of `isthmus status`, the status page and the metric `site_degraded` all use this list, so
+//! they cannot disagree.
 use super::link::PEER_LOST_DATA;
 use super::{HealingReport, LinkReport, PeerReport, SiteReport};
 use crate::words::utc;
@@ -9,20 +9,21 @@ use std::collections::BTreeSet;
 use storage_engine::clock::SKEW_MAX_MILLIS;
 use storage_engine::drive::Space;
 
-/// Largest harmless difference of two sites' clocks, in milliseconds: up to here the one behind follows the other.
+/// The largest harmless clock offset between two sites, in milliseconds. Up to it, the slower site's hybrid logical
+/// clock follows the faster one.
 pub const CLOCK_OFF_MAX_MS: i64 = SKEW_MAX_MILLIS.cast_signed();
 
 /// One reason why a site is not healthy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthReason {
-    /// One word, CamelCase.
+    /// The reason code, in CamelCase.
     pub word: &'static str,
     pub count: u64,
-    /// What is counted, in the plural.
+    /// What `count` counts, as a plural noun phrase.
     pub what: &'static str,
     /// The command that shows more.
     pub command: &'static str,
-    /// The whole reason for people, with the next step.
+    /// The full message, including the next step.
     pub message: String,
 }
 
@@ -45,25 +46,26 @@ impl SiteReport {
         let mut all = Reasons::default();
         let status = "isthmus status";
         if let Some(error) = &self.store_error {
-            all.add("StoreUnreachable", 1, "stores out of reach", status, error.clone());
+            all.add("StoreUnreachable", 1, "unreachable stores", status, error.clone());
         }
         if let Some(refill) = &self.refill {
             let waits_for = refill.waits_for.join("; ");
-            let waits_for = if waits_for.is_empty() { waits_for } else { format!(", waits: {waits_for}") };
+            let waits_for = if waits_for.is_empty() { waits_for } else { format!("; waiting for: {waits_for}") };
             let (since, versions) = (utc(refill.since), refill.versions);
             let message = format!(
-                "this site lost data and gets it back from its peers since {since} ({versions} own versions so far{waits_for})"
+                "this site lost data and has been resyncing from its peers since {since} ({versions} of its own \
+                 versions restored{waits_for})"
             );
-            all.add("DataLost", 1, "stores being filled again", status, message);
+            all.add("DataLost", 1, "stores resyncing after data loss", status, message);
         }
         self.add_drives(&mut all);
         self.add_keys(&mut all);
         let troubles = self.store.as_ref().map(|store| &store.event_troubles[..]).unwrap_or_default();
-        all.add("EventsRefused", troubles.len(), "receivers that refuse events", status, troubles.join("; "));
+        all.add("EventsRefused", troubles.len(), "notification targets rejecting events", status, troubles.join("; "));
         let troubles = self.store.as_ref().map(|store| &store.tier_troubles[..]).unwrap_or_default();
-        all.add("TierFails", troubles.len(), "tiers that fail", status, troubles.join("; "));
+        all.add("TierFails", troubles.len(), "failing storage tiers", status, troubles.join("; "));
         let troubles = self.store.as_ref().map(|store| &store.inventory_troubles[..]).unwrap_or_default();
-        all.add("InventoryFails", troubles.len(), "inventories that are not written", status, troubles.join("; "));
+        all.add("InventoryFails", troubles.len(), "failing inventory reports", status, troubles.join("; "));
         let down: Vec<&str> = self.peers.iter().filter(|p| !p.is_up).map(|p| p.peer.as_str()).collect();
         if let [first, ..] = down[..] {
             let (count, of, names) = (down.len(), self.peers.len(), down.join(", "));
@@ -73,8 +75,8 @@ impl SiteReport {
         self.add_clocks(&mut all);
         self.add_links(&mut all);
         let rejected = self.rejected_documents();
-        let message = format!("{rejected} documents not in force");
-        all.add("DocumentRejected", rejected, "documents not in force", status, message);
+        let message = format!("{} rejected", crate::words::count(rejected, "resource"));
+        all.add("DocumentRejected", rejected, "rejected resources", status, message);
         all.0
     }
 
@@ -85,39 +87,42 @@ impl SiteReport {
         let answering = store.drives.iter().filter(|d| d.offline.is_none());
         let full = answering.filter(|d| Space::from((d.free_bytes, d.total_bytes)).is_full()).count();
         let writable = online - full;
-        let message =
-            format!("the store takes no objects: {writable} of {of} drives have room and are online, {needed} must");
-        all.add("WritesRefused", needed.saturating_sub(writable), "drives missing for writes", status, message);
+        let message = format!(
+            "the store is rejecting writes: {writable} of {of} drives are online with free space, and {needed} \
+                 are required"
+        );
+        all.add("WritesRefused", needed.saturating_sub(writable), "drives short of write quorum", status, message);
         let lacking = store.drives.iter().filter(|d| d.healing.as_ref().is_some_and(HealingReport::lacks_data));
         let (healing, filled) = (lacking.clone().count(), lacking.filter(|d| d.offline.is_some()).count());
         let offline = of - online - filled;
         let message = format!("{offline} of {of} drives offline: see STORE");
         all.add("DriveOffline", offline, "drives offline", status, message);
-        let message = format!("{healing} of {of} drives get what they lack from the others: isthmus store heal");
-        all.add("DriveHealing", healing, "drives being healed", "isthmus store heal", message);
-        let message = format!("{full} of {of} drives are full and refuse objects: delete some, or add room");
+        let message = format!("{healing} of {of} drives are rebuilding or catching up: isthmus store heal-status");
+        all.add("DriveHealing", healing, "drives rebuilding or catching up", "isthmus store heal-status", message);
+        let message = format!("{full} of {of} drives are full and reject writes: delete objects or add capacity");
         all.add("DriveFull", full, "drives full", status, message);
         if let Some(trouble) = &store.accounts_trouble {
-            let message = format!("users, groups or policies have to be mended: {trouble}");
-            all.add("AccountsBroken", 1, "sources of users that have to be mended", status, message);
+            let message = format!("users, groups or policies are invalid: {trouble}");
+            all.add("AccountsBroken", 1, "invalid user, group or policy configurations", status, message);
         }
     }
 
     fn add_keys(&self, all: &mut Reasons) {
         let troubles = self.store.as_ref().map(|store| &store.key_troubles[..]).unwrap_or_default();
-        all.add("KeyMissing", troubles.len(), "master keys to mend", "isthmus status", troubles.join("; "));
+        all.add("KeyMissing", troubles.len(), "missing or unusable master keys", "isthmus status", troubles.join("; "));
     }
 
     fn add_clocks(&self, all: &mut Reasons) {
         if let Some(doubt) = self.store.as_ref().and_then(|store| store.clock_doubt.as_ref()) {
-            let message = format!("{doubt}; `chronyc makestep` sets it at once");
-            all.add("ClockDoubted", 1, "clocks of this site that cannot be right", "isthmus status", message);
+            let message = format!("{doubt}; correct the clock, for example with `chronyc makestep`");
+            all.add("ClockDoubted", 1, "implausible clocks at this site", "isthmus status", message);
         }
         let offset = |p: &PeerReport| Some((p.peer.clone(), p.clock_offset_ms?));
         let off = self.peers.iter().filter_map(offset).filter(|(_, ms)| ms.abs() > CLOCK_OFF_MAX_MS);
         let off: Vec<String> = off.map(|(peer, ms)| format!("{peer} {:+}s", ms / 1000)).collect();
         let message = format!(
-            "the clocks of {} of {} peers differ from this site's ({}): set the one that is wrong",
+            "the clocks of {} of {} peers differ from this site's ({}): check time synchronization (NTP) at these \
+             sites",
             off.len(),
             self.peers.len(),
             off.join(", ")
@@ -131,60 +136,74 @@ impl SiteReport {
         let count = |is: fn(&LinkReport) -> bool| self.links.iter().filter(|l| is(l)).count();
 
         let parked = sum(|l| l.parked_versions);
-        let message = format!("{parked} versions parked: isthmus backlog --parked says why, then isthmus retry");
+        let message =
+            format!("{parked} versions parked: see isthmus backlog --parked, fix the cause, then run isthmus retry");
         all.add("VersionsParked", parked, "parked versions", "isthmus backlog --parked", message);
 
         let braked = count(|l| l.braked_since.is_some());
-        let message = format!("the brake holds deletes back on {braked} links: restore, or isthmus release RULE");
-        all.add("MassDelete", braked, "links whose deletes a brake holds back", "isthmus backlog --deletes", message);
+        let message = format!(
+            "the mass-delete brake is holding deletes on {braked} links: restore the objects, or run isthmus \
+             release-deletes RULE"
+        );
+        all.add(
+            "MassDelete",
+            braked,
+            "links with deletes held by the mass-delete brake",
+            "isthmus backlog --deletes",
+            message,
+        );
 
         let suspended = count(|l| l.suspended.is_some());
         let message = format!("{suspended} of {of} links suspended: isthmus resume --rule RULE");
         all.add("Suspended", suspended, "suspended links", "isthmus status", message);
 
         let refilling = count(LinkReport::refills_peer);
-        let message = format!("{refilling} of {of} links fill a peer again that lost data: see WHY");
-        all.add("PeerLostData", refilling, "links that fill a peer again", "isthmus status", message);
+        let message = format!("{refilling} of {of} links are resyncing a peer that lost data: see the WHY column");
+        all.add("PeerLostData", refilling, "links resyncing a peer", "isthmus status", message);
 
         let unfit = count(|l| l.conditions.iter().any(|c| c.reason != PEER_LOST_DATA));
-        let message = format!("{unfit} of {of} links have something to mend: see WHY");
-        all.add("ConditionFailed", unfit, "links with something to mend", "isthmus status", message);
+        let message = format!("{unfit} of {of} links need manual action: see the WHY column");
+        all.add("ConditionFailed", unfit, "links that need manual action", "isthmus status", message);
 
         let crowded: BTreeSet<_> = self.links.iter().filter(|l| l.waits_for_room()).map(|l| l.peer.as_str()).collect();
         let names = crowded.iter().copied().collect::<Vec<_>>().join(", ");
-        let message = format!("versions wait for room at {names}: delete objects there, or add drives");
-        all.add("TargetFull", crowded.len(), "peers that are full", "isthmus backlog --failed", message);
+        let message = format!("replication is waiting for free space at {names}: delete objects or add capacity there");
+        all.add("TargetFull", crowded.len(), "peers without free space", "isthmus backlog --failed", message);
 
         let keyless = self.links.iter().filter(|l| l.waits_for_encryption());
         let keyless: BTreeSet<_> = keyless.map(|l| l.peer.as_str()).collect();
         let names = keyless.iter().copied().collect::<Vec<_>>().join(", ");
-        let message =
-            format!("versions that must be encrypted wait, for {names} cannot: isthmus backlog --failed says why");
+        let message = format!(
+            "versions that require encryption are waiting because {names} cannot encrypt them: see isthmus \
+                 backlog --failed"
+        );
         all.add("PeerCannotEncrypt", keyless.len(), "peers that cannot encrypt", "isthmus backlog --failed", message);
 
         let ahead = sum(|l| l.clock_ahead_versions);
         let message = format!(
-            "{ahead} versions wait until a peer's clock has reached their date: look at the time service of both sites"
+            "{ahead} versions are waiting because their timestamps are ahead of a peer's clock: check time \
+             synchronization (NTP) at both sites"
         );
-        all.add("ClockAhead", ahead, "versions that wait for a peer's clock", "isthmus status", message);
+        all.add("ClockAhead", ahead, "versions with timestamps ahead of a peer's clock", "isthmus status", message);
 
         let late = count(LinkReport::is_late);
-        let message = format!("{late} of {of} links are behind their objective: isthmus lag");
-        all.add("Late", late, "links behind their objective", "isthmus lag", message);
+        let message = format!("{late} of {of} links exceed their lag objective: isthmus lag");
+        all.add("Late", late, "links that exceed their lag objective", "isthmus lag", message);
 
         // Links that are held back or whose peer is down already have a reason above.
         let unknown = count(|l| l.is_expected_to_run() && l.lag_seconds.is_none());
-        let message =
-            format!("the lag of {unknown} of {of} links is not known: see WHY, and ask again in a few seconds");
-        all.add("LagUnknown", unknown, "links whose lag is not known", "isthmus status", message);
+        let message = format!(
+            "the lag of {unknown} of {of} links is unknown: see the WHY column, and try again in a few seconds"
+        );
+        all.add("LagUnknown", unknown, "links with unknown lag", "isthmus status", message);
     }
 
-    /// How many documents are not in force. One with several problems counts once.
+    /// Returns the number of rejected resources. A resource with several problems counts once.
     pub fn rejected_documents(&self) -> usize {
         self.problems.iter().map(|problem| problem.document.as_str()).collect::<BTreeSet<_>>().len()
     }
 
-    /// Whether there is no reason against it.
+    /// Whether the site is healthy, which means that [`reasons`](Self::reasons) is empty.
     pub fn is_healthy(&self) -> bool {
         self.reasons().is_empty()
     }
@@ -292,7 +311,7 @@ mod tests {
         let problem = |document: &str| ProblemReport { document: document.into(), ..ProblemReport::default() };
         let problems = vec![problem("Peer/ams"), problem("Peer/ams"), problem("Peer/ams"), problem("Peer/osl")];
         let report = SiteReport { problems, ..SiteReport::default() };
-        assert!(verdict(&report).contains("2 documents not in force"), "{}", verdict(&report));
+        assert!(verdict(&report).contains("2 resources rejected"), "{}", verdict(&report));
     }
 
     #[test]

@@ -1,27 +1,27 @@
-//! The request of a ReplicationJob to the replicators of a site, as it is stored in the journal.
+//! The request that a ReplicationJob makes to a site's replicators, as stored in the journal.
 use serde::{Deserialize, Serialize};
 
-/// What a job asks of the links of a rule.
+/// The work that a ReplicationJob requests on the links of a rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobRequest {
     /// Name of the rule.
     pub rule: String,
-    /// One destination only; `None` means all.
+    /// Restricts the job to one peer; `None` means all peers of the rule.
     pub peer: Option<String>,
-    /// Only keys that begin with this.
+    /// Restricts the job to keys with this prefix.
     pub prefix: String,
-    /// Sends again what differs.
+    /// Whether to resend the versions that differ.
     pub repair: bool,
-    /// Includes versions that the rule leaves where they are.
+    /// Whether to include the existing versions that the rule skips.
     pub existing: bool,
-    /// Reads and compares the bytes as well.
+    /// Whether to read and compare object content as well.
     pub content: bool,
     /// How many bytes it may send per second on each link, or read at each end when it compares bytes.
     pub bytes_per_second: Option<u64>,
-    /// It pauses where it is.
+    /// Whether the job is paused at its current position.
     pub is_suspended: bool,
-    /// When it began, in Unix milliseconds.
+    /// When the job started, in Unix milliseconds.
     pub began_at: u64,
     /// When the request last changed, in Unix milliseconds.
     pub asked_at: u64,

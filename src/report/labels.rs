@@ -1,4 +1,4 @@
-//! The names of a link for people, metrics and traces, and the names of the limits that its versions may wait for.
+//! The labels that identify a link in reports, metrics and traces, and the names of the rate limits that can delay it.
 use prometheus_client::encoding::EncodeLabelSet;
 
 /// The labels of a link. Their number is bounded by the number of rules.
@@ -9,6 +9,6 @@ pub struct LinkLabels {
     pub peer: String,
 }
 
-/// What versions may wait for: the bandwidth of their rule, their peer and the site, and the site's limit on versions
-/// in flight.
+/// The limits that can delay a version: the bandwidth of its rule, its peer and the site, and the site's limit on
+/// concurrent transfers.
 pub const LIMITS: [&str; 4] = ["rule", "peer", "site", "transfers"];

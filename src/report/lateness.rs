@@ -1,10 +1,11 @@
-//! Counts the versions that were not at the peer one minute after their commit. They use up the error budget of the
-//! objective.
+//! Counts the versions that had not reached the peer one minute after their commit. These consume the error budget of
+//! the replication SLO.
 //!
-//! The count needs only two numbers at each measurement: how many versions are done, and how many are pending. So an
-//! outage uses up the budget while it lasts, even with versions that nobody has read from the feed yet. Versions are
-//! assumed to finish in the order in which they came. While some overtake others, the count lags behind by as many;
-//! it is right again once those are done. Pure; `replicator/run/measure.rs` measures.
+//! Each measurement needs only two numbers: the versions that are done and those that are pending. An outage therefore
+//! consumes the budget while it lasts, even for versions not yet read from the change feed. Versions are assumed to
+//! finish in commit order. If some overtake others, the count trails by that many until the others finish.
+//!
+//! Performs no I/O; `replicator/run/measure.rs` supplies the measurements.
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -16,11 +17,11 @@ const APART_MS: u64 = 1_000;
 /// How many versions met the objective, and how many did not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Judged {
-    /// Start of the count, in Unix milliseconds. A link that begins anew starts a new count.
+    /// When counting started, in Unix milliseconds. A restarted link starts a new count.
     pub since: u64,
-    /// Acked within [`IN_TIME_MS`].
+    /// Versions acknowledged within [`IN_TIME_MS`].
     pub in_time: u64,
-    /// Not at the peer after [`IN_TIME_MS`].
+    /// Versions that had not reached the peer after [`IN_TIME_MS`].
     pub late: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What is shown of one link: its position, what waits, and what a person must fix.
+//! The status report of one link: its lag, its backlog, and the conditions that need manual action.
 use super::answer::Suspended;
 use super::labels::LinkLabels;
 use super::lateness::{IN_TIME_MS, Judged};
@@ -9,10 +9,10 @@ use storage_engine::feed::Backlog;
 
 /// Words with which stores say that they are full: our own, and those behind S3 endpoints.
 const FULL: [&str; 5] = ["drives are full", "http 507", "quotaexceeded", "storagefull", "insufficientstorage"];
-/// Reason of the condition of a link whose bucket was deleted and made again.
+/// Reason code for a link whose bucket was deleted and recreated.
 pub const BUCKET_RECREATED: &str = "BucketRecreated";
 
-/// Reason of the condition of a link whose peer has lost data and is being filled again.
+/// Reason code for a link whose peer lost data and is being resynced.
 pub const PEER_LOST_DATA: &str = "PeerLostData";
 
 /// The state of one link at one moment.
@@ -21,7 +21,8 @@ pub struct LinkReport {
     pub rule: String,
     pub bucket: String,
     pub peer: String,
-    /// live, catching_up, peer_down, suspended, braked, stopped, blocked; standby: another process pushes it.
+    /// One of `live`, `catching_up`, `peer_down`, `suspended`, `braked`, `stopped`, `blocked` and `standby` (another
+    /// process owns the link).
     pub state: String,
     /// Time of this snapshot, in Unix milliseconds.
     pub measured_at: u64,
@@ -56,55 +57,54 @@ pub struct LinkReport {
     /// Deletes within the window of the brake, which it has not held back.
     #[serde(default)]
     pub recent_deletes: u64,
-    /// The rule does not send versions that have not changed since this time, in Unix milliseconds; absent if it
-    /// sends everything.
+    /// The rule skips versions last changed before this time, in Unix milliseconds; absent if it replicates everything.
     #[serde(default)]
     pub copies_since: Option<u64>,
-    /// The store has lost the link's position in its feed, so every key is being compared with the peer.
+    /// Whether the link's change feed cursor has expired, so that every key is being compared with the peer.
     #[serde(default)]
     pub compares: bool,
-    /// How many of its versions met the objective since this process began to push the link; absent if it does not
-    /// push it.
+    /// How many versions met the SLO since this process took over the link; absent if it does not own the link.
     #[serde(default)]
     pub judged: Option<Judged>,
-    /// Result of the continuous comparison with the peer; absent if this process does not push the link.
+    /// Result of the continuous comparison with the peer; absent if this process does not own the link.
     #[serde(default)]
     pub proof: Option<ProofReport>,
     pub last_error: Option<String>,
-    /// The own store's feed returns nothing, because too few drives answer or the store cannot be reached.
+    /// Whether the local change feed is unavailable, because too few drives respond or the store is unreachable.
     #[serde(default)]
     pub feed_stalls: bool,
-    /// Why the link cannot start, as the one-word reason of a condition; absent if it can.
+    /// The reason code for why the link cannot start; absent if it can.
     #[serde(default)]
     pub blocked_reason: Option<String>,
-    /// What does not fit, as conditions.
+    /// Problems that need manual action.
     #[serde(default)]
     pub conditions: Vec<ConditionReport>,
-    /// Why a person has the link send nothing; absent if it may send.
+    /// What suspended the link; absent if it is not suspended.
     #[serde(default)]
     pub suspended: Option<Suspended>,
     /// The rule's recovery point objective; absent if it has none.
     #[serde(default)]
     pub rpo_seconds: Option<f64>,
-    /// The dialect of the S3 endpoint at its far end, while that can be reached; absent for another site.
+    /// The kind of S3 server at an external target, while it is reachable; absent for an isthmus peer.
     #[serde(default)]
     pub dialect: Option<String>,
-    /// Requests sent to the S3 endpoint since the link found it fit last, comparisons included; absent for another site.
+    /// Requests sent to the external S3 target since its last compatibility check, including comparisons; absent for an
+    /// isthmus peer.
     #[serde(default)]
     pub requests_sent: Option<u64>,
-    /// The process that pushes the link, by its name in the journal; absent if it is this process or not known.
+    /// The process that owns the link, by its name in the journal; absent if it is this process or unknown.
     pub owner: Option<String>,
 }
 
-/// Something about a link that a person must fix.
+/// A problem with a link that needs manual action.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConditionReport {
-    /// One word in CamelCase: BucketNotFound, VersioningDisabled, ObjectLockMismatch, RefusedByPeer,
-    /// DocumentsRefused, BucketRecreated, PeerLostData. For an S3 endpoint also those of `store/s3/error.rs`.
+    /// The reason code: BucketNotFound, VersioningDisabled, ObjectLockMismatch, RefusedByPeer, DocumentsRefused,
+    /// BucketRecreated or PeerLostData. External S3 targets also use the codes in `store/s3/error.rs`.
     pub reason: String,
     /// What is wrong, where, and what to do.
     pub message: String,
-    /// The link sends nothing until this is fixed; its changes wait in the feed.
+    /// Whether the problem blocks the link. Its changes then stay in the change feed.
     pub holds: bool,
 }
 
@@ -122,10 +122,10 @@ pub struct ProofReport {
     /// Versions permanently deleted at this site, as counted by the last complete pass.
     #[serde(default)]
     pub tombstones: Option<u64>,
-    /// When the oldest of them was deleted, in Unix milliseconds.
+    /// When the oldest tombstone was created, in Unix milliseconds.
     #[serde(default)]
     pub oldest_tombstone_at: Option<u64>,
-    /// How many of them the link should have sent and the peer did not have.
+    /// Tombstones that the link should have replicated but the peer did not have.
     #[serde(default)]
     pub unacked_tombstones: Option<u64>,
     /// Differences since the process started; each is a bug, or a loss at the peer.
@@ -137,7 +137,7 @@ pub struct ProofReport {
 }
 
 impl LinkReport {
-    /// Whether this process pushes the link and has measured it.
+    /// Whether this process owns the link and has measured it.
     pub fn is_pushed_here(&self) -> bool {
         self.measured_at > 0 && !matches!(self.state.as_str(), "standby" | "blocked")
     }
@@ -167,8 +167,8 @@ impl LinkReport {
         lag(self).total_cmp(&lag(other))
     }
 
-    /// Combines what the link knows with what the store counts behind its cursor (`behind`) and what a pass over
-    /// existing versions has not read yet (`unread`).
+    /// Builds the report from the link's own counters, the change feed entries after its cursor (`behind`), and the
+    /// existing versions that the backfill scan has not read yet (`unread`).
     pub fn new(
         labels: &LinkLabels,
         now: u64,
@@ -208,27 +208,28 @@ impl LinkReport {
         }
     }
 
-    /// Whether the link leaves out what its bucket held when it was made again.
+    /// Whether the bucket was recreated, so that the link skips the objects that it found there.
     pub fn is_of_remade_bucket(&self) -> bool {
         self.conditions.iter().any(|c| c.reason == BUCKET_RECREATED)
     }
 
-    /// Whether the link fills its peer again after a loss of data there.
+    /// Whether the link is resyncing a peer that lost data.
     pub fn refills_peer(&self) -> bool {
         self.conditions.iter().any(|c| c.reason == PEER_LOST_DATA)
     }
 
-    /// Whether this process should push it and know how far it is: another does not, and nothing keeps it from running.
+    /// Whether this process should be replicating on the link and know its lag: it owns the link, the peer is up, and
+    /// nothing holds it.
     pub fn is_expected_to_run(&self) -> bool {
         !self.is_held() && !matches!(self.state.as_str(), "standby" | "peer_down")
     }
 
-    /// Whether the link needs a person before it can continue normally.
+    /// Whether the link needs manual action before it can continue normally.
     pub fn is_held(&self) -> bool {
         self.suspended.is_some() || self.braked_since.is_some() || !self.conditions.is_empty()
     }
 
-    /// Adds the conditions found for its two buckets.
+    /// Adds the conditions found for the link's source and destination buckets.
     pub fn under(mut self, conditions: &[ConditionReport]) -> Self {
         if !self.is_pushed_here() {
             return self;
@@ -244,7 +245,7 @@ impl LinkReport {
         self
     }
 
-    /// A link that another process pushes or will push; everything else is known there.
+    /// Returns the report of a link that another process owns or will own. Only that process knows the details.
     pub fn standby(labels: &LinkLabels, now: u64, owner: Option<String>) -> Self {
         LinkReport {
             state: "standby".into(),
@@ -254,7 +255,7 @@ impl LinkReport {
         }
     }
 
-    /// A link that could not start, and why; nothing else is known about it.
+    /// Returns the report of a link that could not start, with the reason.
     pub fn blocked(labels: &LinkLabels, now: u64, reason: String, word: Option<&str>) -> Self {
         let condition = word.map(|word| ConditionReport { reason: word.into(), message: reason.clone(), holds: true });
         LinkReport {

@@ -1,13 +1,13 @@
-//! What keeps the versions of a bucket from being deleted, and until when. Pure.
+//! Reports the Object Lock retention and legal hold of object versions, for `isthmus store locks`.
 use serde::{Deserialize, Serialize};
 use storage_engine::version::Version;
 
-/// One object version and the guards that stand.
+/// One object version with its active retention and legal hold.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LockReport {
     pub key: String,
     pub version_id: String,
-    /// Unix milliseconds.
+    /// When the version was written, in Unix milliseconds.
     pub written: u64,
     pub bytes: u64,
     pub etag: String,
@@ -18,7 +18,7 @@ pub struct LockReport {
     pub legal_hold: bool,
 }
 
-/// The versions of some keys.
+/// One page of a lock listing.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LockPage {
     pub versions: Vec<LockReport>,
@@ -27,7 +27,8 @@ pub struct LockPage {
 }
 
 impl LockReport {
-    /// Judged as a delete at this time would be. `None`: it is a delete marker, or deleted.
+    /// Returns the locks that would apply to a delete at `now_millis`, or `None` for a delete marker or a deleted
+    /// version.
     pub fn of(version: &Version, now_millis: u64) -> Option<LockReport> {
         let birth = version.birth.as_ref().filter(|_| version.is_live() && !version.is_delete_marker())?;
         let guards = version.guards();

@@ -1,8 +1,7 @@
-//! What a process reports about its site: peers, links, documents that are not in force, store, journal and
-//! certificates.
+//! The status report of a site: peers, links, rejected resources, store, journal and certificates.
 //!
-//! These are plain values that decide nothing. `replicator.rs` fills them in. `isthmus status`, the status page, the
-//! metrics and the status of Kubernetes objects are made from them.
+//! The types are plain data, filled in by `replicator.rs`. They are the source for `isthmus status`, the status page,
+//! the metrics and the status of Kubernetes resources.
 use super::consumer::ConsumerReport;
 use super::link::LinkReport;
 use serde::{Deserialize, Serialize};
@@ -21,11 +20,11 @@ pub struct PeerReport {
     pub is_up: bool,
     /// Round trip of the last ping in milliseconds; absent while the peer is down.
     pub rtt_ms: Option<f64>,
-    /// How far its clock is ahead of this site's, in milliseconds; accurate to half a round trip. Absent while the peer
-    /// is down.
+    /// How far the peer's clock is ahead of this site's, in milliseconds, accurate to half a round trip. Absent while
+    /// the peer is down.
     #[serde(default)]
     pub clock_offset_ms: Option<i64>,
-    /// When its certificate expires, in Unix milliseconds; absent while the peer is down.
+    /// When the peer's certificate expires, in Unix milliseconds; absent while the peer is down.
     #[serde(default)]
     pub certificate_until: Option<u64>,
     /// When it was last connected, in Unix milliseconds; the present time while it is up. Absent if it has not been
@@ -33,19 +32,19 @@ pub struct PeerReport {
     #[serde(default)]
     pub last_seen: Option<u64>,
     pub last_error: Option<String>,
-    /// The dialect of an S3 endpoint; absent for another site.
+    /// The kind of S3 server at an external target; absent for an isthmus peer.
     #[serde(default)]
     pub dialect: Option<String>,
-    /// Abilities of this build that the peer's build lacks; empty while the peer is down.
+    /// Protocol features of this version that the peer does not support; empty while the peer is down.
     #[serde(default)]
     pub lacks: Vec<String>,
 }
 
-/// A document that is not in force, and why.
+/// A rejected resource, and the reason.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProblemReport {
     pub document: String,
-    /// File and line, or field.
+    /// Where the problem is: a file and line, or a field.
     pub place: String,
     pub reason: String,
     pub message: String,
@@ -56,22 +55,22 @@ pub struct ProblemReport {
 pub struct LastDrill {
     pub id: String,
     pub peer: String,
-    /// partition, site-loss, switchover.
+    /// The type of drill: `partition`, `site-loss` or `switchover`.
     pub kind: String,
-    /// PASS, FAIL, ABORTED.
+    /// The result: `PASS`, `FAIL` or `ABORTED`.
     pub verdict: String,
-    /// In Unix milliseconds.
+    /// When the drill ended, in Unix milliseconds.
     pub ended_at: u64,
 }
 
-/// The progress of a store that has lost data and gets it back from the peers.
+/// The progress of a resync from the peers after the local store lost data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefillReport {
     /// When the loss was noticed, in Unix milliseconds.
     pub since: u64,
-    /// Versions of this site itself that came back since the process started.
+    /// Versions originally written at this site that were restored since the process started.
     pub versions: u64,
-    /// What its end waits for, in sentences.
+    /// What must still happen before the resync is complete, one sentence each.
     pub waits_for: Vec<String>,
 }
 
@@ -86,12 +85,12 @@ pub struct SiteReport {
     pub conflicts: u64,
     /// Frames of peers refused since the process started.
     pub frames_refused: u64,
-    /// Why the own store cannot be reached; absent while it can.
+    /// Why the local store is unreachable; absent if it is reachable.
     pub store_error: Option<String>,
-    /// The own store has lost data and is being filled again; absent otherwise.
+    /// The resync in progress after the local store lost data, if any.
     #[serde(default)]
     pub refill: Option<RefillReport>,
-    /// State of the own store; absent while it is not known.
+    /// The state of the local store; absent if unknown.
     #[serde(default)]
     pub store: Option<StoreReport>,
     /// Size of the journal; absent while it is not known.
@@ -109,7 +108,7 @@ pub struct SiteReport {
     /// All other certificates that this process or its store uses.
     #[serde(default)]
     pub other_certificates: Vec<OtherCertificate>,
-    /// Consumers of the own store's feeds that no rule in force needs. The store keeps what they have not read.
+    /// Change feed consumers that no active rule uses. The store retains the changes that they have not read.
     #[serde(default)]
     pub unneeded_consumers: Vec<ConsumerReport>,
     /// The last completed drill; absent if no report of one is stored.
@@ -117,98 +116,99 @@ pub struct SiteReport {
     pub last_drill: Option<LastDrill>,
 }
 
-/// The state of the own store.
+/// The state of the local store.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StoreReport {
     pub drives: Vec<DriveReport>,
-    /// How many drives must take a write before it is answered; 0: not known.
+    /// The number of drives that must store a write before it is acknowledged; 0 if unknown.
     #[serde(default)]
     pub write_quorum: u32,
-    /// Records that were acked while a drive lacked them or their shard, since the store's process started.
+    /// Writes acknowledged before every drive had stored them, since the store started.
     pub below_target: u64,
     /// The certificates of its listeners, if the store runs in another process.
     #[serde(default)]
     pub certificates: Vec<OtherCertificate>,
-    /// Why it does not believe the clock of its machine; absent while it does.
+    /// Why the store considers its machine's clock wrong; absent if the clock is plausible.
     #[serde(default)]
     pub clock_doubt: Option<String>,
-    /// What is wrong with the master keys of its encryption, a sentence each.
+    /// Problems with the encryption master keys, one sentence each.
     #[serde(default)]
     pub key_troubles: Vec<String>,
-    /// What a person must mend in its users, groups and policies; absent: nothing.
+    /// A problem with the users, groups or policies that needs manual action, if any.
     #[serde(default)]
     pub accounts_trouble: Option<String>,
-    /// Which receivers refuse events, and why, a sentence each.
+    /// Notification targets that reject events, with the reason, one sentence each.
     #[serde(default)]
     pub event_troubles: Vec<String>,
-    /// The same for tiers that fail.
+    /// Storage tiers that fail, with the reason, one sentence each.
     #[serde(default)]
     pub tier_troubles: Vec<String>,
-    /// The same for inventories that cannot be written.
+    /// Inventory reports that cannot be written, with the reason, one sentence each.
     #[serde(default)]
     pub inventory_troubles: Vec<String>,
-    /// What each bucket has; empty if there is none, or it is not known.
+    /// The usage of each bucket; empty if there are no buckets or the usage is unknown.
     #[serde(default)]
     pub buckets: Vec<BucketReport>,
-    /// Absent if the store is of an earlier release.
+    /// Space that has not been reclaimed yet; absent if the store is too old to report it.
     #[serde(default)]
     pub dead: Option<DeadReport>,
 }
 
-/// Bytes on all drives together that no version needs, by what holds them.
+/// Bytes on all drives that no version uses but that are not reclaimed yet, by cause.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadReport {
-    /// They wait for the compaction of their part of a log.
+    /// Bytes that are waiting for log compaction.
     pub log_bytes: u64,
-    /// An object lock may still make their delete void.
+    /// Bytes of deleted versions that a concurrent Object Lock at another site could still restore.
     pub lock_bytes: u64,
-    /// Somebody was reading them.
+    /// Bytes of deleted versions that were still being read.
     pub reader_bytes: u64,
 }
 
-/// What a bucket has, and what it may have.
+/// The usage and quota of a bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketReport {
     pub bucket: String,
-    /// Versions, without delete markers.
+    /// Number of versions, excluding delete markers.
     pub objects: u64,
-    /// Bytes of all its versions.
+    /// Total size of all versions.
     pub bytes: u64,
-    /// Most objects it may have; absent: no limit.
+    /// The quota on the number of versions, if any.
     pub quota_objects: Option<u64>,
-    /// Most bytes it may have; absent: no limit.
+    /// The quota on the total size, if any.
     pub quota_bytes: Option<u64>,
 }
 
 impl BucketReport {
-    /// The greatest part of its quota that is used; `None`: it has none.
+    /// Returns the used fraction of whichever quota is closer to its limit, or `None` without a quota.
     pub fn used(&self) -> Option<f64> {
         let part = |has: u64, most: Option<u64>| most.map(|most| has as f64 / most.max(1) as f64);
         part(self.objects, self.quota_objects).into_iter().chain(part(self.bytes, self.quota_bytes)).reduce(f64::max)
     }
 }
 
-/// The state of one of its drives.
+/// The state of one drive.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DriveReport {
-    /// Index in its set, 0-based.
+    /// The drive's index in its erasure set, starting at 0.
     pub drive: u32,
-    /// Why it accepts no requests; absent while it is online.
+    /// Why the drive is offline; absent while it is online.
     pub offline: Option<String>,
-    /// What is being done for it; absent while it is whole, and if nothing can be done.
+    /// The healing in progress; absent if the drive is in sync or cannot be healed.
     #[serde(default)]
     pub healing: Option<HealingReport>,
     pub free_bytes: u64,
     pub total_bytes: u64,
 }
 
-/// What is being done for a drive that is not known to be whole.
+/// The healing progress of a drive that may be missing data.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct HealingReport {
-    /// `compared`: it may lack something; `catching up`: it gets what it missed; `filled`: it is new and gets everything.
+    /// `compared` (being checked for missed writes), `catching up` (receiving missed writes) or `filled` (being
+    /// rebuilt).
     pub stage: String,
     pub percent: f64,
-    /// Seconds it still takes; absent while nobody can say.
+    /// Estimated seconds remaining; absent if there is no estimate yet.
     pub seconds_left: Option<u64>,
 }
 
@@ -247,7 +247,7 @@ impl From<StoreHealth> for StoreReport {
             DriveReport { drive: slot, offline, healing, free_bytes, total_bytes }
         };
         let certificate = |c: ShownCertificate| OtherCertificate {
-            whose: format!("its store's: {}", c.whose),
+            whose: format!("store: {}", c.whose),
             holds: (c.from_millis, c.until_millis).into(),
         };
         let bucket = |b: BucketUsage| {
@@ -287,7 +287,7 @@ pub struct JournalReport {
 /// A certificate other than the peer listener's: of another listener, or of the client of the store's private API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OtherCertificate {
-    /// Whose certificate it is, as messages say it: `the S3 listener's`.
+    /// The certificate's owner as written in messages, such as `the S3 listener's`.
     pub whose: String,
     pub holds: Validity,
 }
@@ -320,13 +320,13 @@ impl SiteReport {
     fn pushed_here(&self) -> impl Iterator<Item = &LinkReport> {
         self.links.iter().filter(|l| l.state != "standby")
     }
-    /// Whether the links that this process pushes have nothing left to send.
+    /// Whether the links that this process owns have nothing left to send.
     pub fn is_drained(&self) -> bool {
         self.pushed_here().all(|l| l.backlog_versions == Some(0) && l.retry_versions == 0 && l.parked_versions == 0)
     }
 }
 
-/// Which process leads, as far as this one knows.
+/// The state of the Kubernetes leader election, as last seen by this process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     pub is_ours: bool,

@@ -1,15 +1,15 @@
-//! Puts a report into words: the verdict on a site, and the lag, the backlog and the hindrance of a link.
+//! Formats a report as text: the verdict on a site, and a link's lag, backlog and reason for being held.
 //!
-//! It decides nothing: `report/health.rs` finds the reasons. Called by the command line and the status page.
+//! `report/health.rs` determines the reasons. The command line and the status page call these functions.
 use super::{LinkReport, SiteReport};
-use crate::words::{bytes, seconds, utc};
+use crate::words::{bytes, count, seconds, utc};
 
-/// The lag of a link in words.
+/// Formats the lag of a link.
 pub fn lag(link: &LinkReport) -> String {
     link.lag_seconds.map_or("unknown".into(), seconds)
 }
 
-/// The backlog of a link, in versions and bytes.
+/// Formats the backlog of a link as versions and bytes.
 pub fn backlog(link: &LinkReport) -> String {
     match (link.backlog_versions, link.backlog_bytes) {
         (Some(0), _) => "0".into(),
@@ -29,19 +29,25 @@ pub fn why(link: &LinkReport) -> String {
     if link.clock_ahead_versions > 0 && !link.is_held() {
         let n = link.clock_ahead_versions;
         return format!(
-            "clock_ahead: {n} versions wait until the peer's clock has reached their date, and then go by themselves; look at the time service"
+            "clock_ahead: {n} versions have timestamps ahead of the peer's clock and will replicate once it catches \
+             up; check time synchronization (NTP)"
         );
     }
     match (&link.suspended, link.braked_since, &link.last_error) {
         (Some(held), ..) => held.since.map_or(held.by.clone(), |at| format!("{}, {}", held.by, utc(at))),
         (None, Some(since), _) => {
             let (deletes, since) = (link.braked_versions, utc(since));
-            format!("MassDelete: {deletes} deletes held back since {since}; isthmus release {}", link.rule)
+            format!(
+                "MassDelete: {deletes} deletes held since {since}; to replicate them, run isthmus release-deletes {}",
+                link.rule
+            )
         }
         (None, None, Some(error)) => error.clone(),
         (None, None, None) if link.recent_deletes >= DELETES_SHOWN_MIN => {
             let (deletes, rule) = (link.recent_deletes, &link.rule);
-            format!("{deletes} deletes went lately; if that is no clean-up: isthmus suspend --rule {rule}")
+            format!(
+                "{deletes} deletes were replicated recently; if that is unexpected, run isthmus suspend --rule {rule}"
+            )
         }
         (None, None, None) => "-".into(),
     }
@@ -51,8 +57,8 @@ pub fn why(link: &LinkReport) -> String {
 pub fn verdict(report: &SiteReport) -> String {
     let reasons: Vec<_> = report.reasons().into_iter().map(|reason| reason.message).collect();
     match reasons.is_empty() {
-        true => format!("HEALTHY  site {}, {} links\n\n", report.site, report.links.len()),
-        false => format!("DEGRADED  site {}: {}\n\n", report.site, reasons.join(", ")),
+        true => format!("HEALTHY  site {}, {}\n\n", report.site, count(report.links.len(), "link")),
+        false => format!("DEGRADED  site {}: {}\n\n", report.site, reasons.join("; ")),
     }
 }
 

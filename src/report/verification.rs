@@ -1,5 +1,5 @@
-//! The result of comparing a site with the peers of a rule, link by link: the answer to `isthmus verify`, and the
-//! result of a job.
+//! The result of comparing a rule's bucket with its peers, link by link. Used by `isthmus verify` and by
+//! ReplicationJobs.
 use crate::link::reconcile::Difference;
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ const SAMPLES_MAX: usize = 20;
 pub struct VerifyReport {
     pub rule: String,
     pub repair: bool,
-    /// Includes versions that the rule leaves where they are.
+    /// Whether the comparison includes the existing versions that the rule skips.
     #[serde(default)]
     pub existing: bool,
     /// One entry per peer.
@@ -23,17 +23,18 @@ pub struct VerifyReport {
 pub struct LinkVerify {
     pub peer: String,
     pub bucket: String,
-    /// running; equal; repaired; behind (everything that differs is still being sent); different; unknown.
+    /// One of `running`, `equal`, `repaired`, `behind` (every difference is still being replicated), `different` and
+    /// `unknown`.
     pub verdict: String,
     /// Versions of this site that were compared.
     pub versions: u64,
-    /// Not at the peer.
+    /// Versions that are missing at the peer.
     pub missing_there: u64,
-    /// At both, in another state.
+    /// Versions that exist at both sites but differ.
     pub unlike: u64,
-    /// At the peer and sent from here once, but no longer here.
+    /// Versions that this site replicated to the peer but no longer has.
     pub missing_here: u64,
-    /// Still being sent by the link.
+    /// Versions that the link is still replicating.
     pub pending: u64,
     /// Versions that differ at the peer because the rule excludes them or a change of them, such as a permanent delete. They
     /// do not affect the verdict. Absent if they were not counted.
@@ -42,35 +43,35 @@ pub struct LinkVerify {
     /// Versions whose bytes were read and compared at both ends.
     #[serde(default)]
     pub contents: u64,
-    /// Number of bytes read at each end for that.
+    /// Bytes read at each site to compare content.
     #[serde(default)]
     pub content_bytes: u64,
-    /// Sent again and accepted by the peer.
+    /// Versions that were resent and accepted by the peer.
     pub repaired: u64,
-    /// Sent again, but the peer already had all of it.
+    /// Versions that were resent but that the peer already had.
     pub covered: u64,
     /// The first few of the remaining differences.
     pub samples: Vec<Sample>,
-    /// Bytes of questions and answers, without versions that were sent again.
+    /// Bytes of comparison requests and responses, excluding resent versions.
     pub wire_bytes: u64,
-    /// Number of questions.
+    /// Number of comparison requests.
     pub questions: u64,
     pub seconds: f64,
-    /// Why the link may send nothing at the moment; no repairs were sent since.
+    /// Why the link is paused, if it is. No repairs are sent while it is paused.
     #[serde(default)]
     pub held: Option<String>,
-    /// Why there is no verdict.
+    /// The error that prevented a verdict.
     pub error: Option<String>,
 }
 
 /// One of the remaining differences.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Sample {
-    /// missing_there, unlike, missing_here.
+    /// One of `missing_there`, `unlike` (mismatched) and `missing_here`.
     pub kind: String,
     pub key: String,
     pub version_id: String,
-    /// Why it could not be repaired.
+    /// Why the difference could not be repaired.
     pub reason: Option<String>,
 }
 
@@ -105,7 +106,7 @@ impl LinkVerify {
         self.verdict = verdict.into();
     }
 
-    /// Counts a remaining difference, and names it if there are few.
+    /// Counts a remaining difference, and keeps the first few as samples.
     pub fn note(&mut self, difference: &Difference, reason: Option<String>) {
         let (kind, count) = match difference {
             Difference::OnlyHere { .. } => ("missing_there", &mut self.missing_there),

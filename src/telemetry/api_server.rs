@@ -1,5 +1,5 @@
-//! Metrics of the connection to the API server and of the leadership, read at each scrape. They exist only if documents
-//! come from an API server. Registered by `role/replication.rs`.
+//! Metrics of the Kubernetes API server connection and of leader election, read at each scrape. They exist only when
+//! resources come from an API server. Registered by `role/replication.rs`.
 use crate::report::Leadership;
 use crate::rule::watch_kube::cluster::Cluster;
 use prometheus_client::collector::Collector;
@@ -23,14 +23,14 @@ impl fmt::Debug for ApiServerMetrics {
 
 impl Collector for ApiServerMetrics {
     fn encode(&self, mut to: DescriptorEncoder) -> fmt::Result {
-        let help = "1 while the API server can be watched; links run on without it";
+        let help = "1 if the Kubernetes API server can be watched; replication continues without it";
         let up = ConstGauge::new(i64::from(self.cluster.is_up()));
         up.encode(to.encode_descriptor("kube_up", help, None, MetricType::Gauge)?)?;
-        let help = "1 where this process leads: it writes status, starts jobs and drills";
+        let help = "1 if this process is the leader, which updates resource status and starts jobs and drills";
         let Leadership { is_ours, transitions, .. } = self.leadership.borrow().clone();
         let leads = ConstGauge::new(i64::from(is_ours));
         leads.encode(to.encode_descriptor("leader", help, None, MetricType::Gauge)?)?;
-        let help = "How often the Lease went to another process, as this one saw it last";
+        let help = "Number of times the leader Lease changed holder, as last seen by this process";
         let epoch = ConstGauge::new(transitions);
         epoch.encode(to.encode_descriptor("leader_epoch", help, None, MetricType::Gauge)?)
     }

@@ -1,5 +1,5 @@
-//! Describes every metric, as data. `isthmus metrics` writes the page `docs/metrics.md` from it, and tests check that
-//! dashboards and running processes use exactly these metrics. Measures nothing.
+//! The catalogue of all metrics. `isthmus metrics-reference` generates `docs/metrics.md` from it, and tests check that
+//! dashboards and running processes use exactly these metrics.
 mod links;
 mod site;
 mod store;
@@ -15,7 +15,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Its name in OpenMetrics.
+    /// Returns the type's name in OpenMetrics.
     pub fn word(self) -> &'static str {
         match self {
             Kind::Gauge => "gauge",
@@ -33,7 +33,7 @@ pub struct Metric {
     pub kind: Kind,
     /// Labels besides `site` and those of its section.
     pub labels: &'static [&'static str],
-    /// What is counted or measured, for a person, as Markdown.
+    /// The description for the reference page, in Markdown.
     pub meaning: &'static str,
 }
 
@@ -45,7 +45,7 @@ pub struct Section {
     pub metrics: &'static [Metric],
 }
 
-/// All of them.
+/// All sections of the metrics reference.
 pub const SECTIONS: [Section; 4] = [links::LINKS, links::TRANSFERS, site::SITE, store::STORE];
 
 const fn gauge(names: &'static [&'static str], labels: &'static [&'static str], meaning: &'static str) -> Metric {
@@ -60,17 +60,17 @@ const fn histogram(names: &'static [&'static str], labels: &'static [&'static st
     Metric { names, kind: Kind::Histogram, labels, meaning }
 }
 
-/// One metric by its name.
+/// The name, type and labels of one metric.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
-    /// Without `isthmus_`, a counter's without `_total`.
+    /// The name without the prefix `isthmus_` and, for a counter, without the suffix `_total`.
     pub name: &'static str,
     pub kind: Kind,
     /// All its labels except `site`.
     pub labels: Vec<&'static str>,
 }
 
-/// Every metric by its name.
+/// Returns every metric in the catalogue.
 pub fn all() -> impl Iterator<Item = Described> {
     SECTIONS.into_iter().flat_map(|section| {
         section.metrics.iter().flat_map(move |metric| {
@@ -80,12 +80,12 @@ pub fn all() -> impl Iterator<Item = Described> {
     })
 }
 
-/// The page of metrics.
+/// Returns the metrics reference page as Markdown.
 pub fn page() -> String {
     let mut page = include_str!("catalogue/head.md").to_owned();
     for Section { title, labels, metrics } in SECTIONS {
         let of = if labels.is_empty() { String::new() } else { format!(": labels {}", labels.join(", ")) };
-        _ = write!(page, "\n## {title}{of}\n| name | type | more labels | |\n|---|---|---|---|\n");
+        _ = write!(page, "\n## {title}{of}\n| Name | Type | Additional labels | Description |\n|---|---|---|---|\n");
         for Metric { names, kind, labels, meaning } in metrics {
             let end = if *kind == Kind::Counter { "_total" } else { "" };
             let names: Vec<_> = names.iter().map(|name| format!("`{name}{end}`")).collect();
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn the_page_is_the_one_in_the_tree() {
         let there = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/metrics.md")).unwrap();
-        assert!(there == page(), "docs/metrics.md is not what `isthmus metrics` writes");
+        assert!(there == page(), "docs/metrics.md is not what `isthmus metrics-reference` writes");
     }
 
     #[test]

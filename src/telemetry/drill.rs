@@ -17,7 +17,7 @@ struct Labels {
     r#type: String,
 }
 
-/// The same, and how the drill ended.
+/// Labels of a peer, a type of drill and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ResultLabels {
     peer: String,
@@ -40,18 +40,10 @@ impl Drills {
     pub(super) fn register(&self, r: &mut Registry) {
         r.register("drill_rpo_seconds", "Age of the oldest version at risk in the last drill", self.rpo.clone());
         r.register("drill_rto_seconds", "Time without service in the last drill", self.rto.clone());
-        r.register(
-            "drill_rpo_objective_seconds",
-            "What the last drill allowed for its RPO",
-            self.rpo_objective.clone(),
-        );
-        r.register(
-            "drill_rto_objective_seconds",
-            "What the last drill allowed for its RTO",
-            self.rto_objective.clone(),
-        );
-        r.register("drill_last_timestamp_seconds", "When the last drill of each result ended", self.last.clone());
-        r.register("drill_step", "Number of the step a drill is at; 0 once it is over", self.step.clone());
+        r.register("drill_rpo_objective_seconds", "RPO objective of the last drill", self.rpo_objective.clone());
+        r.register("drill_rto_objective_seconds", "RTO objective of the last drill", self.rto_objective.clone());
+        r.register("drill_last_timestamp_seconds", "When the last drill with each result ended", self.last.clone());
+        r.register("drill_step", "Current step of the running drill; 0 when finished", self.step.clone());
     }
 
     /// Shows the current step; `None`: the drill is over.

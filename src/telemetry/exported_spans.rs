@@ -13,7 +13,7 @@ pub struct SpanMetrics(pub Arc<SpanCounts>);
 
 impl Collector for SpanMetrics {
     fn encode(&self, mut to: DescriptorEncoder) -> fmt::Result {
-        let help = "Spans that ended, by whether the collector took them";
+        let help = "Finished spans, by whether they were exported or dropped";
         let mut spans = counter(&mut to, "trace_spans", help)?;
         for (result, count) in [("exported", self.0.exported()), ("dropped", self.0.dropped())] {
             add(&mut spans, &[("result", result)], count)?;

@@ -66,7 +66,7 @@ pub struct TransferLabels {
     pub peer: String,
 }
 
-/// The same, and whether versions were in time.
+/// Labels of the SLO counter: bucket, peer, and whether versions were on time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct OutcomeLabels {
     pub bucket: String,
@@ -154,7 +154,7 @@ pub struct Metrics {
     pub bytes: Family<LinkLabels, Counter>,
     pub attempts_failed: Family<FailedLabels, Counter>,
     pub conflicts: Family<ConflictLabels, Counter>,
-    /// Seconds until the journal had a checkpoint.
+    /// Time to commit a checkpoint to the journal, in seconds.
     pub journal_commit: Histogram,
     pub link_owned: Family<LinkLabels, Gauge>,
     pub link_epoch: Family<LinkLabels, Gauge>,
@@ -199,66 +199,78 @@ impl Metrics {
         let r = &mut self.registry;
         r.register(
             "link_oldest_pending_timestamp_seconds",
-            "Everything committed before this is at the peer",
+            "Everything committed before this time has reached the peer",
             self.oldest_pending.clone(),
         );
         r.register("link_backlog_versions", "Versions not yet durable at the peer", self.backlog_versions.clone());
         r.register("link_backlog_bytes", "Bytes not yet durable at the peer", self.backlog_bytes.clone());
-        r.register("link_parked_versions", "Versions a person must look at", self.parked.clone());
+        r.register("link_parked_versions", "Versions that need a manual retry", self.parked.clone());
         r.register(
             "link_clock_ahead_versions",
-            "Versions stamped too far ahead; they resume by themselves",
+            "Versions with timestamps ahead of the peer's clock; they replicate once it catches up",
             self.clock_ahead.clone(),
         );
         r.register(
             "link_braked_versions",
-            "Deletes the brake holds back until a person releases them",
+            "Deletes held by the mass-delete brake until an operator releases them",
             self.braked.clone(),
         );
         r.register(
             "link_verified_timestamp_seconds",
-            "Begin of the last whole comparison that found everything at the peer",
+            "Start time of the last full verification that found every version at the peer",
             self.verified.clone(),
         );
         r.register(
             "link_tombstones",
-            "What remained of deleted versions, by the last whole comparison",
+            "Tombstones of deleted versions, as of the last full verification",
             self.tombstones.clone(),
         );
         r.register(
             "link_tombstones_unacked",
-            "Of these, what the link brings and the peer did not have",
+            "Tombstones that were missing at the peer in the last full verification",
             self.tombstones_unacked.clone(),
         );
         r.register(
             "link_oldest_tombstone_timestamp_seconds",
-            "When the oldest of them was deleted; absent where there is none",
+            "Creation time of the oldest tombstone; absent if there is none",
             self.oldest_tombstone.clone(),
         );
         r.register(
             "link_differences",
-            "Versions the slow comparison found unlike at the peer: each is a bug, or a loss there",
+            "Versions that background verification found missing or different at the peer",
             self.differences.clone(),
         );
         r.register(
             "link_throttled_seconds",
-            "Seconds versions waited for a limit of bandwidth or transfers, added up over versions",
+            "Time that versions waited for a bandwidth or concurrency limit, summed over versions",
             self.throttled.clone(),
         );
-        r.register("link_commit_to_ack_seconds", "Commit here to durable ack there", self.commit_to_ack.clone());
+        r.register(
+            "link_commit_to_ack_seconds",
+            "Time from the local commit until the peer acknowledges the version as durable",
+            self.commit_to_ack.clone(),
+        );
         r.register(
             "link_slo_versions",
-            "Versions acked within 60 s of their commit, and versions that were not when 60 s had passed",
+            "Versions by whether the peer acknowledged them within 60 s of their commit",
             self.slo.clone(),
         );
-        r.register("link_versions", "Versions acked by the peer", self.versions.clone());
-        r.register("link_bytes", "Bytes of versions acked by the peer", self.bytes.clone());
-        r.register("link_attempts_failed", "Pushes that did not succeed", self.attempts_failed.clone());
-        r.register("conflicts", "Versions born without knowing each other", self.conflicts.clone());
-        r.register("journal_commit_seconds", "Until a checkpoint was durable", self.journal_commit.clone());
-        r.register("link_owned", "1 where this process pushes the link", self.link_owned.clone());
-        r.register("link_epoch", "Epoch this process owns the link under", self.link_epoch.clone());
-        r.register("peer_frames_refused", "Frames outside the grant or of a stale epoch", self.frames_refused.clone());
+        r.register("link_versions", "Versions acknowledged by the peer", self.versions.clone());
+        r.register("link_bytes", "Bytes of versions acknowledged by the peer", self.bytes.clone());
+        r.register("link_attempts_failed", "Failed replication attempts", self.attempts_failed.clone());
+        r.register("conflicts", "Concurrent writes to the same key at different sites", self.conflicts.clone());
+        r.register("journal_commit_seconds", "Time to commit a checkpoint to the journal", self.journal_commit.clone());
+        r.register("link_owned", "1 if this process owns the link", self.link_owned.clone());
+        r.register(
+            "link_epoch",
+            "Epoch (fencing token) of this process's ownership of the link",
+            self.link_epoch.clone(),
+        );
+        r.register(
+            "peer_frames_refused",
+            "Frames from an authenticated peer that were rejected, by reason",
+            self.frames_refused.clone(),
+        );
         self.drills.register(r);
     }
 
@@ -283,13 +295,13 @@ impl Metrics {
         drop(self.commit_to_ack.get_or_create(&transfer_labels(link)));
     }
 
-    /// Shows that this process pushes the link.
+    /// Records that this process owns the link.
     pub fn own(&self, link: &LinkLabels, epoch: u64) {
         self.link_owned.get_or_create(link).set(1);
         self.link_epoch.get_or_create(link).set(epoch.cast_signed());
     }
 
-    /// Shows that this process does not push the link.
+    /// Records that this process does not own the link.
     pub fn disown(&self, link: &LinkLabels) {
         self.link_owned.get_or_create(link).set(0);
         self.link_epoch.remove(link);
@@ -311,7 +323,7 @@ impl Metrics {
         self.oldest_tombstone.remove(link);
     }
 
-    /// Shows the tombstones that a whole pass of the slow comparison found; `oldest_at` in Unix milliseconds.
+    /// Records the tombstones found by a full pass of background verification. `oldest_at` is in Unix milliseconds.
     pub fn tombstones(&self, link: &LinkLabels, count: u64, oldest_at: Option<u64>, unacked: u64) {
         self.tombstones.get_or_create(link).set(count.cast_signed());
         self.tombstones_unacked.get_or_create(link).set(unacked.cast_signed());
@@ -353,7 +365,7 @@ impl Metrics {
         self.attempts_failed.get_or_create(&failed_labels(link, reason)).inc();
     }
 
-    /// Shows the number of parked versions; `by` has their reasons as words.
+    /// Records the number of parked versions; `by` maps reason codes to counts.
     pub fn parked(&self, link: &LinkLabels, by: &BTreeMap<String, u64>) {
         // A reason that this version does not know counts as `other`.
         let mut others: u64 = by.values().sum();
@@ -364,7 +376,8 @@ impl Metrics {
         }
     }
 
-    /// Shows the backlog of a link. If it is not known, the last values stay, and the age of the timestamp shows that.
+    /// Records the backlog of a link. If it is unknown, the last values stay, so the lag derived from the timestamp
+    /// keeps growing.
     pub fn show_link(&self, labels: &LinkLabels, report: &LinkReport) {
         let (Some(versions), Some(bytes)) = (report.backlog_versions, report.backlog_bytes) else { return };
         let oldest = report.oldest_pending.unwrap_or(report.measured_at) as f64 / 1000.0;
@@ -376,18 +389,18 @@ impl Metrics {
         self.clock_ahead.get_or_create(labels).set(report.clock_ahead_versions.cast_signed());
     }
 
-    /// Shows the step that a drill has begun.
+    /// Records the step that a drill has started.
     pub fn drills_at(&self, plan: &Plan, step: Step) {
         self.drills.at(plan, Some(step));
     }
 
-    /// Shows the figures of a finished drill.
+    /// Records the results of a finished drill.
     pub fn drilled(&self, report: &Report) {
         self.drills.at(&report.plan, None);
         self.drills.show(report);
     }
 
-    /// Removes every series of a link whose bucket is gone for good, which is the canary of a drill.
+    /// Removes every series of a link whose bucket was permanently deleted, such as a drill's canary bucket.
     pub fn forget_bucket(&self, link: &LinkLabels) {
         for labels in all_results(link) {
             self.versions.remove(&labels);

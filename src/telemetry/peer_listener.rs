@@ -1,5 +1,5 @@
-//! Metric of callers and frames that the peer listener refused before they reached the replicator, read at each scrape.
-//! Every reason is shown from the start, at 0. Registered by `role/replication.rs`.
+//! The metric of connections and frames that the peer listener rejected, read at each scrape. Every reason has a series
+//! from the start, at 0. Registered by `role/replication.rs`.
 use super::metrics::{add, counter};
 use crate::peer::server::{Counters, Refusal};
 use prometheus_client::collector::Collector;
@@ -13,7 +13,7 @@ pub struct PeerListenerMetrics(pub Arc<Counters>);
 
 impl Collector for PeerListenerMetrics {
     fn encode(&self, mut to: DescriptorEncoder) -> fmt::Result {
-        let help = "Callers and frames refused by the peer listener itself";
+        let help = "Connections and frames rejected by the peer listener";
         let mut refused = counter(&mut to, "peer_listener_refused", help)?;
         for why in Refusal::ALL {
             add(&mut refused, &[("reason", why.label())], self.0.refused(why))?;

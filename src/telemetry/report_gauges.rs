@@ -1,7 +1,7 @@
-//! Gauges made from a site's report at each scrape: links, peers, documents, certificates and journal.
+//! Gauges derived from the site's status report at each scrape: links, peers, resources, certificates and journal.
 //!
-//! `isthmus status` shows the same report, so the two cannot disagree. A gauge whose value is not known is absent, not
-//! 0. Called by `telemetry/metrics.rs`.
+//! `isthmus status` shows the same report, so the two cannot disagree. A gauge whose value is unknown is absent, not 0.
+//! Called by `telemetry/metrics.rs`.
 use super::metrics::{PeerLabels, registry};
 use crate::report::labels::LinkLabels;
 use crate::report::{LinkReport, SiteReport};
@@ -27,10 +27,10 @@ struct StateLabels {
     state: &'static str,
 }
 
-/// Every state of a link's access to the feed of its own store. The gauge of the present one is 1, the others are 0.
+/// Every state of a link's change feed. The gauge of the current state is 1, and the others are 0.
 pub const FEED_STATES: [&str; 3] = ["live", "incomplete", "expired"];
 
-/// Label of the number of documents: whether they were accepted or rejected.
+/// Label of the `rules` gauge: `accepted` or `rejected`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct DocumentLabels {
     state: &'static str,
@@ -81,7 +81,7 @@ pub fn build(report: &SiteReport) -> Registry {
 fn add_build_info(all: &mut Registry) {
     let info = Family::<BuildLabels, Gauge>::default();
     info.get_or_create(&BuildLabels { version: env!("CARGO_PKG_VERSION") }).set(1);
-    all.register("build_info", "1 for the version of this process", info);
+    all.register("build_info", "Always 1; the label is the running version", info);
 }
 
 /// A reason that is gone has no series, because the gauges are built anew for each scrape.
@@ -90,7 +90,7 @@ fn add_reasons(all: &mut Registry, report: &SiteReport) {
     for reason in report.reasons() {
         reasons.get_or_create(&ReasonLabels { reason: reason.word }).set(reason.count.cast_signed());
     }
-    all.register("site_degraded", "Why the site is not healthy: what each reason counts", reasons);
+    all.register("site_degraded", "Number of items affected by each reason why the site is degraded", reasons);
 }
 
 fn add_documents(all: &mut Registry, report: &SiteReport) {
@@ -99,7 +99,7 @@ fn add_documents(all: &mut Registry, report: &SiteReport) {
     let accepted: BTreeSet<&str> = report.links.iter().map(|l| l.rule.as_str()).collect();
     rules.get_or_create(&DocumentLabels { state: "accepted" }).set(count(accepted.len()));
     rules.get_or_create(&DocumentLabels { state: "rejected" }).set(count(report.rejected_documents()));
-    all.register("rules", "Rules with links, and documents that are not in force", rules);
+    all.register("rules", "Accepted rules and rejected resources", rules);
 }
 
 fn add_certificates(all: &mut Registry, report: &SiteReport) {
@@ -109,14 +109,18 @@ fn add_certificates(all: &mut Registry, report: &SiteReport) {
         gauge
     };
     if let Some(own) = report.certificate {
-        let issued = "The peer listener's certificate holds from then on";
+        let issued = "Start of the validity of the peer listener's certificate";
         all.register("certificate_issued_timestamp_seconds", issued, seconds(own.issued_at));
-        all.register("certificate_expiry_timestamp_seconds", "It holds until then", seconds(own.expires_at));
+        all.register(
+            "certificate_expiry_timestamp_seconds",
+            "Expiry time of the peer listener's certificate",
+            seconds(own.expires_at),
+        );
     }
     if let Some(first) = report.authorities {
-        let issued = "The first CA bundle to come to its end holds from then on";
+        let issued = "Start of the validity of the trusted CA bundle that expires first";
         all.register("certificate_authority_issued_timestamp_seconds", issued, seconds(first.issued_at));
-        let expiry = "It holds until then";
+        let expiry = "Expiry time of the trusted CA bundle that expires first";
         all.register("certificate_authority_expiry_timestamp_seconds", expiry, seconds(first.expires_at));
     }
 }
@@ -127,11 +131,11 @@ fn add_journal(all: &mut Registry, report: &SiteReport) {
     for (table, count) in &journal.rows {
         rows.get_or_create(&TableLabels { table: table.clone() }).set(count.cast_signed());
     }
-    all.register("journal_rows", "Rows the journal keeps, counted once a minute", rows);
+    all.register("journal_rows", "Rows in the journal, counted once a minute", rows);
     if let Some(bytes) = journal.free_bytes {
         let free = Gauge::<i64>::default();
         free.set(bytes.cast_signed());
-        all.register("journal_free_bytes", "Bytes left where the journal's file lies", free);
+        all.register("journal_free_bytes", "Free space on the journal's file system", free);
     }
 }
 
@@ -145,9 +149,9 @@ fn add_buckets(all: &mut Registry, report: &SiteReport) {
             used.get_or_create(&labels).set(part);
         }
     }
-    all.register("bucket_objects", "Versions of the bucket, without delete markers", objects);
-    all.register("bucket_bytes", "Bytes of all its versions", bytes);
-    all.register("bucket_quota_used_ratio", "Part of its quota that the bucket has reached", used);
+    all.register("bucket_objects", "Number of versions in the bucket, excluding delete markers", objects);
+    all.register("bucket_bytes", "Total size of all versions in the bucket", bytes);
+    all.register("bucket_quota_used_ratio", "Used fraction of the bucket's quota", used);
 }
 
 fn add_links(all: &mut Registry, report: &SiteReport) {
@@ -181,11 +185,11 @@ fn add_links(all: &mut Registry, report: &SiteReport) {
             rpo.get_or_create(&labels(link)).set(seconds);
         }
     }
-    all.register("link_state", "1 for the state the link is in", state);
-    all.register("link_feed_state", "1 for how the link reads the feed of the own store", feed);
-    all.register("link_rpo_seconds", "The recovery point objective the rule promises", rpo);
-    all.register("link_retry_versions", "Of the backlog: versions that failed and go again by themselves", retry);
-    all.register("link_existing_versions", "Of the backlog: versions of the pass over existing objects", existing);
+    all.register("link_state", "1 for the link's current state", state);
+    all.register("link_feed_state", "1 for the current state of the link's change feed", feed);
+    all.register("link_rpo_seconds", "The rule's recovery point objective", rpo);
+    all.register("link_retry_versions", "Failed versions that will be retried automatically", retry);
+    all.register("link_existing_versions", "Existing versions that the backfill has not replicated yet", existing);
 }
 
 fn add_peers(all: &mut Registry, report: &SiteReport) {
@@ -206,11 +210,11 @@ fn add_peers(all: &mut Registry, report: &SiteReport) {
             }
         }
     }
-    all.register("peer_up", "1 while the peer answers", up);
-    all.register("peer_rtt_seconds", "Round trip of the last ping, while the peer answers", rtt);
-    all.register("peer_last_seen_timestamp_seconds", "When the peer was connected last", seen);
+    all.register("peer_up", "1 if the peer is reachable", up);
+    all.register("peer_rtt_seconds", "Round-trip time of the last ping; absent while the peer is down", rtt);
+    all.register("peer_last_seen_timestamp_seconds", "When the peer was last connected", seen);
     all.register("peer_clock_offset_seconds", "How far the peer's clock is ahead of this site's", clock);
-    all.register("peer_certificate_expiry_timestamp_seconds", "The certificate the peer shows holds until then", until);
+    all.register("peer_certificate_expiry_timestamp_seconds", "Expiry time of the peer's certificate", until);
 }
 
 #[cfg(test)]

@@ -69,16 +69,17 @@ impl fmt::Debug for StoreMetrics {
 impl Collector for StoreMetrics {
     fn encode(&self, mut to: DescriptorEncoder) -> fmt::Result {
         let snapshot = self.metrics.snapshot();
-        let mut requests = counter(&mut to, "store_requests", "Requests answered, by operation and status")?;
+        let mut requests = counter(&mut to, "store_requests", "Requests, by operation and HTTP status")?;
         for (operation, by_code) in &snapshot.requests {
             for (code, count) in by_code {
                 add(&mut requests, &[("operation", operation), ("code", &code.to_string())], *count)?;
             }
         }
-        let help = "Seconds of a request to the head of its answer";
+        let help = "Time until the response headers are sent";
         self.seconds.0.encode(to.encode_descriptor("store_request_seconds", help, None, MetricType::Histogram)?)?;
         // A store has one set of drives, which is number 0.
-        let mut failures = counter(&mut to, "store_quorum_failures", "Requests that found no quorum of drives")?;
+        let mut failures =
+            counter(&mut to, "store_quorum_failures", "Requests that failed to reach a quorum of drives")?;
         let kinds = [
             ("read", snapshot.reads_without_quorum),
             ("write", snapshot.writes_without_quorum),
@@ -87,44 +88,43 @@ impl Collector for StoreMetrics {
         for (kind, count) in kinds {
             add(&mut failures, &[("set", "0"), ("kind", kind)], count)?;
         }
-        let help = "Records acked while some drive lacked them or their shard";
+        let help = "Writes acknowledged before every drive had stored them";
         let mut below = counter(&mut to, "store_commits_below_target", help)?;
         add(&mut below, &[("set", "0")], snapshot.commits_below_target)?;
-        let help = "Permanent deletes made void by a guard they had not seen";
+        let help = "Permanent deletes overridden by a concurrent retention period or legal hold";
         let mut voided = counter(&mut to, "store_purges_voided", help)?;
         add(&mut voided, &[], snapshot.purges_voided)?;
-        let help = "What the lifecycles of buckets removed";
+        let help = "Objects, versions and uploads removed or transitioned by lifecycle rules";
         let mut removed = counter(&mut to, "store_lifecycle_removals", help)?;
         for (kind, count) in &snapshot.removed_by_lifecycle {
             add(&mut removed, &[("kind", kind)], *count)?;
         }
-        let mut repaired =
-            counter(&mut to, "store_scrub_repairs", "Damage that the scrubber found, by what came of it")?;
+        let mut repaired = counter(&mut to, "store_scrub_repairs", "Corruption found by scrubbing, by repair result")?;
         for (result, count) in [("mended", snapshot.pieces_mended), ("failed", snapshot.shards_lost)] {
             add(&mut repaired, &[("result", result)], count)?;
         }
-        let help = "S3 clients that did not get through TLS";
+        let help = "Failed TLS handshakes on the S3 listener";
         let mut handshakes = counter(&mut to, "store_handshakes_failed", help)?;
         add(&mut handshakes, &[], snapshot.handshakes_failed)?;
-        let mut logins = counter(&mut to, "store_logins_failed", "S3 requests that proved no user")?;
+        let mut logins = counter(&mut to, "store_logins_failed", "S3 requests that failed authentication")?;
         for (reason, count) in &snapshot.logins_failed {
             add(&mut logins, &[("reason", reason)], *count)?;
         }
-        let help = "Events by what their receiver did: taken, or refused, after which they come again";
+        let help = "Bucket notification events that were delivered (taken) or failed and will be retried (refused)";
         let mut events = counter(&mut to, "store_events", help)?;
         for (receiver, counts) in &snapshot.events {
             for (result, count) in [("taken", counts.taken), ("refused", counts.refused)] {
                 add(&mut events, &[("receiver", receiver), ("result", result)], count)?;
             }
         }
-        let help = "1 while events wait because their receiver refuses them";
+        let help = "1 if events are queued because the notification target rejects them";
         let mut refuses = to.encode_descriptor("store_event_receiver_refuses", help, None, MetricType::Gauge)?;
         for (receiver, counts) in &snapshot.events {
             refuses.encode_family(&[("receiver", receiver.as_str())])?.encode_gauge(&i64::from(counts.refuses))?;
         }
         self.encode_filters(&mut to)?;
         self.encode_certificates(&mut to)?;
-        let mut refused = counter(&mut to, "store_callers_refused", "Callers the private API refused")?;
+        let mut refused = counter(&mut to, "store_callers_refused", "Clients rejected by the private API")?;
         for (reason, count) in &snapshot.callers_refused {
             add(&mut refused, &[("reason", reason)], *count)?;
         }
@@ -136,7 +136,8 @@ impl StoreMetrics {
     /// The request metrics that buckets ask for.
     fn encode_filters(&self, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let filters = self.metrics.filters.read();
-        let mut requests = counter(to, "store_bucket_requests", "Requests that a metrics filter of a bucket covers")?;
+        let mut requests =
+            counter(to, "store_bucket_requests", "Requests that match a bucket's request metrics filter")?;
         for ((bucket, filter), count) in &filters {
             for ((operation, code), count) in &count.requests {
                 let code = code.to_string();
@@ -147,7 +148,11 @@ impl StoreMetrics {
                 )?;
             }
         }
-        let mut bytes = counter(to, "store_bucket_transferred_bytes", "Bytes of those requests and of their answers")?;
+        let mut bytes = counter(
+            to,
+            "store_bucket_transferred_bytes",
+            "Request and response bytes that match a bucket's request metrics filter",
+        )?;
         for ((bucket, filter), count) in &filters {
             for (direction, count) in [("up", count.uploaded_bytes), ("down", count.downloaded_bytes)] {
                 add(&mut bytes, &[("bucket", bucket), ("filter", filter), ("direction", direction)], count)?;
@@ -161,13 +166,13 @@ impl StoreMetrics {
         let s3 = self.certificate.as_ref().map(|certificate| ("s3", certificate.valid_millis()));
         let api = self.api.as_ref().and_then(|identity| Some(("api", identity.valid_millis()?)));
         let valid: Vec<(&str, (u64, u64))> = s3.into_iter().chain(api).collect();
-        let help = "The certificate that the listener shows holds from then on";
+        let help = "Start of the validity of the listener's certificate";
         let mut issued =
             to.encode_descriptor("store_certificate_issued_timestamp_seconds", help, None, MetricType::Gauge)?;
         for (listener, (from, _)) in &valid {
             issued.encode_family(&[("listener", *listener)])?.encode_gauge(&(*from as f64 / 1000.0))?;
         }
-        let help = "The certificate that the listener shows holds until then";
+        let help = "Expiry time of the listener's certificate";
         let mut expiry =
             to.encode_descriptor("store_certificate_expiry_timestamp_seconds", help, None, MetricType::Gauge)?;
         for (listener, (_, until)) in &valid {
@@ -179,7 +184,7 @@ impl StoreMetrics {
     fn encode_drives(&self, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let drives: Vec<(String, DriveStatus, u64)> =
             self.drives.iter().map(|d| (d.slot().to_string(), d.health(), d.space().0)).collect();
-        let help = "1 for the state the drive is in";
+        let help = "1 for the drive's current state; filled means rebuilding";
         let mut states = to.encode_descriptor("store_drive_state", help, None, MetricType::Gauge)?;
         for (drive, health, _) in &drives {
             let is_filled = health.healing.is_some_and(|healing| healing.stage == HealingStage::Filled);
@@ -190,7 +195,7 @@ impl StoreMetrics {
                 states.encode_family(&labels)?.encode_gauge(&i64::from(holds))?;
             }
         }
-        let help = "Part of what it lacks that the drive has got from the others; only while it lacks something";
+        let help = "Completed fraction of the drive's rebuild or catch-up; absent if the drive is in sync";
         let mut healed = to.encode_descriptor("store_drive_healed_ratio", help, None, MetricType::Gauge)?;
         for (drive, health, _) in &drives {
             let Some(healing) = health.healing.filter(|healing| healing.stage != HealingStage::Compared) else {
@@ -200,7 +205,7 @@ impl StoreMetrics {
                 .encode_family(&[("drive", drive.as_str())])?
                 .encode_gauge(&(f64::from(healing.permille) / 1000.0))?;
         }
-        let help = "When the last whole reading of the drive began that looked for damage";
+        let help = "Start time of the drive's last complete scrub";
         let mut scrubbed =
             to.encode_descriptor("store_drive_scrubbed_timestamp_seconds", help, None, MetricType::Gauge)?;
         for drive in &self.drives {
@@ -210,28 +215,29 @@ impl StoreMetrics {
                 scrubbed.encode_family(&[("drive", slot.as_str())])?.encode_gauge(&(at as f64 / 1000.0))?;
             }
         }
-        let mut free = to.encode_descriptor("store_drive_free_bytes", "Bytes free", None, MetricType::Gauge)?;
+        let mut free =
+            to.encode_descriptor("store_drive_free_bytes", "Free space on the drive", None, MetricType::Gauge)?;
         for (drive, _, bytes) in &drives {
             free.encode_family(&[("drive", drive.as_str())])?.encode_gauge(&bytes.cast_signed())?;
         }
-        let help = "Bytes of the commit log that nothing needs any more, roughly";
+        let help = "Estimated bytes of garbage in the commit log";
         let mut dead = to.encode_descriptor("store_log_dead_bytes", help, None, MetricType::Gauge)?;
         for (drive, health, _) in &drives {
             let bytes = health.dead_log_bytes.cast_signed();
             dead.encode_family(&[("drive", drive.as_str())])?.encode_gauge(&bytes)?;
         }
-        let (help, kept) = ("Bytes of shards that no version needs and that have to stay", self.metrics.kept.sum());
+        let (help, kept) = ("Bytes of deleted versions that cannot be reclaimed yet", self.metrics.kept.sum());
         let mut staying = to.encode_descriptor("store_kept_dead_bytes", help, None, MetricType::Gauge)?;
         for (reason, bytes) in [("lock", kept.for_locks), ("reader", kept.for_readers)] {
             staying.encode_family(&[("reason", reason)])?.encode_gauge(&bytes.cast_signed())?;
         }
-        let help = "Seconds of a sync of the commit log";
+        let help = "Duration of each commit log fsync";
         let mut fsync = to.encode_descriptor("store_log_fsync_seconds", help, None, MetricType::Histogram)?;
         for (drive, health, _) in &drives {
             let Some(seconds) = &health.fsync_seconds else { continue };
             encode_histogram(&mut fsync.encode_family(&[("drive", drive.as_str())])?, seconds)?;
         }
-        let help = "Records that shared one sync of the commit log";
+        let help = "Records committed per commit log fsync";
         let mut group = to.encode_descriptor("store_group_commit_records", help, None, MetricType::Histogram)?;
         for (drive, health, _) in &drives {
             let Some(records) = &health.group_commit_records else { continue };

@@ -1,8 +1,8 @@
-//! Exports traces of sampled requests by OTLP. One trace covers the way from a PUT here until the version is readable
-//! at the peer; `telemetry/trace/span.rs` names its parts.
+//! Exports traces of sampled requests over OTLP. One trace follows a PUT until the version is readable at the peer;
+//! `telemetry/trace/span.rs` defines its spans.
 //!
-//! Tracing is off unless OpenTelemetry's environment variables name an endpoint (`telemetry/trace/environment.rs`). It
-//! decides nothing, and nothing waits for it.
+//! Tracing is off unless the OpenTelemetry environment variables set an endpoint (`telemetry/trace/environment.rs`). It
+//! never blocks or changes a request.
 mod environment;
 mod export;
 mod sampler;
@@ -92,7 +92,7 @@ where
 /// Warns of variables that were ignored, once there is a log.
 pub(super) fn say_ignored() {
     for what in traces().iter().flat_map(|traces| &traces.ignored) {
-        tracing::warn!(what, "An environment variable of OpenTelemetry is ignored.");
+        tracing::warn!(what, "Ignoring an unsupported OpenTelemetry setting.");
     }
 }
 
@@ -114,7 +114,7 @@ pub async fn flush() {
     let Some(traces) = traces() else { return };
     let flushed = tokio::task::spawn_blocking(|| traces.provider.shutdown_with_timeout(FLUSH_MAX)).await;
     if let Ok(Err(e)) = flushed {
-        tracing::warn!(error = %e, "The last spans were not taken by the collector.");
+        tracing::warn!(error = %e, "Cannot export the remaining spans before shutdown.");
     }
 }
 
@@ -124,8 +124,8 @@ impl Traces {
             std::fs::read(path).map_err(|e| Error {
                 variable: "OTEL_EXPORTER_OTLP_CERTIFICATE",
                 value: path.display().to_string(),
-                why: format!("it cannot be read ({e})"),
-                remedy: "name a PEM file of the collector's CA, or unset it",
+                why: format!("cannot read the file ({e})"),
+                remedy: "set it to a PEM file with the collector's CA, or unset it",
             })
         });
         let ca = ca.transpose()?;
@@ -135,7 +135,7 @@ impl Traces {
             variable: "OTEL_EXPORTER_OTLP_ENDPOINT",
             value: settings.endpoint.clone(),
             why,
-            remedy: "correct it and the other OTEL_EXPORTER_OTLP variables",
+            remedy: "check it and the other OTEL_EXPORTER_OTLP variables",
         })?;
         let mut resource = Resource::builder();
         if let Some(name) = settings.service {
@@ -166,7 +166,7 @@ impl Traces {
         self.sampler.takes(parent.trace_id(), Some(parent.is_sampled())).then_some(parent)
     }
 
-    /// The same for work that may begin a trace.
+    /// Returns the cause of work that may start a new trace, if the work is sampled.
     fn begun_by(&self, traceparent: Option<&str>) -> Option<Cause> {
         if let Some(parent) = traceparent.and_then(sampler::parse) {
             return self.followed(parent).map(Cause::Remote);

@@ -54,7 +54,7 @@ fn response(target: &str) -> Option<Value> {
         }
         "/drill" => {
             let mut report = Report::begun(Plan { peer: text(), ..Plan::of_a_former_life("0123456789ab") }, "fra", 0);
-            report.verdict = Verdict::Fail;
+            (report.verdict, report.left_to_a_person) = (Verdict::Fail, vec![text()]);
             json!(report)
         }
         _ => return None,
@@ -89,6 +89,8 @@ fn run_checked(dir: &Path, args: &[&str]) -> String {
     let is_raw = |c: char| c != '\n' && c.is_control() || matches!(c, '\u{2028}' | '\u{202e}');
     assert!(!all.contains(is_raw), "{args:?}: {all:?}");
     assert!(!all.lines().any(|line| line.trim_start().starts_with("FORGED")), "{args:?}: {all:?}");
+    let is_flattened = all.matches(r"\n").count() > all.matches(r"\nFORGED").count();
+    assert!(!is_flattened, "{args:?} passes a table to say! as a value; print it with say_all!: {all}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 

@@ -278,7 +278,7 @@ async fn a_dry_run_counts_what_is_not_at_the_peer_now_and_says_what_to_do() {
         fra.s3().put(key, Bytes::from("only here")).await.expect("an acked put");
     }
     wait_until("three would be lost", PATIENCE, async || dry_run(1, "3 VERSIONS").await).await;
-    assert!(dry_run(1, "1. bring ams back first").await);
+    assert!(dry_run(1, "1. restore the connection to ams first").await);
 }
 
 /// Starts a drill at `fra` and kills that site once the step is under way.

@@ -204,7 +204,7 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
     };
     let live = ["--scope", "live"];
     let of = |rule: &'static str| [&live[..], &["--rule", rule, "--confirm", rule]].concat();
-    refused(&live, 64, "--scope live needs --rule").await;
+    refused(&live, 64, "--scope live requires at least one --rule").await;
     refused(&[&live[..], &["--rule", "orders-a"]].concat(), 64, "confirm it by name: orders-a").await;
     refused(&[&live[..], &["--rule", "orders-a", "--confirm", "orders-b"]].concat(), 64, "orders-a").await;
     refused(&["--rule", "orders-a"], 64, "--scope live").await;

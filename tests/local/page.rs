@@ -75,7 +75,7 @@ async fn the_page_shows_what_waits_to_who_may_know_it_and_a_peer_go_and_come_bac
         fra,
         &[
             "<strong>DEGRADED</strong>",
-            "peer ams is down since 20",
+            "peer ams has been down since 20",
             "isthmus explain --peer ams",
             "Lag to peers: ams down",
         ],

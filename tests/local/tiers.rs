@@ -41,7 +41,7 @@ async fn a_site_checks_its_tiers_and_sets_rules_that_name_them() {
     };
     let moves = r#""Transitions": [{"Days": 0, "StorageClass": "COLD"}]"#;
     assert!(ended(&apply(&moves.replace("COLD", "ICE"), &[]).await, 64).contains("It has: COLD, WRONG"));
-    assert!(ended(&apply(moves, &[]).await, 0).contains("takes 1 versions to its tier"));
+    assert!(ended(&apply(moves, &[]).await, 0).contains("transition 1 versions to its tier"));
     let empties = r#""Expiration": {"Date": "2020-01-01T00:00:00Z"}"#;
     assert!(ended(&apply(empties, &[]).await, 1).contains("add --empty-bucket"));
     assert!(!expires().await);

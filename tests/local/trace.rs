@@ -342,6 +342,6 @@ async fn a_collector_that_is_away_stops_nothing_and_without_one_nothing_is_expor
     assert!(fra.stop().await.success(), "a clean end");
     assert!(began.elapsed() < Duration::from_secs(20), "the end waits for the collector: {:?}", began.elapsed());
     let log = fs::read_to_string(fra.dir.join("log")).expect("a log");
-    assert_eq!(log.matches("The collector takes no spans").count(), 1, "one line, not one a span:\n{log}");
+    assert_eq!(log.matches("Cannot export spans to the collector").count(), 1, "one line, not one a span:\n{log}");
     fleet.no_alarm();
 }

@@ -166,7 +166,7 @@ async fn keys_written_on_both_sides_are_shown_as_conflicts() {
     );
     assert_eq!(pairs[0]["later"]["origin"], "ams");
     let text = ended(&verb(fra, &["conflicts"]).await, 0);
-    assert!(text.contains("later clock"), "{text}");
+    assert!(text.contains("later timestamp"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -139,7 +139,7 @@ fn what_is_written_for_git_is_whole_and_has_no_secret() {
     let own = dir.path().join("git/overlays/fra/config/store.yaml");
     fs::write(&own, fs::read_to_string(&own).expect("read it").replace("photos", "pictures")).expect("edit it");
     let again = install(dir.path(), &format!("{line} --write git"));
-    assert!(String::from_utf8_lossy(&again.stderr).contains("stays as it is"));
+    assert!(String::from_utf8_lossy(&again.stderr).contains("was not changed"));
     assert!(fs::read_to_string(&own).expect("read it").contains("pictures"), "what a person wrote stays");
 
     let built = Command::new("kubectl").arg("kustomize").arg(dir.path().join("git/overlays/fra")).output();

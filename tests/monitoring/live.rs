@@ -228,7 +228,7 @@ async fn panels_and_alerts_show_a_partition_as_its_clients_see_it() {
     until_is(&prometheus, "min(isthmus_peer_up)", 1.0).await;
     let drilled = drill(&fleet.sites[0]).wait_with_output().await.expect("it ends");
     assert!(drilled.status.success(), "{}", String::from_utf8_lossy(&drilled.stdout));
-    let of_drills = ["How long was nobody served, and how long may it be?", "Which step is a drill at?"];
+    let of_drills = ["What was the RTO of the last drill?", "Which step is the drill in?"];
     every_panel_answers(&prometheus, "baseline", &of_drills).await;
     for asked in asked().iter().filter(|asked| asked.exemplars) {
         let traces = prometheus.traces(&asked.expr).await;
@@ -247,7 +247,7 @@ async fn panels_and_alerts_show_a_partition_as_its_clients_see_it() {
     let writers = write(&fleet, "partition");
     let wrote_at = writers[0].first().await;
     lag_is_what_the_client_sees(&prometheus, cut_at, wrote_at).await;
-    every_panel_answers(&prometheus, "partition", &["When is the backlog drained?"]).await;
+    every_panel_answers(&prometheus, "partition", &["How long until the backlog drains?"]).await;
     until("the alert fires", async || {
         let firing = firing(&prometheus).await;
         (firing != BTreeSet::from(["IsthmusPeerDown".to_owned()])).then(|| format!("{firing:?}"))

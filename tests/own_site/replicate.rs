@@ -224,9 +224,9 @@ async fn a_created_bucket_is_ready_for_failover_also_with_the_store_in_its_own_p
         "policy blue is missing",
         "access key blue is missing",
         "access key red is disabled",
-        "access key admin has another secret",
+        "access key admin has a different secret",
         "encryption key only-fra is missing",
-        "no rule sends bucket teams",
+        "no rule replicates bucket teams",
     ];
     assert_contains(&gaps, &expected);
     pair.run("ams", "store user enable red", 0);

@@ -1,4 +1,4 @@
-# The Site is the only one of the namespace; it is made of site_file where that is.
+# The namespace has exactly one Site. It is created from site_file, if that is set.
 kubernetes: {secrets: mounted, site_file: site.yaml}
 refs_dir: /refs
 join_token_file: /refs/secrets/isthmus-join/token

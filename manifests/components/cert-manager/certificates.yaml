@@ -1,4 +1,4 @@
-# The CA's own Secret is made by whoever runs the fleet's CA; it holds tls.crt and tls.key.
+# Whoever operates your CA must create its Secret, with tls.crt and tls.key.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata: {name: isthmus-ca, namespace: isthmus}
@@ -15,7 +15,7 @@ spec:
   renewBefore: 8h
   usages: [digital signature, server auth, client auth]
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
-  # Exactly one URI: peers compare it whole.
+  # Exactly one URI, which peers must match in full.
   uris: [spiffe://isthmus.example.org/site/SITE/replicator]
   dnsNames: [replication.SITE.example.org]
 ---
@@ -32,7 +32,7 @@ spec:
   uris: [spiffe://isthmus.example.org/site/SITE/store]
   dnsNames: [isthmus-store.isthmus.svc]
 ---
-# No URI: it proves nobody to peers. An overlay adds the names by which applications outside the cluster reach S3.
+# No URI, so this certificate cannot authenticate to peers. An overlay adds the external host names of the S3 endpoint.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata: {name: isthmus-s3-tls, namespace: isthmus}

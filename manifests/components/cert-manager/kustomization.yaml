@@ -1,5 +1,5 @@
-# Certificates by cert-manager. Without it, `isthmus certs` makes them: see manifests/README.md.
-# The overlay puts its own site into the URIs.
+# Certificates issued by cert-manager. To use `isthmus certs` instead, see manifests/README.md.
+# The overlay must put its site's name into the URIs.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources: [certificates.yaml]

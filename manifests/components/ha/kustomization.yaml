@@ -1,4 +1,4 @@
-# Two replicators that share a PostgreSQL. The journal says who pushes a link; the Lease, who writes status.
+# Two replicators that share a PostgreSQL journal. The journal assigns each link an owner; the Lease holder writes status.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources: [networkpolicy.yaml]
@@ -7,7 +7,7 @@ configMapGenerator:
     behavior: merge
     files: [config/replicator.yaml]
 patches:
-  # A Deployment in the StatefulSet's place; the volume of the journal goes.
+  # Replace the StatefulSet with a Deployment, which needs no journal volume.
   - target: {kind: StatefulSet, name: isthmus-replicator}
     options: {allowKindChange: true}
     patch: |

@@ -1,4 +1,4 @@
-# For the Prometheus Operator, and for Grafana with the sidecar that loads ConfigMaps of this label (its chart's default).
+# Requires the Prometheus Operator, and Grafana's sidecar that loads ConfigMaps with this label (the chart's default).
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources: [podmonitor.yaml, alerts.yaml]
@@ -6,7 +6,7 @@ generatorOptions:
   disableNameSuffixHash: true
   labels: {grafana_dashboard: "1"}
   annotations: {grafana_folder: isthmus}
-# A ConfigMap a board: the five of them would be near the limit of one. `isthmus dashboards` writes the files.
+# One ConfigMap per dashboard, to stay below the size limit. `isthmus dashboards` generates the files.
 configMapGenerator:
   - {name: isthmus-dashboard-mesh, files: [dashboards/mesh.json]}
   - {name: isthmus-dashboard-link, files: [dashboards/link.json]}

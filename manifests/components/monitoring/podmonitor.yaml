@@ -3,7 +3,7 @@ kind: PodMonitor
 metadata:
   name: isthmus
   namespace: isthmus
-  # kube-prometheus-stack looks for the name of its own release.
+  # kube-prometheus-stack selects resources by the name of its Helm release.
   labels: {release: kube-prometheus-stack}
 spec:
   selector: {matchLabels: {app.kubernetes.io/name: isthmus}}

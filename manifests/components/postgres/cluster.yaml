@@ -1,4 +1,4 @@
-# The journal's database, by the operator CloudNativePG.
+# The journal's database, managed by the CloudNativePG operator.
 apiVersion: postgresql.cnpg.io/v1
 kind: Cluster
 metadata: {name: isthmus-journal-db, namespace: isthmus}

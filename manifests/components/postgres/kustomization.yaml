@@ -1,5 +1,5 @@
-# A database for component ha, by CloudNativePG: list it after ha, whose Secret isthmus-journal it replaces by those that the
-# operator makes.
+# A CloudNativePG database for component ha. List it after ha: it replaces the Secret isthmus-journal with those that the
+# operator creates.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources: [cluster.yaml, networkpolicy.yaml]

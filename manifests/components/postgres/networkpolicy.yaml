@@ -1,5 +1,5 @@
 # Source: CloudNativePG, "Networking": the operator reaches each pod on 8000 and 5432, and pods reach each other. Each pod also
-# tells the API server how it is.
+# reports its status to the API server.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: journal-db, namespace: isthmus}

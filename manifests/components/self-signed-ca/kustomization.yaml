@@ -1,4 +1,4 @@
-# For component cert-manager where no CA is there yet: cert-manager makes one for this site, as Secret isthmus-ca.
+# A self-signed CA for component cert-manager, stored as Secret isthmus-ca. Use it if you have no CA yet.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources: [ca.yaml]

@@ -7,7 +7,7 @@ spec:
     siteID: b
     endpoint: "https://replication.b.example.org:8443"
     tls: {caRef: {kind: Secret, name: peer-ca}, identities: ["spiffe://isthmus.example.org/site/b/replicator"]}
-    # What site b may write here; nothing else. Origins: relays and comparisons may carry the third site's versions.
+    # What site b may write here. `origins` includes the third site, whose versions may be relayed or repaired.
     inbound:
       - {bucket: orders, origins: [b, c]}
       - {bucket: ledger, origins: [b, c]}
@@ -21,7 +21,7 @@ spec:
     siteID: c
     endpoint: "https://replication.c.example.org:8443"
     tls: {caRef: {kind: Secret, name: peer-ca}, identities: ["spiffe://isthmus.example.org/site/c/replicator"]}
-    # What site c may write here; nothing else. Origins: relays and comparisons may carry the third site's versions.
+    # What site c may write here. `origins` includes the third site, whose versions may be relayed or repaired.
     inbound:
       - {bucket: orders, origins: [b, c]}
       - {bucket: ledger, origins: [b, c]}

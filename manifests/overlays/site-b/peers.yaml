@@ -7,7 +7,7 @@ spec:
     siteID: a
     endpoint: "https://replication.a.example.org:8443"
     tls: {caRef: {kind: Secret, name: peer-ca}, identities: ["spiffe://isthmus.example.org/site/a/replicator"]}
-    # What site a may write here; nothing else. Origins: relays and comparisons may carry the third site's versions.
+    # What site a may write here. `origins` includes the third site, whose versions may be relayed or repaired.
     inbound:
       - {bucket: orders, origins: [a, c]}
       - {bucket: ledger, origins: [a, c]}
@@ -21,7 +21,7 @@ spec:
     siteID: c
     endpoint: "https://replication.c.example.org:8443"
     tls: {caRef: {kind: Secret, name: peer-ca}, identities: ["spiffe://isthmus.example.org/site/c/replicator"]}
-    # What site c may write here; nothing else. Origins: relays and comparisons may carry the third site's versions.
+    # What site c may write here. `origins` includes the third site, whose versions may be relayed or repaired.
     inbound:
       - {bucket: orders, origins: [a, c]}
       - {bucket: ledger, origins: [a, c]}

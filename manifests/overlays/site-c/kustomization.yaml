@@ -7,5 +7,5 @@ configMapGenerator:
   - name: store-config
     files: [config/store.yaml]
 images:
-  # In production by digest.
+  # In production, pin the image by digest.
   - {name: isthmus, newName: isthmus, newTag: dev}

@@ -1,4 +1,4 @@
-//! Compares sites over S3 only: version ids and their order, bytes, metadata, headers and tags.
+//! Compares the demo's sites using only S3: version IDs and their order, content, metadata, headers and tags.
 use super::BUCKET;
 use super::sites::Site;
 use anyhow::Context;
@@ -46,12 +46,12 @@ impl Comparison {
 /// Reads every version of every site and compares them.
 ///
 /// # Errors
-/// When a site cannot be read to the end. Half a list proves nothing.
+/// Fails if a site cannot be read completely, because a partial listing proves nothing.
 pub async fn all(sites: &[Site]) -> anyhow::Result<Comparison> {
     let mut by_site = Vec::new();
     let mut conflicts = 0;
     for site in sites {
-        by_site.push(read(&site.client).await.with_context(|| format!("read site {}", site.name))?);
+        by_site.push(read(&site.client).await.with_context(|| format!("cannot read site {}", site.name))?);
         conflicts = conflicts.max(site.status().await?.conflicts);
     }
     let mut mismatches = Vec::new();
@@ -71,7 +71,7 @@ fn differences(a_name: &str, a: &Versions, b_name: &str, b: &Versions) -> Vec<St
     let mut differences = Vec::new();
     for (id, version) in a {
         match b.get(id) {
-            None => differences.push(format!("{} {} is on {a_name} and not on {b_name}", id.0, id.1)),
+            None => differences.push(format!("{} {} exists at {a_name} but not at {b_name}", id.0, id.1)),
             Some(other) if other != version => {
                 differences.push(format!("{} {} differs: {a_name} {version:?}, {b_name} {other:?}", id.0, id.1));
             }
@@ -81,7 +81,7 @@ fn differences(a_name: &str, a: &Versions, b_name: &str, b: &Versions) -> Vec<St
     differences.extend(
         b.keys()
             .filter(|id| !a.contains_key(*id))
-            .map(|id| format!("{} {} is on {b_name} and not on {a_name}", id.0, id.1)),
+            .map(|id| format!("{} {} exists at {b_name} but not at {a_name}", id.0, id.1)),
     );
     differences
 }
@@ -111,7 +111,7 @@ async fn list(client: &Client) -> anyhow::Result<Vec<(String, String, S3Version)
             .set_version_id_marker(id_marker)
             .send()
             .await
-            .context("list versions")?;
+            .context("cannot list object versions")?;
         let versions = page.versions().iter().map(|v| {
             let version = blank(false, v.is_latest(), v.e_tag(), v.size());
             (v.key(), v.version_id(), version)
@@ -119,7 +119,10 @@ async fn list(client: &Client) -> anyhow::Result<Vec<(String, String, S3Version)
         let markers =
             page.delete_markers().iter().map(|m| (m.key(), m.version_id(), blank(true, m.is_latest(), None, None)));
         for (key, id, mut version) in versions.chain(markers) {
-            let (key, id) = (key.context("a key")?.to_owned(), id.context("a version id")?.to_owned());
+            let (key, id) = (
+                key.context("a listed version has no key")?.to_owned(),
+                id.context("a listed version has no version ID")?.to_owned(),
+            );
             let place = places.entry((key.clone(), version.is_marker)).or_default();
             version.place = *place;
             *place += 1;
@@ -160,7 +163,11 @@ async fn fill(client: &Client, key: &str, id: &str, mut version: S3Version) -> a
         size += bytes.len() as u64;
         hash.update(&bytes);
     }
-    anyhow::ensure!(size == version.size_bytes, "{key} {id}: {size} bytes read, {} listed", version.size_bytes);
+    anyhow::ensure!(
+        size == version.size_bytes,
+        "{key} {id}: read {size} bytes, but the listed size is {}",
+        version.size_bytes
+    );
     version.sha256 = hash.finalize().iter().map(|b| format!("{b:02x}")).collect();
     let tags = client.get_object_tagging().bucket(BUCKET).key(key).version_id(id).send().await.with_context(what)?;
     version.tags = tags.tag_set().iter().map(|t| (t.key().to_owned(), t.value().to_owned())).collect();

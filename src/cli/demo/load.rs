@@ -1,5 +1,5 @@
-//! What the demo writes: the files of a directory, objects of special sizes, overwrites, the same keys on two sites at
-//! once, tags, deletes and version deletes, and one multipart upload of 64 MiB.
+//! The demo's workload: the files of a directory, objects of boundary sizes, overwrites, concurrent writes to one key
+//! at two sites, tags, deletes, version deletes, and one multipart upload of 64 MiB.
 use super::BUCKET;
 use super::sites::Site;
 use anyhow::Context;
@@ -39,7 +39,7 @@ pub fn inputs(dir: &Path) -> anyhow::Result<Vec<Input>> {
     let mut files = Vec::new();
     let mut queue = vec![dir.to_path_buf()];
     while let Some(folder) = queue.pop() {
-        for entry in std::fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))? {
+        for entry in std::fs::read_dir(&folder).with_context(|| format!("cannot read {}", folder.display()))? {
             let entry = entry?;
             let kind = entry.file_type()?;
             let path = entry.path();
@@ -63,7 +63,7 @@ pub fn inputs(dir: &Path) -> anyhow::Result<Vec<Input>> {
         })
         .map(|(input, _)| input)
         .collect();
-    anyhow::ensure!(!taken.is_empty(), "{} holds no file", dir.display());
+    anyhow::ensure!(!taken.is_empty(), "{} contains no files; choose another directory with --from", dir.display());
     Ok(taken)
 }
 
@@ -73,12 +73,12 @@ pub struct Load {
 }
 
 impl Load {
-    /// A load over these files.
+    /// Creates a workload that uploads these files.
     pub fn new(inputs: Vec<Input>) -> Self {
         Load { inputs }
     }
 
-    /// New objects everywhere, contested keys, one multipart upload, tags.
+    /// Runs the phase before the outage: new objects at every site, concurrent writes, a multipart upload and tags.
     pub async fn first_half(&self, sites: &super::sites::Sites) -> anyhow::Result<()> {
         let sites = sites.all();
         let half = self.inputs.len().div_ceil(2);
@@ -91,7 +91,8 @@ impl Load {
         self.tag(sites).await
     }
 
-    /// The other files, overwrites, deletes and version deletes, on the sites that still run.
+    /// Runs the phase during the outage on the remaining sites: the other files, overwrites, deletes and version
+    /// deletes.
     pub async fn second_half(&self, sites: &[Site]) -> anyhow::Result<()> {
         let half = self.inputs.len().div_ceil(2);
         tokio::try_join!(
@@ -154,7 +155,7 @@ impl Load {
                 Ok(_) => {}
                 // The object is not at this site yet, because replication is asynchronous.
                 Err(e) if e.raw_response().is_some_and(|r| r.status().as_u16() == 404) => {}
-                Err(e) => return Err(e).with_context(|| format!("tag {}", input.key)),
+                Err(e) => return Err(e).with_context(|| format!("cannot tag {}", input.key)),
             }
         }
         Ok(())
@@ -164,10 +165,10 @@ impl Load {
         for (i, input) in self.inputs.iter().step_by(11).enumerate() {
             let client = &sites[i % sites.len()].client;
             let made = client.delete_object().bucket(BUCKET).key(&input.key).send().await;
-            let made = made.with_context(|| format!("delete {}", input.key))?;
+            let made = made.with_context(|| format!("cannot delete {}", input.key))?;
             if i % 3 == 0 {
                 // Removing the marker brings the object back.
-                let id = made.version_id().context("a delete marker has a version id")?;
+                let id = made.version_id().context("the delete response has no version ID")?;
                 client.delete_object().bucket(BUCKET).key(&input.key).version_id(id).send().await?;
             }
         }
@@ -184,7 +185,7 @@ impl Load {
 }
 
 async fn put_file(client: &Client, key: &str, path: &Path) -> anyhow::Result<()> {
-    let bytes = tokio::fs::read(path).await.with_context(|| format!("read {}", path.display()))?;
+    let bytes = tokio::fs::read(path).await.with_context(|| format!("cannot read {}", path.display()))?;
     put_bytes(client, key, bytes.into()).await
 }
 
@@ -198,7 +199,7 @@ async fn put_bytes(client: &Client, key: &str, bytes: Bytes) -> anyhow::Result<(
         .body(ByteStream::from(bytes))
         .send()
         .await
-        .with_context(|| format!("put {key}"))?;
+        .with_context(|| format!("cannot upload {key}"))?;
     Ok(())
 }
 
@@ -211,8 +212,14 @@ async fn sizes(site: &Site) -> anyhow::Result<()> {
 }
 
 async fn multipart(client: &Client, key: &str) -> anyhow::Result<()> {
-    let upload = client.create_multipart_upload().bucket(BUCKET).key(key).send().await.context("start the upload")?;
-    let id = upload.upload_id().context("an upload has an id")?;
+    let upload = client
+        .create_multipart_upload()
+        .bucket(BUCKET)
+        .key(key)
+        .send()
+        .await
+        .context("cannot start the multipart upload")?;
+    let id = upload.upload_id().context("the response has no upload ID")?;
     let parts: Vec<CompletedPart> = stream::iter(1..=PARTS)
         .map(|number| async move {
             let body = ByteStream::from(pattern(PART_BYTES, number as u64));
@@ -237,7 +244,7 @@ async fn multipart(client: &Client, key: &str) -> anyhow::Result<()> {
         .buffered(2)
         .try_collect()
         .await
-        .context("upload a part")?;
+        .context("cannot upload a part")?;
     let parts = CompletedMultipartUpload::builder().set_parts(Some(parts)).build();
     client
         .complete_multipart_upload()
@@ -247,7 +254,7 @@ async fn multipart(client: &Client, key: &str) -> anyhow::Result<()> {
         .multipart_upload(parts)
         .send()
         .await
-        .context("complete the upload")?;
+        .context("cannot complete the multipart upload")?;
     Ok(())
 }
 

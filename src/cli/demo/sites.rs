@@ -1,5 +1,5 @@
-//! The three sites of the demo. Each is a real process, with its certificates, configuration and documents in one
-//! temporary directory. Stops the processes that it started.
+//! Starts and stops the demo's three sites. Each is a real process, with its certificates, configuration and resources
+//! in a temporary directory.
 use super::BUCKET;
 use crate::certificate;
 use crate::cli::socket;
@@ -57,15 +57,20 @@ impl Sites {
     /// # Errors
     /// When a process does not start; its log is named.
     pub async fn start() -> anyhow::Result<Sites> {
-        let dir = tempfile::Builder::new().prefix("isthmus-demo-").tempdir().context("make a temporary directory")?;
+        let dir = tempfile::Builder::new()
+            .prefix("isthmus-demo-")
+            .tempdir()
+            .context("cannot create a temporary directory")?;
         let loopback: &[&str] = &["127.0.0.1", "localhost"];
-        certificate::make(dir.path(), TRUST_DOMAIN, &NAMES.map(|n| (n, loopback))).context("make certificates")?;
+        certificate::make(dir.path(), TRUST_DOMAIN, &NAMES.map(|n| (n, loopback)))
+            .context("cannot generate certificates")?;
         let ports = free_ports(NAMES.len() * 3)?;
         let mut sites = Vec::new();
         for (i, name) in NAMES.iter().enumerate() {
             let port = |j: usize| ports[i * 3 + j];
             let secret = storage_engine::entropy::id().as_simple().to_string();
-            write_site(dir.path(), name, &ports, i, &secret).with_context(|| format!("write the files of {name}"))?;
+            write_site(dir.path(), name, &ports, i, &secret)
+                .with_context(|| format!("cannot write the files of site {name}"))?;
             let endpoint = format!("http://127.0.0.1:{}", port(0));
             let client = client(&endpoint, &secret).await;
             let (name, dir, page) = ((*name).into(), dir.path().join(name), format!("http://127.0.0.1:{}/", port(2)));
@@ -95,15 +100,15 @@ impl Sites {
         self.away.clone()
     }
 
-    /// kill -9.
+    /// Kills the last site with SIGKILL.
     ///
     /// # Errors
     /// When the process does not run.
     pub async fn kill_last(&mut self) -> anyhow::Result<()> {
         let last = self.sites.len() - 1;
         *self.away.lock().expect("no panic while held") = Some(self.sites[last].name.clone());
-        let mut child = self.children[last].take().context("the last site runs")?;
-        child.kill().await.context("kill -9")
+        let mut child = self.children[last].take().context("the site to kill is not running")?;
+        child.kill().await.context("cannot kill the site")
     }
 
     /// Starts the killed site on its own drives again and waits until it is ready.
@@ -119,7 +124,7 @@ impl Sites {
     /// Waits until no link of any site has anything left to send.
     ///
     /// # Errors
-    /// After `patience`, with the status of the sites that still have something to send.
+    /// Fails after the timeout, and prints the status of the sites that still have a backlog.
     pub async fn until_drained(&self, patience: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + patience;
         let mut quiet = 0;
@@ -146,7 +151,7 @@ impl Sites {
         }
     }
 
-    /// Stops the sites with SIGTERM and removes their directory, unless there is something to look at.
+    /// Stops the sites with SIGTERM. Their directory is removed only if `is_clean`, so that a failure can be examined.
     ///
     /// # Errors
     /// When a process cannot be waited for.
@@ -154,16 +159,16 @@ impl Sites {
         for child in self.children.iter_mut().flatten() {
             if let Some(id) = child.id() {
                 // Only SIGTERM stops a site gracefully, and `kill` exists on every system.
-                Command::new("kill").arg("-TERM").arg(id.to_string()).status().await.context("send SIGTERM")?;
+                Command::new("kill").arg("-TERM").arg(id.to_string()).status().await.context("cannot send SIGTERM")?;
             }
         }
         for child in self.children.iter_mut().flatten() {
             if tokio::time::timeout(crate::shutdown::DEADLINE, child.wait()).await.is_err() {
-                child.kill().await.context("kill a site that did not stop")?;
+                child.kill().await.context("cannot kill a site that did not stop")?;
             }
         }
         if !is_clean {
-            eprintln!("The sites differ; their drives and logs stay in {}", self.dir.keep().display());
+            eprintln!("The demo failed. The sites' drives and logs are kept in {}", self.dir.keep().display());
         }
         Ok(())
     }
@@ -176,15 +181,15 @@ impl Sites {
         for site in &self.sites {
             say_all!(site.how_to_reach() + "\n");
         }
-        say!("Ctrl-C stops the sites and removes {}", self.dir.path().display());
-        tokio::signal::ctrl_c().await.context("wait for Ctrl-C")?;
+        say!("Press Ctrl-C to stop the sites and remove {}", self.dir.path().display());
+        tokio::signal::ctrl_c().await.context("cannot wait for Ctrl-C")?;
         self.stop(is_clean).await
     }
 
     fn spawn(&mut self, i: usize) -> anyhow::Result<()> {
         let site = &self.sites[i];
         let log = std::fs::OpenOptions::new().create(true).append(true).open(site.dir.join("log"))?;
-        let child = Command::new(std::env::current_exe().context("find this program")?)
+        let child = Command::new(std::env::current_exe().context("cannot find the isthmus executable")?)
             .args(["site", "--config"])
             .arg(site.dir.join("site.yaml"))
             .stdin(std::process::Stdio::null())
@@ -192,7 +197,7 @@ impl Sites {
             .stderr(log)
             .kill_on_drop(true)
             .spawn()
-            .with_context(|| format!("start site {}", site.name))?;
+            .with_context(|| format!("cannot start site {}", site.name))?;
         self.children[i] = Some(child);
         Ok(())
     }
@@ -204,9 +209,9 @@ impl Sites {
             if site.status().await.is_ok() {
                 return Ok(());
             }
-            let child = self.children[i].as_mut().context("the site was started")?;
+            let child = self.children[i].as_mut().context("the site is not running")?;
             if let Some(status) = child.try_wait()? {
-                bail!("site {} ended with {status}: {}", site.name, tail(&site.dir.join("log")));
+                bail!("site {} exited with {status}: {}", site.name, tail(&site.dir.join("log")));
             }
             if Instant::now() > deadline {
                 bail!("site {} is not ready after {}s: {}", site.name, START.as_secs(), tail(&site.dir.join("log")));
@@ -244,8 +249,10 @@ async fn client(endpoint: &str, secret: &str) -> Client {
 
 /// Finds free ports. All stay bound until the last is found, so that they differ.
 fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
-    let listeners: Vec<TcpListener> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>().context("find free ports")?;
+    let listeners: Vec<TcpListener> = (0..count)
+        .map(|_| TcpListener::bind("127.0.0.1:0"))
+        .collect::<Result<_, _>>()
+        .context("cannot find free ports")?;
     Ok(listeners
         .iter()
         .map(TcpListener::local_addr)
@@ -255,7 +262,7 @@ fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
         .collect())
 }
 
-/// Writes the files that a person would write: site.yaml, the secret key, and a folder of documents.
+/// Writes the files that an operator would write: site.yaml, the secret key, and a directory of resources.
 fn write_site(root: &Path, name: &str, ports: &[u16], i: usize, secret: &str) -> anyhow::Result<()> {
     let dir = root.join(name);
     let rules = dir.join("rules");

@@ -1,4 +1,4 @@
-//! The verdict of the demo and its figures, for people and as JSON.
+//! The result of the demo with its statistics, as text and as JSON.
 use super::compare::Comparison;
 use crate::cli::output::{self, Format};
 use serde::Serialize;
@@ -65,7 +65,7 @@ impl Verdict {
         }
     }
 
-    /// Prints it, for people or as the one JSON object on the last line.
+    /// Prints the result as text, or as one JSON object on the last line.
     pub fn print(&self, format: Format) {
         if format.is_data() {
             self.samples.iter().for_each(|s| eprintln!("{s}"));
@@ -73,7 +73,7 @@ impl Verdict {
             return;
         }
         say!(
-            "{}  {} sites hold the same {} versions ({}): {} mismatches",
+            "{}  compared {} sites with {} versions ({}): {} mismatches",
             self.verdict.to_uppercase(),
             self.sites,
             self.versions,

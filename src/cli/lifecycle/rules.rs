@@ -1,17 +1,17 @@
-//! Reads lifecycle rules from a file: the JSON of the AWS tools, or S3's XML.
+//! Reads lifecycle rules from a file, in the JSON format of the AWS CLI or in S3's XML.
 use serde_json::{Value, json};
 use std::path::Path;
 use storage_engine::lifecycle::Lifecycle;
 use storage_engine::object::DocumentKind;
 use storage_engine::s3::check_document;
 
-/// Returns the rules as XML, checked as S3 would.
+/// Returns the rules in the file as XML, validated as the S3 API would validate them.
 pub fn read_rules(file: &Path) -> Result<String, String> {
     let text = crate::document::file::read(file)?;
     let document = match text.trim_start().chars().next() {
         Some('{') => from_json(&text),
         Some('<') => Ok(text),
-        _ => Err(r#"it must begin like {"Rules": [ or <LifecycleConfiguration>"#.to_owned()),
+        _ => Err(r#"expected JSON or XML that begins with {"Rules": [ or <LifecycleConfiguration>"#.to_owned()),
     };
     let checked = document.and_then(|xml| check_document(DocumentKind::Lifecycle, &xml).map(|()| xml));
     checked.map_err(|why| format!("{}: {why}", file.display()))
@@ -21,7 +21,7 @@ pub fn read_rules(file: &Path) -> Result<String, String> {
 fn from_json(text: &str) -> Result<String, String> {
     let all: Value = serde_json::from_str(text).map_err(|e| e.to_string())?;
     if let Some((name, _)) = all.as_object().into_iter().flatten().find(|(name, _)| *name != "Rules") {
-        return Err(format!("{name:?} is not known; only \"Rules\" stands at the top"));
+        return Err(format!("unknown field {name:?}; only \"Rules\" is allowed at the top level"));
     }
     for (number, rule) in (1..).zip(all["Rules"].as_array().into_iter().flatten()) {
         if rule["Status"].is_null() {
@@ -30,7 +30,7 @@ fn from_json(text: &str) -> Result<String, String> {
         for (name, value) in rule.as_object().into_iter().flatten() {
             if Lifecycle::parse(&to_xml(&json!({"Rules": [{"Status": "Disabled", name: value}]}))).is_err() {
                 return Err(format!(
-                    "rule {number}: S3 does not know {name:?}: {value}; check its names, numbers and dates"
+                    "rule {number}: invalid field {name:?}: {value}; check its names, numbers and dates"
                 ));
             }
         }
@@ -81,10 +81,10 @@ mod tests {
         for (wrong, why) in [
             ("{", "EOF"),
             (&json.replace("3", "0"), "positive"),
-            (&json.replace("Days", "Hours"), r#"rule 1: S3 does not know "Expiration": {"Hours":3}"#),
+            (&json.replace("Days", "Hours"), r#"rule 1: invalid field "Expiration": {"Hours":3}"#),
             (&json.replace("Status", "status"), "rule 1 needs"),
             (&json.replace("Rules", "rules"), "at the top"),
-            ("", "must begin"),
+            ("", "expected JSON or XML"),
         ] {
             std::fs::write(&file, wrong).unwrap();
             assert!(read_rules(&file).is_err_and(|e| e.contains(why)), "{wrong}");

@@ -1,21 +1,21 @@
-//! Lines that people can paste: how to reach a site with the tools they have, and what to type instead of a line that was
-//! refused.
+//! Builds commands that users can paste: client examples for a running site, and corrected versions of a rejected
+//! command.
 use crate::config;
 use crate::setup::address;
 use serde_json::Value as Json;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// The arguments that were typed, to say them again with a change.
+/// The command-line arguments, kept to suggest a corrected command.
 pub struct Typed(Vec<String>);
 
 impl Typed {
-    /// Those of this process.
+    /// Returns the arguments of this process.
     pub fn now() -> Self {
         Typed(std::env::args().skip(1).collect())
     }
 
-    /// The line without an option and its values.
+    /// Returns the command without an option and its values.
     pub fn without(&self, option: &str) -> String {
         let mut left = Vec::new();
         let mut is_dropped = false;
@@ -32,12 +32,12 @@ impl Typed {
         format!("isthmus {}", left.join(" "))
     }
 
-    /// The line with another value of an option.
+    /// Returns the command with a different value for an option.
     pub fn with(&self, option: &str, value: &str) -> String {
         format!("{} {option} {}", self.without(option), quoted(value))
     }
 
-    /// The line with another folder.
+    /// Returns the command with a different site directory.
     pub fn with_dir(&self, old: &Path, new: &Path) -> String {
         let words = self
             .0
@@ -47,7 +47,7 @@ impl Typed {
     }
 }
 
-/// A word as a shell takes it.
+/// Quotes a word for a POSIX shell, if it needs quoting.
 pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "-_./:=@%+,".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
@@ -57,9 +57,9 @@ pub fn quoted(word: &str) -> String {
     }
 }
 
-/// How a client reaches the S3 of a site.
+/// The endpoint and credentials that an S3 client needs.
 pub struct Access<'a> {
-    /// Such as `http://127.0.0.1:9000`.
+    /// The S3 endpoint, such as `http://127.0.0.1:9000`.
     pub endpoint: &'a str,
     pub access_key: &'a str,
     pub secret_key: &'a str,
@@ -68,7 +68,7 @@ pub struct Access<'a> {
 }
 
 impl Access<'_> {
-    /// A line for each client, in the order in which they are to be pasted. `name`: of the site.
+    /// Returns example commands for common S3 clients, in the order to run them. `name` is the site's name.
     pub fn lines(&self, name: &str) -> Vec<String> {
         let Access { endpoint, access_key, secret_key, ca } = self;
         let (user, secret) = (quoted(access_key), quoted(secret_key));
@@ -97,7 +97,7 @@ pub fn say(dir: &Path, file: &Path, addresses: &Json) {
     let scheme = if settings.store.s3_tls_dir.is_some() { "https" } else { "http" };
     let endpoint = format!("{scheme}://{}", near(s3));
     let folder = quoted(&dir.display().to_string());
-    say!("\nSite {site} is up. Ctrl-C stops it; `isthmus site {folder}` goes on with it.\n");
+    say!("\nSite {site} is up. Press Ctrl-C to stop it; `isthmus site {folder}` starts it again.\n");
     let far = address::own().filter(|_| s3.ip().is_unspecified()).map(|ip| SocketAddr::new(ip, s3.port()));
     let far = far.map(|far| format!("   from other machines {scheme}://{far}")).unwrap_or_default();
     say!("  S3           {endpoint}{far}");
@@ -108,11 +108,11 @@ pub fn say(dir: &Path, file: &Path, addresses: &Json) {
         say!("  secret key   {}", secret_key.trim());
     }
     say!("  status page  http://{}/", near(admin));
-    say!("  its files    {}: site.yaml, rules/, refs/", dir.display());
+    say!("  files        {}: site.yaml, rules/, refs/", dir.display());
     if let Some((access_key, secret_key)) = &secret {
         let ca = settings.store.s3_tls_dir.as_ref().map(|dir| dir.join("ca.crt")).filter(|ca| ca.is_file());
         let access = Access { endpoint: &endpoint, access_key, secret_key: secret_key.trim(), ca: ca.as_deref() };
-        say!("\nTo try it, paste into another terminal:\n");
+        say!("\nTo try it, run these commands in another terminal:\n");
         access.lines(site).iter().for_each(|line| say!("  {line}"));
     }
     say!("");

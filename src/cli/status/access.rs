@@ -1,9 +1,9 @@
-//! The lines of `isthmus status` that say what each peer may read and write.
+//! Formats the `ACCESS` lines of `isthmus status`, which show what each peer may read and write at this site.
 use crate::cli::output;
 use crate::joining::access::{PeerAccess, Writable};
 use crate::words::object;
 
-/// One block for all peers; empty if there are none.
+/// Formats the permissions of all peers as one block, which is empty if there are no peers.
 pub fn text(peers: &[PeerAccess]) -> String {
     let lines: String = peers.iter().flat_map(lines).map(|line| line + "\n").collect();
     if lines.is_empty() { lines } else { format!("\n{lines}") }

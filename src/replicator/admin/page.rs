@@ -1,6 +1,6 @@
-//! The status page: one HTML document, made from the same snapshot as `isthmus status`, and a style sheet. It is
-//! read-only, has no scripts and loads nothing from elsewhere. `reader` decides who may see keys on it. Served by the
-//! listeners of `role/replication.rs`.
+//! The status page: one HTML document and a style sheet, rendered from the same snapshot as `isthmus status`. It is
+//! read-only, has no scripts and loads no external content. `reader` decides who may see object keys. The listeners in
+//! `role/replication.rs` serve it.
 mod markup;
 mod picture;
 mod reader;
@@ -36,9 +36,9 @@ const POLICY: &str =
 const LINKS_BYTES_MAX: usize = 44_000;
 /// Most bytes of the table of peers.
 const PEERS_BYTES_MAX: usize = 6_000;
-/// Most peers that are down named under "For a person".
+/// Most peers that are down named under "Needs attention".
 const DOWN_MAX: usize = 10;
-/// Most documents named that are not in force.
+/// Maximum number of rejected resources that are listed.
 const PROBLEMS_MAX: usize = 20;
 /// Drills shown.
 const DRILLS: usize = 5;
@@ -51,7 +51,7 @@ struct PageSources {
     door: Door,
 }
 
-/// `/` and its style sheet.
+/// Returns the routes of the status page (`/`) and its style sheet.
 pub fn routes(replicator: Arc<Replicator>, history: Arc<History>, door: Door) -> Router {
     Router::new()
         .route("/", get(page))
@@ -95,11 +95,11 @@ fn html(
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"><meta http-equiv=\"refresh\" content=\"10\">\
          <title>{word}: {site}, isthmus</title><link rel=\"stylesheet\" href=\"/status.css\"></head>\n\
          <body><header><h1>Site {site}</h1><p class=\"verdict {class}\"><strong>{word}</strong> {}</p>\
-         <p class=\"when\">As of <time>{}</time>; again every 10 s.</p></header>\n<main>\n",
+         <p class=\"when\">As of <time>{}</time>; refreshes every 10 s.</p></header>\n<main>\n",
         escaped(why),
         words::utc(now)
     );
-    section(&mut out, "For a person", &for_a_person(report));
+    section(&mut out, "Needs attention", &needs_attention(report));
     section(&mut out, "Mesh", &picture::mesh(report));
     section(&mut out, "Links", &links(report, reader, history));
     section(&mut out, "Parked", &waiting.parked(report, reader));
@@ -130,7 +130,7 @@ fn links(report: &SiteReport, reader: Reader, history: &History) -> String {
         ]
     };
     let table = Table {
-        caption: "Links, the worst first",
+        caption: "Links, highest lag first",
         head: &["Rule", "Bucket", "Peer", "State", "Lag", "Objective", "Last hour", "Backlog", "ETA", "Parked", "Why"],
         bytes_max: LINKS_BYTES_MAX,
         all: links.len() as u64,
@@ -175,7 +175,7 @@ fn peers(report: &SiteReport, reader: Reader) -> String {
     let why: &[&str] = if reader == Reader::Trusted { &["Why"] } else { &[] };
     let table = Table {
         caption: "Peers",
-        head: &[&["Peer", "Site", "State", "Round trip", "Clock", "Connected last"], why].concat(),
+        head: &[&["Peer", "Site", "State", "Round trip", "Clock offset", "Last connected"], why].concat(),
         bytes_max: PEERS_BYTES_MAX,
         all: report.peers.len() as u64,
         verb: "isthmus status",
@@ -185,17 +185,17 @@ fn peers(report: &SiteReport, reader: Reader) -> String {
 
 /// How long each certificate is valid, the first to expire first.
 fn certificates(report: &SiteReport, now: u64) -> String {
-    let own = report.certificate.map(|holds| ("this site's".to_owned(), holds));
-    let authorities = report.authorities.map(|holds| ("the CAs this site believes".to_owned(), holds));
+    let own = report.certificate.map(|holds| ("this site's peer listener".to_owned(), holds));
+    let authorities = report.authorities.map(|holds| ("trusted CAs".to_owned(), holds));
     let others = report.other_certificates.iter().map(|other| (other.whose.clone(), other.holds));
     let is_late = |holds: Validity| if holds.is_late(now) { "bad" } else { "ok" };
     let mine = own.into_iter().chain(authorities).chain(others);
     let mine = mine.map(|(whose, holds)| (whose, holds.expires_at, is_late(holds)));
     // Of a peer's certificate only the end is known.
-    let theirs = report.peers.iter().filter_map(|p| Some((format!("peer {}'s", p.peer), p.certificate_until?)));
+    let theirs = report.peers.iter().filter_map(|p| Some((format!("peer {}", p.peer), p.certificate_until?)));
     let mut all: Vec<_> = mine.chain(theirs.map(|(whose, until)| (whose, until, "idle"))).collect();
     if all.is_empty() {
-        return "<p>None is shown or seen.</p>".into();
+        return "<p>No certificates found.</p>".into();
     }
     all.sort_by_key(|(_, until, _)| *until);
     let row = |(whose, until, class): &(String, u64, &str)| {
@@ -206,8 +206,8 @@ fn certificates(report: &SiteReport, now: u64) -> String {
         vec![escaped(whose), words::utc(*until), format!("<span class=\"{class}\">{left}</span>")]
     };
     let table = Table {
-        caption: "Certificates, the first to end first",
-        head: &["Whose", "Until", "Left"],
+        caption: "Certificates, earliest expiry first",
+        head: &["Certificate", "Expires", "Time left"],
         bytes_max: PEERS_BYTES_MAX / 2,
         all: all.len() as u64,
         verb: "isthmus certs",
@@ -215,9 +215,9 @@ fn certificates(report: &SiteReport, now: u64) -> String {
     table.with(all.iter().map(row))
 }
 
-/// The drives of the own store.
+/// Renders the drives of the local store.
 fn store(report: &SiteReport) -> String {
-    let Some(store) = &report.store else { return "<p>Not known now.</p>".into() };
+    let Some(store) = &report.store else { return "<p>The store's state is unknown.</p>".into() };
     let row = |d: &crate::report::DriveReport| {
         let (class, state) = match (&d.healing, &d.offline) {
             (Some(healing), _) if healing.lacks_data() => {
@@ -231,25 +231,28 @@ fn store(report: &SiteReport) -> String {
     };
     let table = Table {
         caption: "Drives",
-        head: &["Drive", "State", "Free", "Of"],
+        head: &["Drive", "State", "Free", "Total"],
         bytes_max: PEERS_BYTES_MAX,
         all: store.drives.len() as u64,
         verb: "isthmus status",
     };
     let below = match store.below_target {
         0 => String::new(),
-        n => format!("<p>Acked while a drive lacked them, since the store began: {n}. The drive gets them later.</p>"),
+        n => format!(
+            "<p>Writes acknowledged before every drive had stored them, since the store started: {n}. The remaining \
+             drives catch up automatically.</p>"
+        ),
     };
     table.with(store.drives.iter().map(row)) + &below
 }
 
-/// What needs a person, each with the command that tells more.
-fn for_a_person(report: &SiteReport) -> String {
+/// Lists the problems that need manual action, each with the command that shows more.
+fn needs_attention(report: &SiteReport) -> String {
     let down = report.peers.iter().filter(|p| !p.is_up).take(DOWN_MAX).map(|p| {
         let since =
-            p.last_seen.map_or("since before the process began".into(), |at| format!("since {}", words::utc(at)));
+            p.last_seen.map_or("since before this process started".into(), |at| format!("since {}", words::utc(at)));
         let verb = code(&format!("isthmus explain --peer {}", p.peer));
-        format!("<li>peer {} is down {since} ({verb})</li>", escaped(&p.peer))
+        format!("<li>peer {} has been down {since} ({verb})</li>", escaped(&p.peer))
     });
     // Of the peers each is named, with the time since when it is down.
     let others = report.reasons().into_iter().filter(|reason| reason.word != "PeerDown");
@@ -268,7 +271,7 @@ fn for_a_person(report: &SiteReport) -> String {
 
 fn drills_table(drills: &[Report]) -> String {
     if drills.is_empty() {
-        return "<p>This site drove none: <code>isthmus drill run --peer PEER</code></p>".into();
+        return "<p>No drills have been run from this site. To start one: <code>isthmus drill run --peer PEER</code></p>".into();
     }
     let seconds = |s: Option<f64>| s.map_or("-".into(), |s| format!("{s:.3}s"));
     let row = |r: &Report| {
@@ -283,8 +286,8 @@ fn drills_table(drills: &[Report]) -> String {
         ]
     };
     let table = Table {
-        caption: "Drills, the newest first",
-        head: &["Began", "Type", "Peer", "Verdict", "RPO", "RTO", "Command"],
+        caption: "Drills, newest first",
+        head: &["Started", "Type", "Peer", "Verdict", "RPO", "RTO", "Command"],
         bytes_max: PEERS_BYTES_MAX,
         all: drills.len() as u64,
         verb: "isthmus drill list",

@@ -1,4 +1,4 @@
-//! Metrics of links, and of the versions that they transfer.
+//! Catalogue entries for the metrics of links and of the versions that they transfer.
 use super::{Section, counter, gauge, histogram};
 
 pub(super) const LINKS: Section = Section {
@@ -8,103 +8,106 @@ pub(super) const LINKS: Section = Section {
         gauge(
             &["link_oldest_pending_timestamp_seconds"],
             &[],
-            "all that was committed before this is at the peer; without a backlog, when that was last seen. The \
-             lag is `time()` less this; where it cannot be known the last value stays, and its age shows",
+            "Everything committed before this time has reached the peer. Without a backlog, it is the time of the \
+             last measurement. The lag is `time()` minus this value. If the lag cannot be measured, the last value \
+             stays",
         ),
         gauge(
             &["link_backlog_versions", "link_backlog_bytes"],
             &[],
-            "not yet durable at the peer: what nobody has read from the feed, what flies, what failed, and the \
-             pass over existing objects. Of what nobody has read, what carries nothing of this site is left out \
-             where the rule forwards its own (`forward: Own`), and what is the peer's alone where it relays; \
-             tags and kinds are not looked at there",
+            "Versions and bytes that are not yet durable at the peer: unread changes, versions in flight, failed \
+             versions and the backfill of existing objects. Unread changes exclude those from other sites with \
+             `forward: Own`, and those from the peer itself when relaying; tag and kind filters are not applied to \
+             them",
         ),
         gauge(
             &["link_retry_versions", "link_existing_versions"],
             &[],
-            "of the backlog: what failed and goes again by itself; what the pass over existing objects has \
-             still to bring",
+            "Parts of the backlog: failed versions that will be retried automatically, and existing versions that \
+             the backfill has not sent yet",
         ),
         gauge(
             &["link_parked_versions"],
             &["reason"],
-            "wait for a person: `grant`, `bucket`, `rejected`, `own_store`, `other`, as [their \
-             runbook](runbooks/IsthmusParked.md) explains them",
+            "Versions that need a manual retry, by reason: `grant`, `bucket`, `rejected`, `own_store` or `other`. \
+             See the [runbook](runbooks/IsthmusParked.md)",
         ),
         gauge(
             &["link_clock_ahead_versions"],
             &[],
-            "held back until the peer's clock has reached their date ([which](decisions/clocks.md)); they go by themselves",
+            "Versions with timestamps [ahead of the peer's clock](decisions/clocks.md). They replicate \
+             automatically once it catches up",
         ),
-        gauge(&["link_braked_versions"], &[], "deletes the brake holds back"),
+        gauge(&["link_braked_versions"], &[], "Deletes held by the mass-delete brake"),
         gauge(
             &["link_state"],
             &["state"],
-            "1 for the state it is in: live, catching_up, peer_down, suspended, braked, stopped, blocked, \
+            "1 for the link's current state: live, catching_up, peer_down, suspended, braked, stopped, blocked or \
              standby",
         ),
         gauge(
             &["link_feed_state"],
             &["state"],
-            "1 for how the link reads the feed of the own store: `live`; `incomplete`, it gives nothing now; \
-             `expired`, it has lost the link's place, and every key is compared with the peer",
+            "1 for the current state of the link's change feed: `live`, `incomplete` (temporarily unavailable) or \
+             `expired` (the cursor was lost, so every key is compared with the peer)",
         ),
-        gauge(&["link_rpo_seconds"], &[], "what the rule promises; absent where it promises nothing"),
-        gauge(&["link_owned", "link_epoch"], &[], "1 where this process pushes the link; under which epoch"),
+        gauge(&["link_rpo_seconds"], &[], "The rule's recovery point objective; absent if it has none"),
+        gauge(&["link_owned", "link_epoch"], &[], "1 if this process owns the link; the epoch of its ownership"),
         gauge(
             &["link_verified_timestamp_seconds"],
             &[],
-            "begin of the last whole comparison that found everything at the peer",
+            "Start time of the last full verification that found every version at the peer",
         ),
         counter(
             &["link_differences"],
             &[],
-            "versions the slow comparison found unlike at the peer: each is a bug, or a loss there",
+            "Versions that background verification found missing or different at the peer. Each indicates data loss \
+             there or a bug",
         ),
         gauge(
             &["link_tombstones", "link_tombstones_unacked", "link_oldest_tombstone_timestamp_seconds"],
             &[],
-            "tombstones below the rule's prefix, those the peer did not have, the oldest: as of the last whole \
-             comparison",
+            "As of the last full verification: the tombstones under the rule's prefix, those missing at the peer, \
+             and the time of the oldest",
         ),
         counter(
             &["link_throttled_seconds"],
             &["limit"],
-            "what versions waited for bandwidth of their `rule`, their `peer`, the `site`, and for its versions \
-             in flight (`transfers`); added up over versions",
+            "Time that versions waited for the bandwidth limit of the `rule`, `peer` or `site`, or for the limit on \
+             concurrent `transfers`, summed over versions",
         ),
-        counter(&["link_bytes"], &[], "bytes of versions acked by the peer"),
+        counter(&["link_bytes"], &[], "Bytes of versions acknowledged by the peer"),
     ],
 };
 
 pub(super) const TRANSFERS: Section = Section {
-    title: "Versions on their way",
+    title: "Transfers",
     labels: &["bucket", "peer"],
     metrics: &[
         histogram(
             &["link_commit_to_ack_seconds"],
             &[],
-            "commit here to durable ack there; a sampled version leaves its `trace_id` as the exemplar of its \
-             bucket ([tracing.md](operations/tracing.md))",
+            "Time from the local commit until the peer acknowledges the version as durable. Sampled versions add a \
+             `trace_id` exemplar ([tracing](operations/tracing.md))",
         ),
         counter(
             &["link_slo_versions"],
             &["outcome"],
-            "`in_time`: acked within 60 s of the commit; `late`: not acked when 60 s had passed, counted at \
-             that moment, once. Versions are taken to be done in the order they came",
+            "Versions acknowledged within 60 s of their commit (`in_time`), and versions still pending after 60 s \
+             (`late`, counted once at that moment). Assumes that versions finish in commit order",
         ),
         counter(
             &["link_versions"],
             &["op", "result"],
-            "by their newest change: `put`, `marker`, `purge`, `meta` (tags, retention, legal hold); acked as \
-             `applied`, `already_present`, `superseded`",
+            "Versions acknowledged by the peer. `op` is the latest change: `put`, `marker`, `purge` or `meta` \
+             (tags, retention, legal hold). `result` is `applied`, `already_present` or `superseded`",
         ),
         counter(
             &["link_attempts_failed"],
             &["reason"],
-            "beside those of parked versions, after five refusals: `unavailable`, `digest`, `clock_ahead`, \
-             `drill`, which go again for ever. `order` waits for an older version of its key at an S3 endpoint \
-             and makes no attempt",
+            "Failed replication attempts. The reasons of `link_parked_versions` park a version after five attempts; \
+             `unavailable`, `digest`, `clock_ahead` and `drill` are retried indefinitely. `order` means waiting \
+             for an older version of the key at an external S3 target",
         ),
     ],
 };

@@ -1,120 +1,124 @@
-//! Metrics of a store.
+//! Catalogue entries for the store's metrics.
 use super::{Section, counter, gauge, histogram};
 
 pub(super) const STORE: Section = Section {
-    title: "The store, at role `store` and `site`",
+    title: "Store (roles `store` and `site`)",
     labels: &[],
     metrics: &[
         counter(
             &["store_requests"],
             &["operation", "code"],
-            "S3 requests and questions of the private API (`Apply`, `Changes`, ...)",
+            "S3 requests and private API requests (`Apply`, `Changes`, ...)",
         ),
         histogram(
             &["store_request_seconds"],
             &["operation"],
-            "to the head of the answer; `Changes`, which waits for a change, has no times. A sampled request \
-             that makes or changes a version leaves its `trace_id` as the exemplar of its bucket",
+            "Time until the response headers are sent. The long poll `Changes` is not timed. Sampled writes add a \
+             `trace_id` exemplar",
         ),
         counter(
             &["store_quorum_failures"],
             &["set", "kind"],
-            "requests that found too few drives to `read` or to `write`; attempts of a write that too few \
+            "Requests that reached too few drives to `read` or `write`, and write attempts whose outcome too few \
              drives could `resolve`",
         ),
-        counter(&["store_commits_below_target"], &["set"], "records acked while some drive lacked them or their shard"),
+        counter(
+            &["store_commits_below_target"],
+            &["set"],
+            "Writes acknowledged before every drive had stored the record or its shard",
+        ),
         counter(
             &["store_purges_voided"],
             &[],
-            "permanent deletes made void by a retention or legal hold that they had not seen",
+            "Permanent deletes overridden by a concurrent retention period or legal hold",
         ),
         counter(
             &["store_lifecycle_removals"],
             &["kind"],
-            "what lifecycles removed: objects that `expired`, older versions that were `purged`, each delete `marker` with \
-             nothing below it, each unfinished `upload`; and versions that were `moved` to a tier",
+            "Lifecycle actions: objects `expired`, noncurrent versions `purged`, expired delete markers (`marker`), \
+             incomplete multipart uploads (`upload`), and versions `moved` to a tier",
         ),
         counter(
             &["store_bucket_requests"],
             &["bucket", "filter", "operation", "code"],
-            "requests under the prefixes for which a bucket asks for [request metrics](guides/inventory.md#request-metrics)",
+            "Requests that match a bucket's [request metrics](guides/inventory.md#request-metrics) filter",
         ),
         counter(
             &["store_bucket_transferred_bytes"],
             &["bucket", "filter", "direction"],
-            "bytes of those requests (`up`) and of their answers (`down`)",
+            "Request bytes (`up`) and response bytes (`down`) that match a bucket's request metrics filter",
         ),
         counter(
             &["store_events"],
             &["receiver", "result"],
-            "events of buckets that their receiver has `taken`, and attempts that it `refused`: those come again",
+            "Bucket notification events delivered to a target (`taken`), and failed delivery attempts (`refused`), \
+             which are retried",
         ),
         gauge(
             &["store_event_receiver_refuses"],
             &["receiver"],
-            "1 while events wait because their receiver refuses them",
+            "1 if events are queued because the notification target rejects them",
         ),
         gauge(
             &["store_drive_state"],
             &["drive", "state"],
-            "1 for `online`, `offline` or `filled`: it is new, takes writes, and gets the rest from the others",
+            "1 for the drive's current state: `online`, `offline` or `filled` (rebuilding)",
         ),
         gauge(
             &["store_drive_healed_ratio"],
             &["drive"],
-            "part of what the drive lacks that it has got from the others; absent while it lacks nothing",
+            "Completed fraction of the drive's rebuild or catch-up; absent if the drive is in sync",
         ),
         gauge(
             &["store_drive_scrubbed_timestamp_seconds"],
             &["drive"],
-            "when the last whole reading of the drive began that looked for damage; absent before the first",
+            "Start time of the drive's last complete scrub; absent before the first",
         ),
         counter(
             &["store_scrub_repairs"],
             &["result"],
-            "damage that the scrubber found on drives: pieces of shards it `mended`, and shards for which that \
-             `failed`, because too few others are whole",
+            "Corruption found by scrubbing: shard blocks that were repaired (`mended`), and shards that could not \
+             be repaired because too few intact shards remain (`failed`)",
         ),
-        gauge(&["store_drive_free_bytes"], &["drive"], "bytes free"),
+        gauge(&["store_drive_free_bytes"], &["drive"], "Free space on the drive"),
         gauge(
             &["store_log_dead_bytes"],
             &["drive"],
-            "bytes of the commit log that nothing needs any more, roughly; a segment is freed once half of it is dead",
+            "Estimated garbage in the commit log. A segment is compacted once half of it is garbage",
         ),
         gauge(
             &["store_kept_dead_bytes"],
             &["reason"],
-            "bytes of shards on all drives that no version needs and that have to stay: for an object `lock` that may make \
-             their delete void, or for a `reader`; looked at again every 10 minutes",
+            "Shards of deleted versions on all drives that cannot be reclaimed yet, because an Object Lock could \
+             still override the delete (`lock`) or a read is in progress (`reader`). Checked every 10 minutes",
         ),
         histogram(
             &["store_log_fsync_seconds", "store_group_commit_records"],
             &["drive"],
-            "syncs of the commit log; records that shared one",
+            "Duration of each commit log fsync, and the number of records that it committed",
         ),
         gauge(
             &["store_certificate_issued_timestamp_seconds", "store_certificate_expiry_timestamp_seconds"],
             &["listener"],
-            "the certificate that the listener (`s3`, `api`) shows holds from then, until then; absent where it \
-             shows none",
+            "Start and end of the validity of the `s3` or `api` listener's certificate; absent without TLS",
         ),
         counter(
             &["store_handshakes_failed"],
             &[],
-            "S3 clients that did not get through TLS: they spoke something else, took longer than 10 s, or do \
-             not believe the CA",
+            "Failed TLS handshakes on the S3 listener: the client did not use TLS, took longer than 10 s, or does \
+             not trust the CA",
         ),
         counter(
             &["store_logins_failed"],
             &["reason"],
-            "S3 requests that proved no user: `signature`, a wrong secret or a user there is none of; `clock`, \
-             more than 15 min off; `denied`, no signature or one that has expired; `too_often`, turned away \
-             unlooked at after too many wrong ones",
+            "S3 requests that failed authentication: `signature` (wrong secret key or unknown user), `clock` (more \
+             than 15 minutes off), `denied` (missing or expired signature), `too_often` (throttled after repeated \
+             failures)",
         ),
         counter(
             &["store_callers_refused"],
             &["reason"],
-            "who the private API turned away: handshake, certificate, name, unknown_client",
+            "Clients rejected by the private API: handshake, certificate, name or unknown_client",
         ),
     ],
 };

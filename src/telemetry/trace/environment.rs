@@ -1,6 +1,5 @@
-//! Reads OpenTelemetry's environment variables. Without an endpoint nothing is exported. A value that the specification
-//! does not know is an error at the start; one that it knows and this program lacks is ignored with a warning, as the
-//! specification asks. Opens no connection.
+//! Parses the OpenTelemetry environment variables. Without an endpoint, nothing is exported. An invalid value is an
+//! error at startup. A valid but unsupported value is ignored with a warning, as the specification requires.
 use super::sampler::Sampler;
 use hyper::Uri;
 use std::path::PathBuf;
@@ -18,7 +17,7 @@ const TRACES_PATH: &str = "v1/traces";
 pub struct ExportSettings {
     /// URL that spans are posted to.
     pub endpoint: String,
-    /// CA of its certificate; `None`: one of the system's.
+    /// The CA of the collector's certificate; `None` uses the system's trust store.
     pub ca: Option<PathBuf>,
     pub sampler: Sampler,
     /// Name of the service; `None`: the SDK reads it from the environment.
@@ -56,7 +55,7 @@ pub fn read(get: impl Fn(&str) -> Option<String>) -> Result<Option<ExportSetting
     protocol(&get)?;
     let mut ignored = Vec::new();
     if !exporters.split(',').any(|name| name.trim() == "otlp") {
-        ignored.push(format!("OTEL_TRACES_EXPORTER={exporters}: spans are sent by otlp alone, and so they are"));
+        ignored.push(format!("OTEL_TRACES_EXPORTER={exporters}: only otlp is supported, and is used instead"));
     }
     let ca = get("OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE").or_else(|| get("OTEL_EXPORTER_OTLP_CERTIFICATE"));
     let is_named = get("OTEL_SERVICE_NAME").is_some()
@@ -75,16 +74,16 @@ fn endpoint(get: &impl Fn(&str) -> Option<String>) -> Result<Option<String>, Err
     let of_traces = get("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT").map(|url| ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", url));
     let of_all = || get("OTEL_EXPORTER_OTLP_ENDPOINT").map(|url| ("OTEL_EXPORTER_OTLP_ENDPOINT", url));
     let Some((variable, value)) = of_traces.or_else(of_all) else { return Ok(None) };
-    let remedy = "write the collector's address as http://HOST:4318 or https://HOST:4318";
+    let remedy = "set the collector's URL, such as http://HOST:4318 or https://HOST:4318";
     let refused = |why: String| Error { variable, value: value.clone(), why, remedy };
-    let url: Uri = value.parse().map_err(|e| refused(format!("it is no URL ({e})")))?;
+    let url: Uri = value.parse().map_err(|e| refused(format!("invalid URL ({e})")))?;
     match url.scheme_str() {
         Some("http" | "https") => {}
-        Some(other) => return Err(refused(format!("spans are sent by HTTP, not by {other}"))),
-        None => return Err(refused("it has no scheme".into())),
+        Some(other) => return Err(refused(format!("unsupported scheme {other}"))),
+        None => return Err(refused("the URL has no scheme".into())),
     }
     if url.host().is_none_or(str::is_empty) || url.query().is_some() {
-        return Err(refused("it is not an address and a path".into()));
+        return Err(refused("the URL must have a host and no query string".into()));
     }
     Ok(Some(match variable {
         "OTEL_EXPORTER_OTLP_ENDPOINT" => format!("{}/{TRACES_PATH}", value.trim_end_matches('/')),
@@ -96,8 +95,8 @@ fn protocol(get: &impl Fn(&str) -> Option<String>) -> Result<(), Error> {
     for variable in ["OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL"] {
         let Some(value) = get(variable) else { continue };
         if value != "http/protobuf" {
-            let why = "spans are sent as http/protobuf only".into();
-            let remedy = "unset it and name the collector's HTTP port, which is 4318 by default";
+            let why = "only http/protobuf is supported".into();
+            let remedy = "unset it and use the collector's HTTP port, which is 4318 by default";
             return Err(Error { variable, value, why, remedy });
         }
         break;
@@ -109,7 +108,9 @@ fn sampler(get: &impl Fn(&str) -> Option<String>, ignored: &mut Vec<String>) -> 
     let mut named = get("OTEL_TRACES_SAMPLER");
     if let Some(lacking) = named.take_if(|name| SAMPLERS_LACKING.contains(&name.as_str())) {
         // Its argument means something else, such as an address.
-        ignored.push(format!("OTEL_TRACES_SAMPLER={lacking}: parentbased_traceidratio with {RATIO_DEFAULT} is used"));
+        ignored.push(format!(
+            "OTEL_TRACES_SAMPLER={lacking}: not supported; using parentbased_traceidratio with ratio {RATIO_DEFAULT}"
+        ));
         return Ok(Sampler::parent_based(RATIO_DEFAULT));
     }
     // With a named sampler the specification says that the default ratio is 1. Without one it is ours.
@@ -125,9 +126,9 @@ fn sampler(get: &impl Fn(&str) -> Option<String>, ignored: &mut Vec<String>) -> 
             return Err(Error {
                 variable: "OTEL_TRACES_SAMPLER",
                 value: other.into(),
-                why: "there is no such sampler".into(),
-                remedy: "take parentbased_traceidratio, parentbased_always_on, parentbased_always_off, traceidratio, \
-                         always_on or always_off",
+                why: "unknown sampler".into(),
+                remedy: "use parentbased_traceidratio, parentbased_always_on, parentbased_always_off, traceidratio, \
+                     always_on or always_off",
             });
         }
     })
@@ -139,8 +140,8 @@ fn ratio(get: &impl Fn(&str) -> Option<String>, default: f64) -> Result<f64, Err
     match value.parse::<f64>() {
         Ok(ratio) if (0.0..=1.0).contains(&ratio) => Ok(ratio),
         _ => {
-            let why = "it is no share of requests".into();
-            Err(Error { variable, value, why, remedy: "write a number from 0 to 1, such as 0.01" })
+            let why = "invalid sampling ratio".into();
+            Err(Error { variable, value, why, remedy: "use a number from 0 to 1, such as 0.01" })
         }
     }
 }

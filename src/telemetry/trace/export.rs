@@ -1,7 +1,6 @@
-//! Sends spans to a collector: a bounded queue, a thread of the SDK that sends batches, and our own HTTP client for it.
+//! Exports spans to a collector, through a bounded queue, the SDK's batching thread and our own HTTP client.
 //!
-//! Spans that do not fit into the queue, or that the collector does not take, are dropped and counted. Code that makes
-//! spans never waits.
+//! Spans are dropped and counted if the queue is full or the export fails. Code that creates spans never blocks.
 use crate::https;
 use async_trait::async_trait;
 use http_body_util::{BodyExt, Full, Limited};
@@ -37,11 +36,11 @@ pub struct SpanCounts {
 }
 
 impl SpanCounts {
-    /// Spans that the collector took.
+    /// Returns the number of spans that the collector accepted.
     pub fn exported(&self) -> u64 {
         self.exported.load(Ordering::Relaxed)
     }
-    /// Spans that were lost, because the queue was full or the collector did not take them.
+    /// Returns the number of spans dropped because the queue was full or the export failed.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
@@ -84,7 +83,10 @@ impl SpanProcessor for Bounded {
             self.counts.waiting.fetch_sub(1, Ordering::Relaxed);
             self.counts.dropped.fetch_add(1, Ordering::Relaxed);
             if !self.overflows.swap(true, Ordering::Relaxed) {
-                tracing::warn!(WAITING_MAX, "More spans end than the collector takes; some are dropped. Sample less.");
+                tracing::warn!(
+                    WAITING_MAX,
+                    "The span export queue is full and spans are being dropped; lower the sampling ratio."
+                );
             }
             return;
         }
@@ -125,14 +127,14 @@ impl SpanExporter for Counted {
                     tracing::info!(
                         endpoint = self.endpoint,
                         dropped = self.counts.dropped(),
-                        "The collector takes spans again."
+                        "Span export to the collector has recovered."
                     );
                 }
             }
             Err(e) => {
                 self.counts.dropped.fetch_add(spans, Ordering::Relaxed);
                 if !self.fails.swap(true, Ordering::Relaxed) {
-                    tracing::warn!(endpoint = self.endpoint, error = %e, "The collector takes no spans; they are dropped until it does.");
+                    tracing::warn!(endpoint = self.endpoint, error = %e, "Cannot export spans to the collector; they are dropped until it recovers.");
                 }
             }
         }

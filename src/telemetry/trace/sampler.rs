@@ -1,11 +1,11 @@
-//! Decides which work is traced. This happens before a span is made, so work that is not sampled costs only a look at
-//! its traceparent.
+//! Head-based trace sampling. The decision is made before a span is created, so an unsampled request costs only the
+//! parsing of its `traceparent` header.
 //!
 //! # Source
 //! OpenTelemetry specification, "Built-in samplers"; W3C Trace Context, "traceparent Header".
 use opentelemetry::trace::{SpanContext, SpanId, TraceFlags, TraceId, TraceState};
 
-/// Decides by the parent of a trace, by a share of all traces, or by both.
+/// Samples by the parent span's decision, by a ratio of trace IDs, or by both.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sampler {
     /// Whether to do what the parent did, if there is one.
@@ -15,12 +15,12 @@ pub struct Sampler {
 }
 
 impl Sampler {
-    /// Does what the parent did; without a parent samples this share.
+    /// Returns a sampler that follows the parent span's decision, and samples `ratio` of the traces without a parent.
     pub fn parent_based(ratio: f64) -> Self {
         Sampler { follows_parent: true, ratio }
     }
 
-    /// Samples this share of all traces, whatever the parent did.
+    /// Returns a sampler that samples `ratio` of all traces, ignoring the parent span's decision.
     pub fn of_all(ratio: f64) -> Self {
         Sampler { follows_parent: false, ratio }
     }

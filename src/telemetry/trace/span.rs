@@ -1,5 +1,6 @@
-//! All spans with their names and attributes, in one file because OpenTelemetry's conventions still change. A span is
-//! made only for sampled work. Keys are written as hashes, and in clear text only while the log level is DEBUG.
+//! Defines all spans with their names and attributes, in one file because OpenTelemetry's conventions still change.
+//! Spans are created only for sampled work. Object keys are recorded as hashes, and in clear text only at log level
+//! DEBUG.
 use super::sampler::{format_traceparent, parse};
 use super::{Cause, Traces};
 use crate::peer::Ack;
@@ -105,8 +106,10 @@ impl Work {
             Ack::NeedsPieces { .. } => ("needs_pieces", None),
             Ack::Refused(why) => ("refused", Some(why.to_string())),
             Ack::Retry { why, .. } => ("retry", Some(why.to_string())),
-            Ack::ClockAhead { .. } => ("clock_ahead", Some("the version is stamped too far ahead".into())),
-            Ack::Fenced { .. } => ("fenced", Some("a newer owner of the link was seen".into())),
+            Ack::ClockAhead { .. } => {
+                ("clock_ahead", Some("the version's timestamp is too far ahead of this site's clock".into()))
+            }
+            Ack::Fenced { .. } => ("fenced", Some("fenced by a newer owner of the link".into())),
         };
         self.ended(outcome, failure);
     }

@@ -4,7 +4,7 @@ store:
   s3_listen: "0.0.0.0:9000"
   s3_tls_dir: /etc/isthmus-s3-tls
   users: [{access_key: app, secret_key_file: /etc/isthmus-users/app}]
-  # Made at start, never deleted by it.
+  # Created at startup; removing one from this list does not delete it.
   buckets:
     - {name: orders, versioning: true}
     - {name: ledger, versioning: true, object_lock: true}

@@ -1,5 +1,4 @@
-//! Builds the HTML of the status page: sections, tables with a limit on rows and bytes, and text that is escaped so
-//! that it cannot act as markup.
+//! HTML helpers for the status page: sections, tables with row and byte limits, and escaping.
 use std::fmt::Write;
 
 /// Most rows of a table.
@@ -48,7 +47,7 @@ pub(super) fn section(out: &mut String, title: &str, body: &str) {
     let _ = writeln!(out, "<section aria-labelledby=\"{id}\"><h2 id=\"{id}\">{title}</h2>{body}</section>");
 }
 
-/// Escapes text for HTML.
+/// Escapes text for HTML. Control and bidirectional formatting characters are shown as escapes, as in terminals.
 pub(super) fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in crate::words::terminal::escape(text).chars() {

@@ -1,5 +1,5 @@
-//! Draws the mesh of sites and an hour of lag as SVG. The colours come from the style sheet; whatever a colour says
-//! is written out as well.
+//! Draws the mesh of sites and the last hour of lag as SVG. Colours come from the style sheet, and everything that a
+//! colour conveys is also written as text.
 use super::markup::escaped;
 use crate::replicator::admin::history::{Lags, POINTS};
 use crate::report::verdict;
@@ -89,7 +89,7 @@ pub(super) fn sparkline(lags: &Lags) -> String {
         }
     }
     let label = match lags.iter().flatten().count() {
-        0 => "not known".into(),
+        0 => "unknown".into(),
         _ => format!("at most {}", words::seconds(lags.iter().flatten().copied().fold(0.0, f64::max))),
     };
     format!(

@@ -1,6 +1,5 @@
-//! Decides what a reader of the status page may see. Anybody who can reach the admin port sees no more than
-//! `/metrics` shows. Keys, and reasons that may contain one, are shown to holders of the token in `page_token_file`
-//! and on the local socket.
+//! Access control for the status page. Anonymous clients on the admin port see no more than `/metrics` shows. Object
+//! keys, and error messages that may contain one, require the token in `page_token_file` or the local admin socket.
 use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -10,14 +9,14 @@ use sha2::{Digest, Sha256};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// What a listener asks of its readers.
+/// How a listener authenticates readers of the status page.
 #[derive(Clone, Debug)]
 pub enum Door {
-    /// Asks nothing: anybody may be reading.
+    /// No authentication; object keys and error messages are hidden.
     Open,
-    /// Asks for the token in this file, which is read at each request so that a new token takes effect at once.
+    /// Requires the token in this file. The file is read for each request, so a new token takes effect at once.
     Token(Arc<PathBuf>),
-    /// Asks nothing: whoever can reach the local socket may see everything.
+    /// No authentication and nothing hidden, because access to the local admin socket is already restricted.
     Local,
 }
 
@@ -31,12 +30,12 @@ pub(super) enum Reader {
 }
 
 impl Door {
-    /// The rule of the admin port.
+    /// Returns the access mode of the admin port: token authentication if a token file is configured, otherwise open.
     pub fn of(token: Option<PathBuf>) -> Self {
         token.map_or(Door::Open, |file| Door::Token(Arc::new(file)))
     }
 
-    /// Who is reading; `Err` is the answer to somebody who may not read at all.
+    /// Authenticates a request. The error is the response to send to a rejected client.
     pub(super) async fn admit(&self, headers: &HeaderMap) -> Result<Reader, Response> {
         let file = match self {
             Door::Open => return Ok(Reader::Anybody),
@@ -44,8 +43,8 @@ impl Door {
             Door::Token(file) => file,
         };
         let expected = tokio::fs::read_to_string(&**file).await.map_err(|e| {
-            tracing::warn!(file = %file.display(), error = %e, "The status page's token cannot be read.");
-            (StatusCode::SERVICE_UNAVAILABLE, "page_token_file cannot be read; the log says why\n").into_response()
+            tracing::warn!(file = %file.display(), error = %e, "Cannot read the status page token file.");
+            (StatusCode::SERVICE_UNAVAILABLE, "cannot read page_token_file; see the log for details\n").into_response()
         })?;
         let expected = expected.trim();
         // An empty file lets nobody in.
@@ -53,7 +52,8 @@ impl Door {
             return Ok(Reader::Trusted);
         }
         let challenge = [(WWW_AUTHENTICATE, "Basic realm=\"isthmus\", charset=\"UTF-8\""), (CACHE_CONTROL, "no-store")];
-        let how = "the token of page_token_file is asked for, as password or bearer token; any user name will do\n";
+        let how = "authentication required: send the token from page_token_file as a bearer token, or as the password \
+             with any user name\n";
         Err((StatusCode::UNAUTHORIZED, challenge, how).into_response())
     }
 }

@@ -69,7 +69,7 @@ fn the_verdict_the_mesh_and_the_worst_link_come_first() {
 fn drives_clocks_and_certificates_are_shown_as_far_as_they_are_known() {
     let mut report = site(1);
     let text = shown(&report, &History::default());
-    assert!(text.contains("<p>Not known now.</p>") && !text.contains("drives offline"), "{text}");
+    assert!(text.contains("<p>The store's state is unknown.</p>") && !text.contains("drives offline"), "{text}");
     let drive = |drive, offline| DriveReport {
         drive,
         offline,
@@ -82,7 +82,7 @@ fn drives_clocks_and_certificates_are_shown_as_far_as_they_are_known() {
     report.peers[0].clock_offset_ms = Some(-700);
     report.peers[0].certificate_until = Some(1_800_000_000_000);
     let text = shown(&report, &History::default());
-    for part in ["<td>3.0GiB</td>", ">offline</span>", "drives offline: 1", "began: 7.", "-700ms", "2027-01-15"] {
+    for part in ["<td>3.0GiB</td>", ">offline</span>", "drives offline: 1", "started: 7.", "-700ms", "2027-01-15"] {
         assert!(text.contains(part), "no {part} in\n{text}");
     }
     assert!(!text.contains("/secret/path"), "paths are for the socket: {text}");
@@ -114,7 +114,7 @@ fn who_is_down_since_when_and_what_to_type_comes_first_and_why_to_who_may_know()
     (peer.is_up, peer.last_seen, peer.last_error) =
         (false, Some(1_800_000_000_000), Some("connection <refused>".into()));
     let open = shown(&report, &History::default());
-    let line = "peer ams is down since 2027-01-15 08:00:00Z (<code>isthmus explain --peer ams</code>)";
+    let line = "peer ams has been down since 2027-01-15 08:00:00Z (<code>isthmus explain --peer ams</code>)";
     let at = |what: &str| open.find(what).unwrap_or_else(|| panic!("no {what} in\n{open}"));
     assert!(at("DEGRADED") < at(line) && at(line) < at("Lag to peers"), "{open}");
     assert!(!open.contains("connection &lt;refused&gt;") && !open.contains("secret-key"), "{open}");
@@ -123,7 +123,7 @@ fn who_is_down_since_when_and_what_to_type_comes_first_and_why_to_who_may_know()
     assert!(trusted.contains("<td>connection &lt;refused&gt;</td>"), "{trusted}");
     assert!(trusted.contains("<td>the peer refused orders/secret-key</td>"), "{trusted}");
     report.peers[0].last_seen = None;
-    assert!(shown(&report, &History::default()).contains("down since before the process began"));
+    assert!(shown(&report, &History::default()).contains("down since before this process started"));
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn a_conflict_is_no_task_and_a_backlog_has_an_end_or_none_that_is_known() {
     report.conflicts = 49;
     let waiting = waiting(1, "key");
     let text = html(&report, &waiting, Reader::Anybody, &[], &history, 0);
-    assert!(text.contains("<p>Nothing.</p>") && text.contains("Since the process began: 49."), "{text}");
+    assert!(text.contains("<p>Nothing.</p>") && text.contains("since the process started: 49."), "{text}");
     assert!(text.contains("<td>unknown</td>"), "its backlog does not shrink: {text}");
     (report.links[0].measured_at, report.links[0].backlog_versions) = (1_000, Some(300));
     history.add_points(&report);
@@ -145,14 +145,14 @@ fn a_conflict_is_no_task_and_a_backlog_has_an_end_or_none_that_is_known() {
 #[test]
 fn certificates_are_listed_the_first_to_end_first_with_what_is_left() {
     let mut report = site(1);
-    assert!(shown(&report, &History::default()).contains("<p>None is shown or seen.</p>"));
+    assert!(shown(&report, &History::default()).contains("<p>No certificates found.</p>"));
     let until = |hours: u64| Validity { issued_at: 0, expires_at: hours * 3_600_000 };
     report.peers[0].certificate_until = Some(until(200).expires_at);
     (report.certificate, report.authorities) = (Some(until(25)), Some(until(9_000)));
     let whose = "the <S3> listener's".to_owned();
     report.other_certificates = vec![OtherCertificate { whose, holds: until(100) }];
     let text = html(&report, &Waiting::default(), Reader::Anybody, &[], &History::default(), 24 * 3_600_000);
-    let rows: Vec<_> = ["this site's", "the &lt;S3&gt; listener's", "peer ams's", "the CAs this site believes"]
+    let rows: Vec<_> = ["this site's peer listener", "the &lt;S3&gt; listener's", "peer ams", "trusted CAs"]
         .iter()
         .map(|whose| text.find(&format!("<td>{whose}</td>")).unwrap_or_else(|| panic!("no {whose} in\n{text}")))
         .collect();
@@ -201,8 +201,8 @@ fn what_is_not_known_here_is_said() {
     let mut report = site(2);
     (report.links[1].state, report.links[1].owner) = ("standby".into(), Some("<fra-2>".into()));
     let text = html(&report, &Waiting::default(), Reader::Trusted, &[], &History::default(), 0);
-    assert!(text.contains("parked versions of 1 links that another replicator pushes (&lt;fra-2&gt;)"), "{text}");
-    assert!(text.contains("the links did not answer") && text.contains("the journal did not answer"), "{text}");
+    assert!(text.contains("parked versions of 1 links that another replicator owns (&lt;fra-2&gt;)"), "{text}");
+    assert!(text.contains("the links did not respond") && text.contains("the journal did not respond"), "{text}");
     assert!(shown(&site(1), &History::default()).contains("<p>None.</p>"));
 }
 
@@ -233,6 +233,6 @@ fn an_hour_has_a_gap_where_the_lag_was_not_known() {
     let text = picture::sparkline(&[Some(0.0), Some(4.0), None, Some(2.0)].into());
     assert_eq!(text.matches("<polyline").count(), 2, "{text}");
     assert!(text.contains("at most 4.0s") && text.contains("points=\"116,19 117,1\""), "{text}");
-    assert!(picture::sparkline(&Default::default()).contains("not known"));
+    assert!(picture::sparkline(&Default::default()).contains("unknown"));
     assert!(text.ends_with(">at most 4.0s</span>"), "its scale can be read: {text}");
 }

@@ -1,6 +1,6 @@
-//! The lists of the status page: versions that wait for a person, and conflicts, each with the command to continue
-//! with. Where this process cannot know an answer, the page says so. Keys are users' text: they are escaped, cut, and
-//! quoted inside commands.
+//! The status page's lists of parked versions and conflicts, each row with a command to run next. If this process
+//! cannot obtain a list, the page says so. Object keys are untrusted, so they are escaped, truncated, and quoted inside
+//! commands.
 use super::markup::{ROWS_MAX, Table, code, cut, escaped};
 use super::reader::Reader;
 use crate::journal::{CONFLICTS_MAX, Conflict};
@@ -42,19 +42,14 @@ impl Waiting {
     pub(super) fn parked(&self, report: &SiteReport, reader: Reader) -> String {
         let all: u64 = report.links.iter().map(|l| l.parked_versions).sum();
         let list = match &self.parked {
-            None => "<p>Not known: the links did not answer within 1 s.</p>".into(),
+            None => "<p>Unknown: the links did not respond within 1 s.</p>".into(),
             Some(rows) if rows.is_empty() && all == 0 => "<p>None.</p>".into(),
             Some(rows) => {
                 let reason: &[&str] = if reader == Reader::Trusted { &["Reason"] } else { &[] };
                 let head = [&["Rule", "Peer", object_head(reader), "Version", "Since"], reason, &["Command"]].concat();
                 let verb = "isthmus backlog --parked";
-                let table = Table {
-                    caption: "Parked versions, the newest first",
-                    head: &head,
-                    bytes_max: BYTES_MAX,
-                    all,
-                    verb,
-                };
+                let table =
+                    Table { caption: "Parked versions, newest first", head: &head, bytes_max: BYTES_MAX, all, verb };
                 table.with(rows.iter().map(|row| parked_row(row, reader))) + hidden_note(reader)
             }
         };
@@ -64,14 +59,14 @@ impl Waiting {
     /// The table of conflicts.
     pub(super) fn conflicts(&self, report: &SiteReport, reader: Reader) -> String {
         let Some(pairs) = &self.conflicts else {
-            return "<p>Not known: the journal did not answer within 1 s.</p>".into();
+            return "<p>Unknown: the journal did not respond within 1 s.</p>".into();
         };
         if pairs.is_empty() {
-            return "<p>None was seen.</p>".into();
+            return "<p>No conflicts seen.</p>".into();
         }
         let table = Table {
-            caption: "Conflicts, the newest first",
-            head: &[object_head(reader), "Reads as newer", "Kept below", "Seen", "Command"],
+            caption: "Conflicts, newest first",
+            head: &[object_head(reader), "Newer version", "Older version", "Seen", "Command"],
             bytes_max: BYTES_MAX,
             all: pairs.len() as u64,
             verb: "isthmus conflicts --limit 1000",
@@ -79,7 +74,8 @@ impl Waiting {
         let list = table.with(pairs.iter().map(|pair| conflict_row(pair, reader)));
         let since = report.conflicts;
         format!(
-            "<p>Both versions of each are kept; nothing has to be done. Since the process began: {since}.</p>{list}{}",
+            "<p>Both versions are kept; no action is needed. Conflicts since the process started: \
+             {since}.</p>{list}{}",
             hidden_note(reader)
         )
     }
@@ -100,8 +96,8 @@ fn hidden_note(reader: Reader) -> &'static str {
     match reader {
         Reader::Trusted => "",
         Reader::Anybody => {
-            "<p>Keys and reasons are not shown on a port that is open: \
-             set <code>page_token_file</code>, or ask by the command.</p>"
+            "<p>Object keys and error messages are hidden without authentication. Set <code>page_token_file</code>, \
+             or run the command shown.</p>"
         }
     }
 }
@@ -140,7 +136,8 @@ fn elsewhere(report: &SiteReport) -> String {
     match standby().count() {
         0 => String::new(),
         links => format!(
-            "<p>Not known here: parked versions of {links} links that another replicator pushes{who}; its page has them.</p>"
+            "<p>Not shown: parked versions of {links} links that another replicator owns{who}. See that \
+             replicator's status page.</p>"
         ),
     }
 }
