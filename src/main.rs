@@ -21,6 +21,9 @@ fn main() -> ExitCode {
         .install_default()
         .expect("nothing installed a TLS provider before main");
     let cli = Cli::try_parse().unwrap_or_else(|e| {
+        // clap quotes the offending argument, which may be an object key. Parse again to get the error with it escaped.
+        let escaped = std::env::args_os().map(|argument| isthmus::words::printable(&argument.to_string_lossy()));
+        let e = Cli::try_parse_from(escaped).err().unwrap_or(e);
         let usage = e.use_stderr();
         e.print().ok();
         std::process::exit(if usage { i32::from(exit::USAGE) } else { 0 })

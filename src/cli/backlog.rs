@@ -71,12 +71,13 @@ fn verdict(links: &[LinkReport]) -> (String, u8) {
     let versions: u64 = links.iter().filter_map(|l| l.backlog_versions).sum();
     let bytes = links.iter().filter_map(|l| l.backlog_bytes).sum();
     let parked: u64 = links.iter().map(|l| l.parked_versions).sum();
+    let waiting = output::count(versions, "version");
     match (versions, parked) {
         (0, 0) => (format!("EMPTY  no backlog on {}", output::count(links.len(), "link")), exit::OK),
-        (_, 0) => (format!("WAITING  {versions} versions, {}", output::bytes(bytes)), exit::DEGRADED),
+        (_, 0) => (format!("WAITING  {waiting}, {}", output::bytes(bytes)), exit::DEGRADED),
         _ => {
             let next = "Next: isthmus backlog --parked, fix the cause, then isthmus retry";
-            let headline = format!("WAITING  {versions} versions, {}, {parked} parked. {next}", output::bytes(bytes));
+            let headline = format!("WAITING  {waiting}, {}, {parked} parked. {next}", output::bytes(bytes));
             (headline, exit::DEGRADED)
         }
     }

@@ -25,7 +25,7 @@ pub async fn run(args: &Args) -> u8 {
     match (args.request.output, report.deletes) {
         (format @ (Format::Json | Format::Yaml), _) => output::data(format, &report),
         (_, 0) => say!("NONE  the mass-delete brake of rule {} is holding no deletes", args.rule),
-        (_, n) => say!("RELEASED  {n} deletes will now replicate. Next: isthmus backlog"),
+        (_, n) => say!("RELEASED  {} will now replicate. Next: isthmus backlog", output::count(n, "delete")),
     }
     exit::OK
 }

@@ -91,9 +91,9 @@ pub fn text(report: &VerifyReport) -> String {
 fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
     let place = format!("{} to {}", link.bucket, link.peer);
     let cost = format!(
-        "{} versions compared with {} requests in {}, {} transferred",
-        link.versions,
-        link.questions,
+        "{} compared with {} in {}, {} transferred",
+        output::count(link.versions, "version"),
+        output::count(link.questions, "request"),
         output::seconds(link.seconds),
         output::bytes(link.wire_bytes)
     );

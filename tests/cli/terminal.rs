@@ -149,6 +149,7 @@ fn errors_escape_text() {
         &["store", "lifecycle", "photos"],
         &["store", "user", "list"],
         &["explain", TEXT],
+        &["status", TEXT],
         &["check", TEXT],
         &["store", "run", "--config", TEXT],
         &["demo", "--from", TEXT],

@@ -76,7 +76,7 @@ async fn a_suspended_rule_sends_nothing_over_a_restart_and_shows_what_waits() {
     let lag = json(fra, &["lag"]).await;
     assert!(lag[0]["lag_seconds"].as_f64() > Some(0.0), "{lag}");
     let waiting = ended(&verb(fra, &["backlog"]).await, 1);
-    assert!(waiting.starts_with("WAITING  1 versions"), "{waiting}");
+    assert!(waiting.starts_with("WAITING  1 version,"), "{waiting}");
     let status = ended(&verb(fra, &["status"]).await, 1);
     assert!(status.contains("isthmus suspend --rule orders --peer ams"), "{status}");
     ended(&verb(fra, &["resume", "--rule", "orders"]).await, 0);
