@@ -9,7 +9,11 @@
 /// template: the table has escaped its cells.
 macro_rules! say {
     ($template:literal, output::table $arguments:tt $(,)?) => {
-        say_all!(format_args!("{}{}\n", format_escaped!($template, ""), $crate::cli::output::table $arguments))
+        say_all!(format_args!(
+            "{}{}\n",
+            $crate::words::terminal::escape_values($template.trim_end_matches("{}"), format_args!($template, "")),
+            $crate::cli::output::table $arguments
+        ))
     };
     ($template:literal $($values:tt)*) => {
         say_all!(format_args!("{}\n", format_escaped!($template $($values)*)))

@@ -97,6 +97,7 @@ pub async fn run(args: &Args) -> u8 {
     let path = socket::with_query("/replicate", &query);
     let done: Replicated = match socket::ask_within(&args.request.socket, Method::POST, &path, TIMEOUT).await {
         Ok(done) => done,
+        Err(socket::Error::Refused(why)) => return report_refusal(&why, &args.bucket),
         Err(e) => return e.report(),
     };
     let is_data = args.request.output.is_data();
@@ -123,6 +124,17 @@ pub async fn run(args: &Args) -> u8 {
         say!("{note}");
     }
     code
+}
+
+/// Prints a refusal and returns the exit code. The local site may end it with the command to run at the peer, which stays on
+/// a line of its own. A peer's text cannot pass for that command, because the site escapes it on arrival.
+fn report_refusal(why: &str, bucket: &str) -> u8 {
+    let command = format!("isthmus replicate {bucket} ");
+    match why.split_once(&format!("\n\n{command}")) {
+        Some((reason, options)) => eprintln!("REFUSED  {reason}\n\n{command}{options}"),
+        None => eprintln!("REFUSED  {why}"),
+    }
+    exit::USAGE
 }
 
 /// The first word, the exit code and the rest of the verdict's line.
