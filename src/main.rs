@@ -1,12 +1,12 @@
-//! The binary: installs the TLS provider, parses the command line (`cli.rs`), runs one role or verb, and returns its
-//! exit code.
+//! The binary's entry point. Installs the TLS provider, parses the command line (`cli.rs`), runs the command and
+//! returns its exit code.
 use clap::Parser;
 use isthmus::cli::{self, Cli, StoreVerb, Verb};
 use isthmus::exit;
 use isthmus::{role, telemetry};
 use std::process::ExitCode;
 
-/// Why this one: docs/decisions/build-and-dependencies.md.
+/// The global allocator. docs/decisions/build-and-dependencies.md explains the choice.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -21,6 +21,9 @@ fn main() -> ExitCode {
         .install_default()
         .expect("nothing installed a TLS provider before main");
     let cli = Cli::try_parse().unwrap_or_else(|e| {
+        // clap quotes the offending argument, which may be an object key. Parse again to get the error with it escaped.
+        let escaped = std::env::args_os().map(|argument| isthmus::words::printable(&argument.to_string_lossy()));
+        let e = Cli::try_parse_from(escaped).err().unwrap_or(e);
         let usage = e.use_stderr();
         e.print().ok();
         std::process::exit(if usage { i32::from(exit::USAGE) } else { 0 })
@@ -30,7 +33,7 @@ fn main() -> ExitCode {
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(e) => {
-            eprintln!("isthmus: start the runtime: {e}");
+            cli::output::error(format_args!("isthmus: cannot start the async runtime: {e}"));
             return ExitCode::from(exit::INTERNAL);
         }
     };
@@ -40,7 +43,7 @@ fn main() -> ExitCode {
 /// Runs a role with logs and traces; sends the last spans when it has ended.
 async fn with_telemetry(role: impl Future<Output = u8>) -> u8 {
     if let Err(e) = telemetry::init() {
-        eprintln!("isthmus: {e}");
+        cli::output::error(format_args!("isthmus: {e}"));
         return exit::USAGE;
     }
     let code = role.await;
@@ -86,7 +89,7 @@ async fn run(verb: Verb) -> u8 {
         Verb::Dashboards(args) => cli::dashboards::run(&args),
         Verb::Metrics(args) => cli::metrics::run(&args),
         Verb::Demo(args) => cli::demo::run(args).await.unwrap_or_else(|e| {
-            eprintln!("isthmus demo: {e:#}");
+            cli::output::error(format_args!("isthmus demo: {e:#}"));
             exit::INTERNAL
         }),
         Verb::Status { socket, output, watch } => watch.run(async || cli::status::run(&socket, output).await).await,
@@ -100,6 +103,7 @@ async fn run(verb: Verb) -> u8 {
         Verb::Resume(args) => cli::suspend::resume(&args).await,
         Verb::Verify(args) => cli::verify::run(&args).await,
         Verb::Drill(args) => cli::drill::run(&args).await,
+        Verb::FailoverPlan(args) => cli::failover::plan(&args).await,
         Verb::Failover(args) => cli::failover::run(&args).await,
         Verb::Completions(args) => cli::completions::run(&args),
         Verb::Man(args) => cli::man::run(&args),

@@ -1,7 +1,9 @@
-//! Formats numbers, times and names for people, the same way on terminals, on the status page, in reports and in the
-//! status of resources. Pure.
+//! Formats numbers, times and names, the same way on terminals, on the status page, in reports and in the status of
+//! resources. Performs no I/O itself.
+#[macro_use]
+pub mod terminal;
 
-/// Seconds for people: `0.4s`, `4m12s`.
+/// Formats a duration, such as `0.4s` or `4m12s`.
 pub fn seconds(value: f64) -> String {
     if value < 60.0 {
         return format!("{value:.1}s");
@@ -14,7 +16,7 @@ pub fn seconds(value: f64) -> String {
     }
 }
 
-/// Bytes for people, in binary units.
+/// Formats a size in binary units, such as `64.0MiB`.
 pub fn bytes(value: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut size = value as f64;
@@ -26,7 +28,7 @@ pub fn bytes(value: u64) -> String {
     if unit == 0 { format!("{value}B") } else { format!("{size:.1}{}", UNITS[unit]) }
 }
 
-/// Unix milliseconds as UTC: `2026-11-21 09:14:02Z`.
+/// Formats Unix milliseconds as UTC, such as `2026-11-21 09:14:02Z`.
 pub fn utc(millis: u64) -> String {
     let (days, seconds) = (millis / 86_400_000, millis / 1000 % 86_400);
     let (year, month, day) = civil(days);
@@ -49,14 +51,21 @@ fn civil(days: u64) -> (u64, u64, u64) {
     (era * 400 + year_of_era + u64::from(month <= 2), month, day)
 }
 
-/// `bucket/key`. A key may contain control characters; they are escaped so that they cannot affect a terminal.
+/// Formats `bucket/key`, with control characters in the key escaped.
 pub fn object(bucket: &str, key: &str) -> String {
     format!("{bucket}/{}", printable(key))
 }
 
-/// Text from a user or a peer with its control characters escaped, so that it cannot affect a terminal.
+/// Escapes text from a user or a peer, so that it stays on one line and cannot control a terminal.
 pub fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
+    terminal::escape(text).into_owned()
+}
+
+/// Formats a count with its noun, whose plural must end in `s`: `1 link`, `2 links`.
+pub fn count(number: impl std::fmt::Display, noun: &str) -> String {
+    let number = number.to_string();
+    let plural = if number == "1" { "" } else { "s" };
+    format!("{number} {noun}{plural}")
 }
 
 #[cfg(test)]

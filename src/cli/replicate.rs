@@ -9,10 +9,8 @@ use crate::exit;
 use crate::joining::requests::Replicated;
 use crate::joining::terms::{Copyable, Terms, copyable};
 use crate::joining::verdict::{ReadBack, Verdict};
-use crate::words::printable;
 use clap::ArgGroup;
 use serde::Serialize;
-use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 /// The peer creates the bucket, and both sites wait until their resources are active.
@@ -22,11 +20,10 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// A link may be blocked for this long while it starts or reconnects.
 const BLOCKED_MAX: Duration = Duration::from_secs(20);
 
-/// What to replicate, and with which peer.
+/// Arguments of `isthmus replicate`.
 #[derive(clap::Args, Debug)]
-#[command(group = ArgGroup::new("direction").required(true), after_help = "\
-A peer creates a bucket that it does not have. If the bucket exists at both sites, run the command at both: the first one \
-prints the second.")]
+#[command(group = ArgGroup::new("direction").required(true), after_help = "The peer creates the bucket if it does not have it. If the bucket exists at both sites, run this command at \
+     both; the first run prints the command for the second.")]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
@@ -100,32 +97,44 @@ pub async fn run(args: &Args) -> u8 {
     let path = socket::with_query("/replicate", &query);
     let done: Replicated = match socket::ask_within(&args.request.socket, Method::POST, &path, TIMEOUT).await {
         Ok(done) => done,
+        Err(socket::Error::Refused(why)) => return report_refusal(&why, &args.bucket),
         Err(e) => return e.report(),
     };
     let is_data = args.request.output.is_data();
     if !is_data {
         say_files("written here", &done.files);
-        say_files(&format!("made at {peer}"), &done.there);
+        say_files(&format!("created at {peer}"), &done.there);
     }
     let ((word, code, message), notes) = match follow(args, &terms, !args.no_wait && done.run_at_peer.is_none()).await {
         Ok((verdict, state)) => (summary(args, &done, verdict), state.notes(&terms)),
-        Err(why) => (("UNKNOWN", exit::UNKNOWN, format!("cannot read the result back: {why}")), Vec::new()),
+        Err(why) => (("UNKNOWN", exit::UNKNOWN, format!("cannot confirm the result: {why}")), Vec::new()),
     };
     if is_data {
         output::data(args.request.output, &Outcome { done: &done, verdict: word, message, notes });
         return code;
     }
     match word {
-        "HELD" | "UNKNOWN" => eprintln!("{word}  {}", printable(&message)),
-        _ => say!("{word}  {}", printable(&message)),
+        "HELD" | "UNKNOWN" => eprintln!("{word}  {message}"),
+        _ => say!("{word}  {message}"),
     }
     if let Some(command) = &done.run_at_peer {
         say!("\n{command}\n");
     }
     for note in notes {
-        say!("{}", printable(&note));
+        say!("{note}");
     }
     code
+}
+
+/// Prints a refusal and returns the exit code. The local site may end it with the command to run at the peer, which stays on
+/// a line of its own. A peer's text cannot pass for that command, because the site escapes it on arrival.
+fn report_refusal(why: &str, bucket: &str) -> u8 {
+    let command = format!("isthmus replicate {bucket} ");
+    match why.split_once(&format!("\n\n{command}")) {
+        Some((reason, options)) => eprintln!("REFUSED  {reason}\n\n{command}{options}"),
+        None => eprintln!("REFUSED  {why}"),
+    }
+    exit::USAGE
 }
 
 /// The first word, the exit code and the rest of the verdict's line.
@@ -133,7 +142,7 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
     let (bucket, peer) = (&args.bucket, args.peer());
     if done.run_at_peer.is_some() {
         let why = done.peer_error.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-        let message = format!("this site accepts {bucket} from {peer}, but {peer} has not confirmed its half{why}");
+        let message = format!("this site accepts {bucket} from {peer}, but {peer} has not confirmed its side{why}");
         return (
             "WAITING",
             if args.no_wait { exit::OK } else { exit::DEGRADED },
@@ -146,7 +155,9 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
             (
                 "PARTIAL",
                 exit::DEGRADED,
-                format!("not all of {bucket} is replicated: {limits}. Edit that to replicate all of it"),
+                format!(
+                    "not all of {bucket} is replicated: {limits}. Change that setting to replicate the whole bucket"
+                ),
             )
         }
         Verdict::Copying { .. } | Verdict::Blocked(_) if args.no_wait => {
@@ -154,17 +165,19 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
         }
         Verdict::Copying { versions, .. } => ("HELD", exit::DEGRADED, format!("{versions} versions are left")),
         Verdict::Blocked(why) | Verdict::Parked(why) => {
-            ("HELD", exit::DEGRADED, format!("{why}; replication continues by itself once that is fixed"))
+            ("HELD", exit::DEGRADED, format!("{why}; replication resumes automatically once that is fixed"))
         }
         Verdict::Sent => {
-            let unread = "runs an older version, so the result could not be read back from it";
+            let unread = "runs an older version, so the result could not be verified there";
             ("SENT", exit::OK, format!("{peer} has acknowledged every version of {bucket} from here, but it {unread}"))
         }
         Verdict::Replicated => {
             let message = match (&args.to, &args.from) {
-                (Some(_), _) => format!("{bucket} is at {peer}, and new writes at this site go there"),
-                (_, Some(_)) => format!("{bucket} of {peer} is at this site, and new writes at {peer} come here"),
-                _ => format!("{bucket} is at both sites, and new writes at either site go to the other"),
+                (Some(_), _) => format!("{bucket} is at {peer}, and new writes at this site replicate there"),
+                (_, Some(_)) => {
+                    format!("{bucket} from {peer} is at this site, and new writes at {peer} replicate here")
+                }
+                _ => format!("{bucket} is at both sites, and new writes at either site replicate to the other"),
             };
             ("REPLICATED", exit::OK, message)
         }
@@ -177,14 +190,11 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
 /// The local site does not answer.
 async fn follow(args: &Args, terms: &Terms, waits: bool) -> Result<(Verdict, ReadBack), String> {
     let path = socket::with_query("/replicate", &[("bucket", &args.bucket), ("peer", args.peer())]);
-    let shows_progress = std::io::stderr().is_terminal();
     let (mut since_here, mut since_there) = (None, None);
     let mut unblocked_at = Instant::now();
     loop {
         let state = socket::ask_within::<ReadBack>(&args.request.socket, Method::GET, &path, TIMEOUT).await;
-        if shows_progress {
-            eprint!("\r\x1b[K");
-        }
+        output::progress("");
         let state = state.map_err(|error| match error {
             socket::Error::Refused(why) if why.is_empty() => "the running site is an older version; restart it".into(),
             socket::Error::Refused(why) => why,
@@ -195,9 +205,8 @@ async fn follow(args: &Args, terms: &Terms, waits: bool) -> Result<(Verdict, Rea
         match state.verdict(terms, (*since_here.get_or_insert(here), since_there)) {
             Verdict::Copying { versions, bytes } if waits => {
                 unblocked_at = Instant::now();
-                if shows_progress {
-                    eprint!("{versions} versions left, {} (Ctrl-C does not stop replication)", output::bytes(bytes));
-                }
+                let size = output::bytes(bytes);
+                output::progress(&format!("{versions} versions left, {size} (Ctrl-C does not stop replication)"));
             }
             Verdict::Blocked(_) if waits && unblocked_at.elapsed() < BLOCKED_MAX => {}
             verdict => return Ok((verdict, state)),
