@@ -47,42 +47,42 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          FailoverDrill injects one failure once, measures the recovery, and reports in
-          status.
+          FailoverDrill injects one failure, measures the recovery, and reports the
+          result in its status.
         properties:
           spec:
-            description: Injects one failure, once, and measures the recovery.
+            description: The failure to inject and the objectives to meet.
             properties:
               abort:
                 default: false
-                description: Lifts the fault and ends the drill; cannot be taken back.
+                description: "Lifts the failure and ends the drill. It cannot be unset. Default: false."
                 type: boolean
               confirm:
                 description: >-
-                  metadata.name once more, for a Live drill; immutable. No effect with scope
-                  Canary.
+                  Must repeat metadata.name to confirm a Live drill. Immutable. No effect with
+                  scope Canary.
                 maxLength: 253
                 type: string
               deadline:
                 description: >-
-                  The fault is lifted and the drill ends this long after its start, whatever
-                  happens; at most 1h.
+                  Time after the start at which the failure is lifted and the drill ends in any
+                  case. At most 1h.
                 maxLength: 24
                 pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                 type: string
                 x-kubernetes-validations:
-                - message: deadline is at most 1h
+                - message: deadline must be at most 1h
                   rule: duration(self) <= duration('1h')
               objectives:
-                description: What the drill must keep to pass.
+                description: Objectives that the drill must meet to pass.
                 properties:
                   rpo:
-                    description: Longest acceptable age of a lost write.
+                    description: "Recovery point objective: the maximum age of a lost write."
                     maxLength: 24
                     pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                     type: string
                   rto:
-                    description: Longest acceptable time without service, as the drill's own client sees it.
+                    description: "Recovery time objective: the maximum downtime that the drill's client may observe."
                     maxLength: 24
                     pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                     type: string
@@ -91,10 +91,12 @@ spec:
                 - rto
                 type: object
               partition:
-                description: The link to the peer is cut.
+                description: >-
+                  Settings for type Partition, which cuts the links to the peer while both sites
+                  keep serving.
                 properties:
                   direction:
-                    description: Which way it is cut.
+                    description: Direction to cut, as seen from this site.
                     enum:
                     - Outbound
                     - Inbound
@@ -110,10 +112,10 @@ spec:
                 - duration
                 type: object
               peerRef:
-                description: The Peer the failure concerns.
+                description: The Peer to run the drill with. It must allow drills from this site.
                 properties:
                   name:
-                    description: Name of the object; its namespace is that of the object that refers to it.
+                    description: Name of the object, in the same namespace.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -121,16 +123,18 @@ spec:
                 - name
                 type: object
               plannedSwitchover:
-                description: Writes are fenced, the backlog drains, the peer takes over.
+                description: >-
+                  Settings for type PlannedSwitchover, which refuses writes here, drains the
+                  backlog and lets the peer take over.
                 properties:
                   drainTimeout:
-                    description: Longest time the backlog may take to drain.
+                    description: Maximum time to wait for the backlog to drain.
                     maxLength: 24
                     pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                     type: string
                   failBack:
                     default: false
-                    description: Whether to switch back afterwards.
+                    description: "Switches back to this site afterwards. Default: false."
                     type: boolean
                 required:
                 - drainTimeout
@@ -143,7 +147,7 @@ spec:
                   description: The name of an object in the same namespace.
                   properties:
                     name:
-                      description: Name of the object; its namespace is that of the object that refers to it.
+                      description: Name of the object, in the same namespace.
                       maxLength: 253
                       minLength: 1
                       type: string
@@ -158,18 +162,20 @@ spec:
                 x-kubernetes-list-type: map
               scope:
                 default: Canary
-                description: >-
-                  Canary acts only on links of a canary bucket made for the drill; Live touches
-                  what clients use.
+                description: |-
+                  Canary affects only a temporary bucket created for the drill. Live affects the buckets and links of ruleRefs,
+                  and therefore real clients. Default: Canary.
                 enum:
                 - Canary
                 - Live
                 type: string
               siteLoss:
-                description: The peer behaves as if the site were gone.
+                description: >-
+                  Settings for type SiteLoss, which cuts the links and refuses requests here
+                  while the peer takes over.
                 properties:
                   duration:
-                    description: How long the site stays away.
+                    description: How long the simulated outage lasts.
                     maxLength: 24
                     pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                     type: string
@@ -177,28 +183,28 @@ spec:
                 - duration
                 type: object
               ttlAfterFinished:
-                description: The object is deleted this long after it finished; absent means never.
+                description: "How long after it has finished this resource is deleted. Default: never."
                 maxLength: 24
                 pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                 type: string
               type:
-                description: Which failure; exactly the member of that name is set.
+                description: "The failure to simulate. Set the matching field: partition, siteLoss or plannedSwitchover."
                 enum:
                 - Partition
                 - SiteLoss
                 - PlannedSwitchover
                 type: string
               workload:
-                description: Writes made during the drill; absent means none but the probe's.
+                description: "Synthetic load to run during the drill. Default: ten one-byte objects per second."
                 properties:
                   deletePercent:
-                    description: Share of the writes that are deletes.
+                    description: Percentage of the writes that are deletes.
                     format: int32
                     maximum: 100.0
                     minimum: 0.0
                     type: integer
                   objectSize:
-                    description: Size of each object.
+                    description: Size of each object, in bytes.
                     maxLength: 20
                     pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                     type: string
@@ -223,13 +229,13 @@ spec:
             - type
             type: object
             x-kubernetes-validations:
-            - message: partition is set exactly when type is Partition
+            - message: partition must be set if and only if type is Partition
               rule: (self.type == 'Partition') == has(self.partition)
-            - message: siteLoss is set exactly when type is SiteLoss
+            - message: siteLoss must be set if and only if type is SiteLoss
               rule: (self.type == 'SiteLoss') == has(self.siteLoss)
-            - message: plannedSwitchover is set exactly when type is PlannedSwitchover
+            - message: plannedSwitchover must be set if and only if type is PlannedSwitchover
               rule: (self.type == 'PlannedSwitchover') == has(self.plannedSwitchover)
-            - message: a drill is immutable but for abort and ttlAfterFinished
+            - message: a drill is immutable except for abort and ttlAfterFinished
               rule: >-
                 self.type == oldSelf.type && self.scope == oldSelf.scope && has(self.confirm)
                 == has(oldSelf.confirm) && (!has(self.confirm) || self.confirm == oldSelf.confirm)
@@ -240,12 +246,12 @@ spec:
                 oldSelf.siteLoss) && (!has(self.plannedSwitchover) || !has(oldSelf.plannedSwitchover) ||
                 self.plannedSwitchover == oldSelf.plannedSwitchover) && has(self.workload) ==
                 has(oldSelf.workload) && (!has(self.workload) || self.workload == oldSelf.workload)
-            - message: duration is shorter than deadline
+            - message: duration must be shorter than deadline
               rule: >-
                 (!has(self.partition) || duration(self.partition.duration) <
                 duration(self.deadline)) && (!has(self.siteLoss) || duration(self.siteLoss.duration) <
                 duration(self.deadline))
-            - message: an abort cannot be taken back
+            - message: abort cannot be changed back to false
               rule: "!oldSelf.abort || self.abort"
           status:
             description: Observed state of a FailoverDrill.
@@ -255,7 +261,7 @@ spec:
                 format: date-time
                 type: string
               conditions:
-                description: What holds now, one entry a type; Ready is the summary.
+                description: Current conditions, one per type.
                 items:
                   properties:
                     lastTransitionTime:
@@ -295,62 +301,62 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               observedGeneration:
-                description: metadata.generation this status speaks of.
+                description: The metadata.generation that this status describes.
                 format: int64
                 type: integer
               phase:
-                description: >-
-                  Pending, Preparing, Injecting, Measuring, Recovering, Verifying, Succeeded,
-                  Failed or Aborted.
+                description: "Current phase: Pending, Preparing, Injecting, Measuring, Recovering, Verifying, Succeeded, Failed or Aborted."
                 type: string
               report:
-                description: The verdict and its numbers.
+                description: The result and measurements of the drill.
                 properties:
                   conflicts:
-                    description: Pairs of concurrent versions; both are kept.
+                    description: Number of pairs of concurrent writes to the same key. Both versions are kept.
                     format: int64
                     type: integer
                   divergent:
-                    description: Versions that differ between the sites after recovery.
+                    description: Number of versions that differ between the sites after recovery.
                     format: int64
                     type: integer
                   longestWait:
-                    description: The longest that a version waited for the other site.
+                    description: Longest time that a version took to replicate.
                     type: string
                   result:
-                    description: Pass or Fail.
+                    description: "Whether the drill met its objectives: Pass or Fail."
                     type: string
                   rpoObserved:
-                    description: Age of the oldest lost write; `0s` when none was lost.
+                    description: Age of the oldest lost write, or `0s` if none was lost.
                     type: string
                   rtoObserved:
-                    description: Time without service, measured by the drill's own client.
+                    description: Downtime measured by the drill's client.
                     type: string
                   samples:
-                    description: At most 20 examples of what was lost or differs.
+                    description: Examples of versions that were lost or differ.
                     items:
                       type: string
                     maxItems: 20
                     type: array
                   trend:
-                    description: This drill beside those before it of the same type, peer and scope.
+                    description: Comparison with earlier drills of the same type, peer and scope.
                     type: string
                   versionsDue:
                     description: |-
-                      Versions of the drill's links, both ways, that came due from the fault until all had caught up; absent: not known of
-                      both. Of a Canary they are the drill's own.
+                      Number of versions that the drill's links had to replicate, in both directions, between the failure and catching
+                      up. Unset if either direction is unknown. A Canary drill counts only its own versions.
                     format: int64
                     type: integer
                   versionsLate:
-                    description: "Of these, versions that were not at the other site within 60 s: what a Live drill spent of the service level."
+                    description: >-
+                      Number of versionsDue that took more than 60 s to replicate. In a Live drill
+                      they use up error budget.
                     format: int64
                     type: integer
                   writesAcknowledged:
-                    description: Writes a client was told had succeeded.
+                    description: Number of writes that were acknowledged to a client.
                     format: int64
                     type: integer
                   writesLost:
-                    description: Of these, writes that are on no surviving site.
+                    description: Number of acknowledged writes that no surviving site has.
                     format: int64
                     type: integer
                 required:
@@ -367,7 +373,7 @@ spec:
                 format: date-time
                 type: string
               steps:
-                description: What was done, in order.
+                description: The steps of the drill, in order.
                 items:
                   description: One step of a drill.
                   properties:
@@ -376,10 +382,10 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: What happened.
+                      description: Details of the step's outcome.
                       type: string
                     name:
-                      description: Name of the step; the key of this list.
+                      description: Name of the step, unique in this list.
                       maxLength: 63
                       minLength: 1
                       type: string
@@ -388,7 +394,7 @@ spec:
                       format: date-time
                       type: string
                     state:
-                      description: Pending, Running, Done or Failed.
+                      description: "State of the step: Pending, Running, Done or Failed."
                       type: string
                   required:
                   - name
@@ -405,7 +411,7 @@ spec:
         title: FailoverDrill
         type: object
         x-kubernetes-validations:
-        - message: a Live drill needs spec.confirm equal to metadata.name
+        - message: a Live drill requires spec.confirm to equal metadata.name
           rule: >-
             self.spec.scope != 'Live' || (has(self.spec.confirm) && self.spec.confirm ==
             self.metadata.name)

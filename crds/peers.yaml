@@ -49,73 +49,77 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: "Peer is where versions are sent: another site's replicator (and what it may write here) or a bare S3 endpoint."
+        description: "Peer is a replication partner: another isthmus site, with what it may write here, or an external S3 target."
         properties:
           spec:
-            description: Another site's replicator, or a bare S3 endpoint.
+            description: How to reach the peer, and what it may do at this site.
             properties:
               bandwidthLimit:
-                description: Bytes a second sent to this peer by all rules together; absent means no limit.
+                description: "Maximum bytes per second sent to this peer by all rules together. Default: no limit."
                 maxLength: 20
                 pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                 type: string
               replicator:
-                description: Another site's replicator.
+                description: >-
+                  Settings for type Replicator. Such a peer is pinged every 2 s and counts as
+                  down after 4 s without a reply.
                 properties:
                   drills:
                     default: Disabled
-                    description: Whether the other site may inject a drill's fault here.
+                    description: "Allows the peer to run failover drills that involve this site. Default: Disabled."
                     enum:
                     - Enabled
                     - Disabled
                     type: string
                   endpoint:
-                    description: "advertisedEndpoint of the other site: https only."
+                    description: HTTPS URL of the peer's listener, usually its Site's advertisedEndpoint.
                     maxLength: 2048
                     type: string
                     x-kubernetes-validations:
-                    - message: endpoint is an https URL
+                    - message: endpoint must be an https URL
                       rule: isURL(self) && url(self).getScheme() == 'https'
                   giveUsers:
                     default: Disabled
-                    description: >-
-                      Whether the other site may fetch the users, groups and policies that verbs made
-                      here, with their secret keys.
+                    description: |-
+                      Allows the peer to fetch the users, groups and policies that were created here with the CLI, including secret
+                      keys. Default: Disabled.
                     enum:
                     - Enabled
                     - Disabled
                     type: string
                   inbound:
-                    description: What the other site may write here; absent or empty means nothing.
+                    description: "Grants that let the peer write to local buckets. Default: none; the peer may write nothing."
                     items:
-                      description: What the peer may write here. A bucket not named is refused.
+                      description: >-
+                        A grant that lets the peer write to one local bucket. Writes to buckets without
+                        a grant are refused.
                       properties:
                         bucket:
-                          description: Bucket of this site; the key of this list.
+                          description: Local bucket that the peer may write to, unique in this list.
                           maxLength: 63
                           minLength: 3
                           pattern: ^[a-z0-9][a-z0-9.-]*[a-z0-9]$
                           type: string
                         deletes:
                           default: Enabled
-                          description: Whether delete markers are applied.
+                          description: "Accepts delete markers and their removal. Default: Enabled."
                           enum:
                           - Enabled
                           - Disabled
                           type: string
                         documents:
                           default: Disabled
-                          description: >-
-                            Whether bucket documents (lifecycle, tags, CORS) are applied; policies never
-                            are.
+                          description: |-
+                            Accepts the bucket's lifecycle, tag and CORS configuration. Bucket policies are never replicated. Default:
+                            Disabled.
                           enum:
                           - Enabled
                           - Disabled
                           type: string
                         origins:
                           description: |-
-                            Sites whose versions the peer may bring, or `*`; absent or empty means its own siteID. Relay and
-                            reconciliation need the others.
+                            IDs of the sites whose versions the peer may send, or `*` for all. List other sites if the peer relays their
+                            versions or resends them in a comparison. Default: only the peer's own siteID.
                           items:
                             maxLength: 32
                             minLength: 1
@@ -125,14 +129,12 @@ spec:
                           type: array
                           x-kubernetes-list-type: set
                         prefix:
-                          description: Keys must begin with this; absent means every key.
+                          description: "Limits the grant to keys with this prefix. Default: all keys."
                           maxLength: 1024
                           type: string
                         versionDeletes:
                           default: Disabled
-                          description: >-
-                            Whether permanent deletes of one version are applied; object lock is obeyed all
-                            the same.
+                          description: "Accepts permanent deletes of versions. Object Lock still applies. Default: Disabled."
                           enum:
                           - Enabled
                           - Disabled
@@ -148,14 +150,16 @@ spec:
                   offers:
                     default: Disabled
                     description: |-
-                      Whether `isthmus replicate` at the other site may create new buckets here, with their inbound entries. An existing
-                      bucket is shared only by a command or resource at this site.
+                      Allows `isthmus replicate` at the peer to create new buckets here, with their inbound grants. An existing bucket
+                      is shared only by a command or resource at this site. Default: Disabled.
                     enum:
                     - Enabled
                     - Disabled
                     type: string
                   siteID:
-                    description: siteID of the other site; a peer that announces another one is refused.
+                    description: >-
+                      Site ID of the peer. A peer that announces a different ID is rejected.
+                      Immutable.
                     maxLength: 32
                     minLength: 1
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -165,29 +169,29 @@ spec:
                       rule: self == oldSelf
                   takeUsers:
                     default: Disabled
-                    description: >-
-                      Whether those of the other site count here; whoever administers it can then do
-                      everything here.
+                    description: |-
+                      Accepts the users, groups and policies that were created at the peer with the CLI. This gives the peer's
+                      administrators full access to this site. Default: Disabled.
                     enum:
                     - Enabled
                     - Disabled
                     type: string
                   tls:
-                    description: Who the other site must prove to be.
+                    description: Mutual TLS settings that authenticate the peer.
                     properties:
                       caRef:
                         description: >-
-                          CA bundle the peer's certificate must chain to. The system's roots are never
+                          CA bundle that the peer's certificate must chain to. The system's CAs are never
                           used.
                         properties:
                           key:
                             default: ca.crt
-                            description: Key within the object; the bundle may hold two CAs during a roll-over.
+                            description: "Key that holds the CA bundle, which may contain two CAs during a rotation. Default: ca.crt."
                             maxLength: 253
                             minLength: 1
                             type: string
                           kind:
-                            description: Secret or ConfigMap.
+                            description: Kind of the object that holds the PEM data.
                             enum:
                             - Secret
                             - ConfigMap
@@ -202,10 +206,10 @@ spec:
                         - name
                         type: object
                       clientSecretRef:
-                        description: Client certificate shown to the peer; absent means the Site's own.
+                        description: "TLS Secret with the client certificate to present to the peer. Default: the Site's listener certificate."
                         properties:
                           name:
-                            description: Name of the object; its namespace is that of the object that refers to it.
+                            description: Name of the object, in the same namespace.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -213,18 +217,18 @@ spec:
                         - name
                         type: object
                       crlRef:
-                        description: >-
-                          Revocation lists; when set, a list that is missing or past its nextUpdate
-                          refuses the peer.
+                        description: |-
+                          Certificate revocation lists. If set, the peer is rejected while a list is missing or past its nextUpdate time.
+                          Default: none.
                         properties:
                           key:
                             default: ca.crl
-                            description: Key within the object; one list for each CA of the bundle.
+                            description: "Key that holds the revocation lists, one for each CA in the bundle. Default: ca.crl."
                             maxLength: 253
                             minLength: 1
                             type: string
                           kind:
-                            description: Secret or ConfigMap.
+                            description: Kind of the object that holds the PEM data.
                             enum:
                             - Secret
                             - ConfigMap
@@ -240,8 +244,8 @@ spec:
                         type: object
                       identities:
                         description: >-
-                          URI SANs; the peer's certificate carries exactly one URI SAN and it is one of
-                          these.
+                          Accepted SPIFFE IDs. The peer's certificate must have exactly one URI SAN,
+                          which must be in this list.
                         items:
                           maxLength: 2048
                           type: string
@@ -249,12 +253,10 @@ spec:
                         minItems: 1
                         type: array
                         x-kubernetes-validations:
-                        - message: identities are spiffe:// URIs
+                        - message: identities must be spiffe:// URIs
                           rule: self.all(i, i.startsWith('spiffe://'))
                       serverName:
-                        description: >-
-                          Name sent as SNI and required in the peer's certificate; absent means the host
-                          of the endpoint.
+                        description: "Name to send as SNI and to require in the peer's certificate. Default: the endpoint's host."
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -268,19 +270,19 @@ spec:
                 - tls
                 type: object
               s3:
-                description: A bare S3 endpoint.
+                description: Settings for type S3. Such a peer only receives data.
                 properties:
                   caRef:
-                    description: CA bundle for an https endpoint; absent means the system's roots.
+                    description: "CA bundle to trust for an HTTPS endpoint. Default: the system's CAs."
                     properties:
                       key:
                         default: ca.crt
-                        description: Key within the object; the bundle may hold two CAs during a roll-over.
+                        description: "Key that holds the CA bundle, which may contain two CAs during a rotation. Default: ca.crt."
                         maxLength: 253
                         minLength: 1
                         type: string
                       kind:
-                        description: Secret or ConfigMap.
+                        description: Kind of the object that holds the PEM data.
                         enum:
                         - Secret
                         - ConfigMap
@@ -296,11 +298,11 @@ spec:
                     type: object
                   credentialsSecretRef:
                     description: |-
-                      Secret with the keys accessKeyId and secretAccessKey; absent means the AWS default credential chain
-                      (environment, web identity such as IRSA, instance profile).
+                      Secret with the keys accessKeyId and secretAccessKey. Default: the AWS default credential chain (environment,
+                      web identity such as IRSA, instance profile).
                     properties:
                       name:
-                        description: Name of the object; its namespace is that of the object that refers to it.
+                        description: Name of the object, in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -309,9 +311,9 @@ spec:
                     type: object
                   dialect:
                     default: Auto
-                    description: >-
-                      Auto probes the endpoint and keeps to plain S3 when in doubt; status.dialect
-                      says what was found.
+                    description: |-
+                      The S3 implementation at the endpoint, which decides the API extensions that are used. Auto detects it and falls
+                      back to plain S3; status.dialect shows the result. Default: Auto.
                     enum:
                     - Auto
                     - AWS
@@ -320,51 +322,51 @@ spec:
                     - Ceph
                     type: string
                   endpoint:
-                    description: S3 endpoint, an http or https URL.
+                    description: HTTP or HTTPS URL of the S3 endpoint.
                     maxLength: 2048
                     type: string
                     x-kubernetes-validations:
-                    - message: endpoint is an http or https URL
+                    - message: endpoint must be an http or https URL
                       rule: isURL(self) && url(self).getScheme() in ['http','https']
                   pathStyle:
                     default: true
-                    description: >-
-                      Bucket in the path (true) or in the host name (false). False has no effect if
-                      the endpoint is an IP address.
+                    description: |-
+                      Uses path-style requests instead of virtual-hosted style. An endpoint with an IP address always uses path style.
+                      Default: true.
                     type: boolean
                   probe:
                     default:
                       failureThreshold: 3
                       interval: 10s
                       timeout: 3s
-                    description: How the endpoint is probed; a Replicator is pinged every 2 s and down after 4 s.
+                    description: Health check of the endpoint.
                     properties:
                       failureThreshold:
                         default: 3
-                        description: Failed probes in a row that make Connected False.
+                        description: "Number of consecutive failed probes after which the Connected condition becomes False. Default: 3."
                         format: int32
                         maximum: 20.0
                         minimum: 1.0
                         type: integer
                       interval:
                         default: 10s
-                        description: Time between two probes.
+                        description: "Time between probes. Default: 10s."
                         maxLength: 24
                         pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                         type: string
                       timeout:
                         default: 3s
-                        description: Time after which one probe has failed; shorter than interval.
+                        description: "Time after which a probe fails. It must be shorter than interval. Default: 3s."
                         maxLength: 24
                         pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                         type: string
                     type: object
                     x-kubernetes-validations:
-                    - message: timeout is shorter than interval
+                    - message: timeout must be shorter than interval
                       rule: duration(self.timeout) < duration(self.interval)
                   region:
                     default: us-east-1
-                    description: Region used in request signatures.
+                    description: "Region used to sign requests. Default: us-east-1."
                     maxLength: 63
                     minLength: 1
                     type: string
@@ -372,16 +374,16 @@ spec:
                 - endpoint
                 type: object
                 x-kubernetes-validations:
-                - message: caRef needs an https endpoint
+                - message: caRef requires an https endpoint
                   rule: "!has(self.caRef) || self.endpoint.startsWith('https:')"
               suspend:
                 default: false
-                description: >-
-                  Stops all sending to and receiving from this peer; the cursors wait in the
-                  store's feed.
+                description: "Pauses sending to and receiving from this peer. Changes wait in the change feed. Default: false."
                 type: boolean
               type:
-                description: What stands at the far end; exactly the member of that name is set.
+                description: |-
+                  Replicator for another isthmus site, or S3 for an external S3 target. Set the matching field, replicator or s3.
+                  Immutable.
                 enum:
                 - Replicator
                 - S3
@@ -392,15 +394,15 @@ spec:
             x-kubernetes-validations:
             - message: type is immutable
               rule: self.type == oldSelf.type
-            - message: replicator is set exactly when type is Replicator
+            - message: replicator must be set if and only if type is Replicator
               rule: (self.type == 'Replicator') == has(self.replicator)
-            - message: s3 is set exactly when type is S3
+            - message: s3 must be set if and only if type is S3
               rule: (self.type == 'S3') == has(self.s3)
           status:
             description: Observed state of a Peer.
             properties:
               attachedRules:
-                description: Accepted rules that name this peer.
+                description: Number of accepted rules that send to this peer.
                 format: int32
                 type: integer
               certificateNotAfter:
@@ -408,10 +410,10 @@ spec:
                 format: date-time
                 type: string
               clockSkew:
-                description: The peer's clock less ours, such as `-120ms`.
+                description: The peer's clock minus this site's clock, such as `-120ms`.
                 type: string
               conditions:
-                description: What holds now, one entry a type; Ready is the summary.
+                description: Current conditions, one per type.
                 items:
                   properties:
                     lastTransitionTime:
@@ -451,24 +453,24 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               dialect:
-                description: Dialect in use with an S3 endpoint.
+                description: Dialect in use with a peer of type S3.
                 type: string
               lastSeenTime:
                 description: When the last ping or probe succeeded.
                 format: date-time
                 type: string
               observedGeneration:
-                description: metadata.generation this status speaks of.
+                description: The metadata.generation that this status describes.
                 format: int64
                 type: integer
               presentedIdentity:
-                description: URI SAN the peer's certificate carried.
+                description: URI SAN of the certificate that the peer presented.
                 type: string
               protocolVersion:
-                description: Wire version agreed with a Replicator.
+                description: Protocol version negotiated with a peer of type Replicator.
                 type: string
               roundTrip:
-                description: Round trip of the last ping or probe, such as `23ms`.
+                description: Round-trip time of the last ping or probe, such as `23ms`.
                 type: string
             type: object
         required:

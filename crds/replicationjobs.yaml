@@ -44,43 +44,43 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          ReplicationJob verifies, repairs or backfills one rule once, and keeps the
-          counts in status.
+          ReplicationJob verifies, repairs or backfills one rule once, and reports the
+          result in its status.
         properties:
           spec:
-            description: Verifies, repairs or backfills one rule, once.
+            description: The operation to run and the rule to run it on.
             properties:
               bandwidthLimit:
                 description: |-
-                  Bytes a second of this job, sent or, with compare: Content, read at each side; absent means the rule's. No effect
-                  on a Verify job unless compare is Content.
+                  Maximum bytes per second that the job sends or, with compare: Content, reads at each site. No effect on a Verify
+                  job unless compare is Content. Default: the rule's limit.
                 maxLength: 20
                 pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                 type: string
               compare:
                 default: Checksum
                 description: |-
-                  Checksum compares stored checksums, metadata, tags and Object Lock; Metadata is a synonym for it. Content also reads
-                  the bytes at both sides; not for a Peer of type S3.
+                  Checksum compares stored checksums, metadata, tags and Object Lock settings; Metadata is a synonym. Content also
+                  reads the data at both sites, and is not supported for a Peer of type S3. Default: Checksum.
                 enum:
                 - Checksum
                 - Metadata
                 - Content
                 type: string
               peer:
-                description: One destination of the rule; absent means all of them.
+                description: "Limits the job to the rule's destination with this Peer name. Default: all destinations."
                 maxLength: 253
                 minLength: 1
                 type: string
               prefix:
-                description: Only keys that begin with this.
+                description: "Limits the job to keys with this prefix. Default: all keys."
                 maxLength: 1024
                 type: string
               ruleRef:
-                description: The rule concerned.
+                description: The ReplicationRule to verify, repair or backfill.
                 properties:
                   name:
-                    description: Name of the object; its namespace is that of the object that refers to it.
+                    description: Name of the object, in the same namespace.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -89,19 +89,19 @@ spec:
                 type: object
               suspend:
                 default: false
-                description: >-
-                  Pauses the job; it resumes where it stood, or from the beginning on a link that
-                  has moved to another process.
+                description: |-
+                  Pauses the job. It later resumes where it stopped, or restarts if the link has moved to another replicator.
+                  Default: false.
                 type: boolean
               ttlAfterFinished:
-                description: The object is deleted this long after it finished; absent means never.
+                description: "How long after it has finished this resource is deleted. Default: never."
                 maxLength: 24
                 pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                 type: string
               type:
                 description: |-
-                  Verify reports; Repair sends what differs; Backfill sends the versions older than the rule, and confirms a bucket
-                  that was deleted and made again.
+                  Verify reports differences. Repair also sends the versions that are missing or different. Backfill sends the
+                  versions that are older than the rule, and those found in a bucket that was deleted and recreated.
                 enum:
                 - Verify
                 - Repair
@@ -126,7 +126,7 @@ spec:
                 format: date-time
                 type: string
               conditions:
-                description: What holds now, one entry a type; Ready is the summary.
+                description: Current conditions, one per type.
                 items:
                   properties:
                     lastTransitionTime:
@@ -167,48 +167,48 @@ spec:
                 x-kubernetes-list-type: map
               different:
                 default: 0
-                description: Versions on both sides that differ.
+                description: Number of versions that exist at both sites but differ.
                 format: int64
                 type: integer
               extra:
                 default: 0
-                description: Versions at the peer that are not here.
+                description: Number of versions that exist only at the peer.
                 format: int64
                 type: integer
               failed:
                 default: 0
-                description: Versions that could not be compared or sent.
+                description: Number of versions that could not be compared or sent.
                 format: int64
                 type: integer
               missing:
                 default: 0
-                description: Versions here that the peer lacks.
+                description: Number of local versions that are missing at the peer.
                 format: int64
                 type: integer
               observedGeneration:
-                description: metadata.generation this status speaks of.
+                description: The metadata.generation that this status describes.
                 format: int64
                 type: integer
               phase:
-                description: Pending, Running, Suspended, Complete or Failed.
+                description: "Current phase: Pending, Running, Suspended, Complete or Failed."
                 type: string
               repaired:
                 default: 0
-                description: Versions sent with success, by Repair or Backfill.
+                description: Number of versions that Repair or Backfill sent successfully.
                 format: int64
                 type: integer
               result:
-                description: Consistent, Divergent, Repaired or Backfilled.
+                description: "Outcome of the job: Consistent, Divergent, Repaired or Backfilled."
                 type: string
               samples:
-                description: At most 20 examples of what was found.
+                description: Examples of the differences found.
                 items:
                   type: string
                 maxItems: 20
                 type: array
               scanned:
                 default: 0
-                description: Versions compared.
+                description: Number of versions compared.
                 format: int64
                 type: integer
               startTime:

@@ -22,14 +22,14 @@ spec:
     - jsonPath: .spec.mode
       name: Mode
       type: string
-    - description: destinations within the objective / all
+    - description: Destinations within the recovery point objective, out of all destinations
       jsonPath: .status.peersReady
       name: Peers
       type: string
     - jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
-    - description: age of the oldest change not yet on every peer; empty when there is none
+    - description: Age of the oldest change that has not reached every peer; empty if there is none
       jsonPath: .status.oldestPendingTime
       name: Lag
       type: date
@@ -59,10 +59,10 @@ spec:
         description: ReplicationRule replicates one bucket of this site to one or more peers.
         properties:
           spec:
-            description: Replicates one bucket of this site to one or more peers.
+            description: The bucket to replicate, its destinations, and what to send.
             properties:
               bandwidthLimit:
-                description: Bytes a second for this rule over all peers; absent means no limit.
+                description: "Maximum bytes per second that this rule sends to all peers together. Default: no limit."
                 maxLength: 20
                 pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                 type: string
@@ -71,46 +71,44 @@ spec:
                   minVersions: 10000
                   percent: 50
                   window: 10m
-                description: >-
-                  When mass deletes are held back. No effect if replicate.deleteMarkers is
-                  Disabled.
+                description: |-
+                  Thresholds at which mass deletes are held back until an operator releases them. Lifecycle expirations do not
+                  count. No effect if replicate.deleteMarkers is Disabled.
                 properties:
                   minVersions:
                     default: 10000
-                    description: Fewer deletes than this never engage it.
+                    description: "Minimum number of deletes within the window to engage the brake. Default: 10000."
                     format: int64
                     minimum: 1.0
                     type: integer
                   percent:
                     default: 50
-                    description: >-
-                      Share of the bucket's versions whose deletion within the window engages the
-                      brake.
+                    description: "Percentage of the bucket's versions that must be deleted within the window to engage the brake. Default: 50."
                     format: int32
                     maximum: 100.0
                     minimum: 1.0
                     type: integer
                   window:
                     default: 10m
-                    description: Length of the window, 1s to 24h.
+                    description: "Period over which deletes are counted, from 1s to 24h. Default: 10m."
                     maxLength: 24
                     pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                     type: string
                     x-kubernetes-validations:
-                    - message: window is between 1s and 24h
+                    - message: window must be between 1s and 24h
                       rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
                 type: object
               brakeRelease:
                 default: 0
-                description: Raise it to release what the brake holds now; it never falls.
+                description: "Increase this counter to replicate the deletes that the brake currently holds. It cannot decrease. Default: 0."
                 format: int64
                 minimum: 0.0
                 type: integer
                 x-kubernetes-validations:
-                - message: brakeRelease only rises
+                - message: brakeRelease cannot decrease
                   rule: self >= oldSelf
               bucket:
-                description: Bucket of this site.
+                description: Local bucket to replicate. It must have versioning enabled. Immutable.
                 maxLength: 63
                 minLength: 3
                 pattern: ^[a-z0-9][a-z0-9.-]*[a-z0-9]$
@@ -118,32 +116,32 @@ spec:
                 x-kubernetes-validations:
                 - message: bucket is immutable
                   rule: self == oldSelf
-                - message: a bucket name has no two dots in a row
+                - message: a bucket name must not contain two dots in a row
                   rule: "!self.contains('..')"
               destinations:
-                description: Where to.
+                description: The peers to replicate to.
                 items:
-                  description: One peer a rule sends to.
+                  description: A peer that a rule sends to.
                   properties:
                     bandwidthLimit:
-                      description: Bytes a second for this rule and peer; absent means no limit.
+                      description: "Maximum bytes per second that this rule sends to this peer. Default: no limit."
                       maxLength: 20
                       pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                       type: string
                     bucket:
-                      description: Bucket at the peer; absent means the same name.
+                      description: "Name of the bucket at the peer. Default: the local bucket's name."
                       maxLength: 63
                       minLength: 3
                       pattern: ^[a-z0-9][a-z0-9.-]*[a-z0-9]$
                       type: string
                     peer:
-                      description: Name of a Peer in the same namespace; the key of this list.
+                      description: Name of a Peer in the same namespace, unique in this list.
                       maxLength: 253
                       minLength: 1
                       type: string
                     suspend:
                       default: false
-                      description: Stops sending to this peer; the cursor waits in the store's feed.
+                      description: "Pauses sending to this peer. Changes wait in the change feed. Default: false."
                       type: boolean
                   required:
                   - peer
@@ -155,25 +153,27 @@ spec:
                 - peer
                 x-kubernetes-list-type: map
               filter:
-                description: Which objects; absent means all.
+                description: "Selects the objects to replicate. An object must match every field that is set. Default: all objects."
                 properties:
                   prefix:
-                    description: Keys begin with this.
+                    description: "Replicates only keys with this prefix. Default: all keys."
                     maxLength: 1024
                     type: string
                   tags:
                     additionalProperties:
                       maxLength: 256
                       type: string
-                    description: Objects carry all of these tags.
+                    description: |-
+                      Replicates only objects that have all of these tags (at most 10). Requires replicate.deleteMarkers: Disabled.
+                      Default: none.
                     maxProperties: 10
                     type: object
                 type: object
               forward:
                 default: Own
-                description: >-
-                  Own sends what was written at this site; All relays what other sites wrote too,
-                  except what the peer itself wrote.
+                description: |-
+                  Own sends only versions written at this site. All also relays versions written at other sites, except the
+                  destination's own. Default: Own.
                 enum:
                 - Own
                 - All
@@ -181,9 +181,9 @@ spec:
               mode:
                 default: OneWay
                 description: |-
-                  Declares whether the peers write to the same bucket (ActiveActive) or not (OneWay). It does not change what is sent
-                  or accepted: the other direction needs a rule at the peer and an inbound entry in its Peer resource here.
-                  ActiveActive is refused if a destination is a Peer of type S3.
+                  Declares whether the peers also write to this bucket (ActiveActive) or not (OneWay). It does not change what is
+                  sent or accepted: the reverse direction needs a rule at the peer and an inbound grant here. ActiveActive is
+                  rejected if a destination is a Peer of type S3. Default: OneWay.
                 enum:
                 - OneWay
                 - ActiveActive
@@ -191,39 +191,39 @@ spec:
               ordering:
                 default: None
                 description: |-
-                  CommitOrder applies the versions of this rule at the peer in commit order, so that WAL and "backup complete"
-                  markers follow their data; None orders per key only.
+                  None preserves order only within each key. CommitOrder sends one version at a time in commit order, so that, for
+                  example, a "backup complete" marker arrives after its data. Default: None.
                 enum:
                 - None
                 - CommitOrder
                 type: string
               priority:
                 default: 0
-                description: >-
-                  Of the rules of a bucket that match an object for one peer, the highest
-                  applies; it does not rank transfers.
+                description: |-
+                  If several rules match an object for the same peer, the one with the highest priority applies. Overlapping rules
+                  with equal priority are rejected (OverlapsRule). It does not affect transfer order. Default: 0.
                 format: int32
                 maximum: 1000.0
                 minimum: 0.0
                 type: integer
               readFromPeers:
                 default: Disabled
-                description: >-
-                  Whether a GET of a key not here yet may be answered from a peer of this rule.
-                  No effect for a Peer of type S3.
+                description: |-
+                  Proxies a GET to this rule's peers if the object has not arrived here yet. No effect for a Peer of type S3.
+                  Default: Disabled.
                 enum:
                 - Enabled
                 - Disabled
                 type: string
               recoveryPointObjective:
-                description: >-
-                  Longest lag that is in order, 1s to 24h; absent means none is promised and
-                  LagWithinObjective stays Unknown.
+                description: |-
+                  Maximum acceptable replication lag, from 1s to 24h. Without it, the LagWithinObjective condition stays Unknown.
+                  Default: none.
                 maxLength: 24
                 pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                 type: string
                 x-kubernetes-validations:
-                - message: recoveryPointObjective is between 1s and 24h
+                - message: recoveryPointObjective must be between 1s and 24h
                   rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
               replicate:
                 default:
@@ -233,61 +233,65 @@ spec:
                   objectLock: Enabled
                   tags: Enabled
                   versionDeletes: Disabled
-                description: What of an object is replicated.
+                description: The kinds of changes to replicate.
                 properties:
                   bucketDocuments:
                     default: Disabled
-                    description: >-
-                      The bucket's lifecycle, tags and CORS; policies never travel. No effect for a
-                      Peer of type S3.
+                    description: |-
+                      Replicates the bucket's lifecycle, tag and CORS configuration; the last write wins. Bucket policies are never
+                      replicated. No effect for a Peer of type S3. Default: Disabled.
                     enum:
                     - Enabled
                     - Disabled
                     type: string
                   deleteMarkers:
                     default: Enabled
-                    description: Delete markers.
+                    description: "Replicates delete markers and their removal. Default: Enabled."
                     enum:
                     - Enabled
                     - Disabled
                     type: string
                   existingObjects:
                     default: Enabled
-                    description: Versions older than the rule.
+                    description: "Also replicates versions that were written before the rule was created. Default: Enabled."
                     enum:
                     - Enabled
                     - Disabled
                     type: string
                   objectLock:
                     default: Enabled
-                    description: Retention and legal hold.
+                    description: |-
+                      Replicates retention and legal holds. If Disabled, the two buckets may differ in whether Object Lock is enabled.
+                      Default: Enabled.
                     enum:
                     - Enabled
                     - Disabled
                     type: string
                   tags:
                     default: Enabled
-                    description: Object tags and their changes.
+                    description: |-
+                      Replicates object tags and changes to them. Enabling it later also sends the tags of existing versions. Default:
+                      Enabled.
                     enum:
                     - Enabled
                     - Disabled
                     type: string
                   versionDeletes:
                     default: Disabled
-                    description: Permanent deletes of one version.
+                    description: "Replicates permanent deletes of versions. The peer's inbound grant must accept them too. Default: Disabled."
                     enum:
                     - Enabled
                     - Disabled
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: versionDeletes needs deleteMarkers
+                - message: versionDeletes requires deleteMarkers to be Enabled
                   rule: self.versionDeletes == 'Disabled' || self.deleteMarkers == 'Enabled'
               siteRef:
-                description: The Site whose bucket this is.
+                description: The local Site that holds the bucket.
                 properties:
                   name:
-                    description: Name of the object; its namespace is that of the object that refers to it.
+                    description: Name of the object, in the same namespace.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -296,11 +300,13 @@ spec:
                 type: object
               suspend:
                 default: false
-                description: Stops sending; the cursors wait in the store's feed.
+                description: "Pauses sending to all destinations. Changes wait in the change feed. Default: false."
                 type: boolean
               transferClass:
                 default: Interactive
-                description: Interactive goes before Bulk when the link is full.
+                description: |-
+                  Priority of this rule's transfers. Bulk gets one turn in eight at a bandwidth limit, and a quarter of the send
+                  window. Default: Interactive.
                 enum:
                 - Interactive
                 - Bulk
@@ -311,26 +317,26 @@ spec:
             - siteRef
             type: object
             x-kubernetes-validations:
-            - message: "a delete marker has no tags: with filter.tags, replicate.deleteMarkers is Disabled"
+            - message: "filter.tags requires replicate.deleteMarkers: Disabled, because a delete marker has no tags"
               rule: "!has(self.filter) || !has(self.filter.tags) || self.filter.tags.size() == 0 || self.replicate.deleteMarkers == 'Disabled'"
           status:
             description: Observed state of a ReplicationRule.
             properties:
               backlogBytes:
-                description: Bytes not yet on every peer.
+                description: Size in bytes of the versions that have not reached every peer.
                 maxLength: 20
                 pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                 type: string
               backlogVersions:
-                description: Versions not yet on every peer.
+                description: Number of versions that have not reached every peer.
                 format: int64
                 type: integer
               brakeReleased:
-                description: spec.brakeRelease last carried out.
+                description: The last value of spec.brakeRelease that was applied.
                 format: int64
                 type: integer
               conditions:
-                description: What holds now, one entry a type; Ready is the summary.
+                description: Current conditions, one per type.
                 items:
                   properties:
                     lastTransitionTime:
@@ -370,21 +376,21 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               destinations:
-                description: One entry a destination.
+                description: Status of each destination.
                 items:
                   description: Observed state of one destination of a rule.
                   properties:
                     backlogBytes:
-                      description: Bytes not yet on this peer.
+                      description: Size in bytes of the versions that have not reached this peer.
                       maxLength: 20
                       pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                       type: string
                     backlogVersions:
-                      description: Versions not yet on this peer.
+                      description: Number of versions that have not reached this peer.
                       format: int64
                       type: integer
                     conditions:
-                      description: What holds now, one entry a type; Ready is the summary.
+                      description: Current conditions, one per type.
                       items:
                         properties:
                           lastTransitionTime:
@@ -424,39 +430,41 @@ spec:
                       - type
                       x-kubernetes-list-type: map
                     existingObjects:
-                      description: Progress of the versions older than the rule.
+                      description: Progress of copying the versions that were written before the rule was created.
                       properties:
                         completionTime:
-                          description: When the last one arrived.
+                          description: When the last existing version reached the peer.
                           format: date-time
                           type: string
                         copied:
                           default: 0
-                          description: Of these, versions now at the peer.
+                          description: Number of listed versions that have reached the peer.
                           format: int64
                           type: integer
                         listed:
                           default: 0
-                          description: Versions listed so far.
+                          description: Number of existing versions found so far.
                           format: int64
                           type: integer
                       type: object
                     lastReplicatedTime:
-                      description: When this peer last confirmed a version.
+                      description: When this peer last acknowledged a version.
                       format: date-time
                       type: string
                     oldestPendingTime:
                       description: >-
-                        Commit time of the oldest change not yet on this peer; absent when there is
-                        none.
+                        Commit time of the oldest change that has not reached this peer. Unset if there
+                        is none.
                       format: date-time
                       type: string
                     parkedVersions:
-                      description: Versions parked for this peer.
+                      description: >-
+                        Number of versions that failed repeatedly for this peer and are no longer
+                        retried.
                       format: int64
                       type: integer
                     peer:
-                      description: Name of the Peer; the key of this list.
+                      description: Name of the Peer, unique in this list.
                       maxLength: 253
                       minLength: 1
                       type: string
@@ -469,27 +477,29 @@ spec:
                 - peer
                 x-kubernetes-list-type: map
               measuredTime:
-                description: When the numbers above were taken.
+                description: When the lag and backlog were measured.
                 format: date-time
                 type: string
               observedGeneration:
-                description: metadata.generation this status speaks of.
+                description: The metadata.generation that this status describes.
                 format: int64
                 type: integer
               oldestPendingTime:
                 description: >-
-                  Commit time of the oldest change not yet on every peer; absent when there is
-                  none.
+                  Commit time of the oldest change that has not reached every peer. Unset if
+                  there is none.
                 format: date-time
                 type: string
               parkedVersions:
                 description: >-
-                  Versions parked after a failure that retrying does not cure; they wait for a
-                  person.
+                  Number of versions that failed repeatedly and are no longer retried. Fix the
+                  cause, then run `isthmus retry`.
                 format: int64
                 type: integer
               peersReady:
-                description: Destinations within the objective / all, such as `1/2`.
+                description: >-
+                  Destinations within the recovery point objective out of all destinations, such
+                  as `1/2`.
                 type: string
             type: object
         required:

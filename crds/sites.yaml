@@ -36,35 +36,35 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Site is the object store of this cluster and its identity towards peers.
+        description: >-
+          Site describes the local object store and the identity that it presents to
+          peers.
         properties:
           spec:
-            description: >-
-              The object store of this cluster and the identity this cluster has towards its
-              peers.
+            description: The identity, store and peer listener of this site.
             properties:
               bandwidthLimit:
-                description: Bytes a second sent to all peers together; absent means no limit.
+                description: "Maximum bytes per second sent to all peers together. Default: no limit."
                 maxLength: 20
                 pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                 type: string
               listener:
-                description: Where peers reach this site.
+                description: Address and certificate of the listener that peers connect to.
                 properties:
                   advertisedEndpoint:
                     description: |-
-                      Address that this site gives to other sites when they join: https only. Existing peers dial the endpoint in their
+                      HTTPS URL that this site gives to other sites when they join. Existing peers keep using the endpoint in their
                       own Peer resource.
                     maxLength: 2048
                     type: string
                     x-kubernetes-validations:
-                    - message: advertisedEndpoint is an https URL
+                    - message: advertisedEndpoint must be an https URL
                       rule: isURL(self) && url(self).getScheme() == 'https'
                   tlsSecretRef:
-                    description: "kubernetes.io/tls Secret (cert-manager shape: tls.crt, tls.key, ca.crt)."
+                    description: "TLS Secret with this site's certificate, in cert-manager's format: tls.crt, tls.key and ca.crt."
                     properties:
                       name:
-                        description: Name of the object; its namespace is that of the object that refers to it.
+                        description: Name of the object, in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -76,15 +76,15 @@ spec:
                 - tlsSecretRef
                 type: object
               maxConcurrentTransfers:
-                description: >-
-                  Transfers in flight to all peers together; absent means that only the limit of
-                  4096 per link applies.
+                description: "Maximum number of versions in flight to all peers together. Default: no limit other than 4096 per link."
                 format: int32
                 maximum: 1024.0
                 minimum: 1.0
                 type: integer
               siteID:
-                description: Stands in every replicated version; unique in the fleet and never reused.
+                description: |-
+                  ID of this site, recorded in every version written here. It must be unique among all sites and never be reused.
+                  Immutable.
                 maxLength: 32
                 minLength: 1
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -93,24 +93,24 @@ spec:
                 - message: siteID is immutable
                   rule: self == oldSelf
               store:
-                description: The object store of this site.
+                description: How the replicator connects to the local store.
                 properties:
                   apiEndpoint:
                     description: |-
-                      Private API of the store: https only, mutual TLS. Read when the replicator starts. No effect in role site, where
-                      the store runs in the same process.
+                      HTTPS URL of the store's private API, read when the replicator starts. No effect with `isthmus site`, which runs
+                      the store in the same process.
                     maxLength: 2048
                     type: string
                     x-kubernetes-validations:
-                    - message: apiEndpoint is an https URL
+                    - message: apiEndpoint must be an https URL
                       rule: isURL(self) && url(self).getScheme() == 'https'
                   apiTlsSecretRef:
                     description: |-
-                      kubernetes.io/tls Secret: the certificate shown to the store, and in ca.crt the CA the store must chain to. No
-                      effect in role site.
+                      TLS Secret with the client certificate to present to the store and, in ca.crt, the CA of the store's
+                      certificate. No effect with `isthmus site`.
                     properties:
                       name:
-                        description: Name of the object; its namespace is that of the object that refers to it.
+                        description: Name of the object, in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -123,16 +123,16 @@ spec:
                       that existing resources stay valid.
                     properties:
                       caRef:
-                        description: CA bundle for an https endpoint; absent means the system's roots.
+                        description: "CA bundle to trust for an HTTPS endpoint. Default: the system's CAs."
                         properties:
                           key:
                             default: ca.crt
-                            description: Key within the object; the bundle may hold two CAs during a roll-over.
+                            description: "Key that holds the CA bundle, which may contain two CAs during a rotation. Default: ca.crt."
                             maxLength: 253
                             minLength: 1
                             type: string
                           kind:
-                            description: Secret or ConfigMap.
+                            description: Kind of the object that holds the PEM data.
                             enum:
                             - Secret
                             - ConfigMap
@@ -150,7 +150,7 @@ spec:
                         description: Secret with the keys accessKeyId and secretAccessKey.
                         properties:
                           name:
-                            description: Name of the object; its namespace is that of the object that refers to it.
+                            description: Name of the object, in the same namespace.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -158,19 +158,19 @@ spec:
                         - name
                         type: object
                       endpoint:
-                        description: S3 endpoint, an http or https URL.
+                        description: HTTP or HTTPS URL of the S3 endpoint.
                         maxLength: 2048
                         type: string
                         x-kubernetes-validations:
-                        - message: endpoint is an http or https URL
+                        - message: endpoint must be an http or https URL
                           rule: isURL(self) && url(self).getScheme() in ['http','https']
                       pathStyle:
                         default: true
-                        description: Bucket in the path (true) or in the host name (false).
+                        description: "Uses path-style requests instead of virtual-hosted style. Default: true."
                         type: boolean
                       region:
                         default: us-east-1
-                        description: Region used in request signatures.
+                        description: "Region used to sign requests. Default: us-east-1."
                         maxLength: 63
                         minLength: 1
                         type: string
@@ -179,7 +179,7 @@ spec:
                     - endpoint
                     type: object
                     x-kubernetes-validations:
-                    - message: caRef needs an https endpoint
+                    - message: caRef requires an https endpoint
                       rule: "!has(self.caRef) || self.endpoint.startsWith('https:')"
                 required:
                 - apiEndpoint
@@ -187,9 +187,7 @@ spec:
                 type: object
               suspend:
                 default: false
-                description: >-
-                  Stops all sending and receiving of this site; the cursors wait in the store's
-                  feed.
+                description: "Pauses all sending and receiving at this site. Changes wait in the change feed. Default: false."
                 type: boolean
               trustDomain:
                 description: SPIFFE trust domain of this site's own identity.
@@ -211,7 +209,7 @@ spec:
                 format: date-time
                 type: string
               conditions:
-                description: What holds now, one entry a type; Ready is the summary.
+                description: Current conditions, one per type.
                 items:
                   properties:
                     lastTransitionTime:
@@ -254,23 +252,25 @@ spec:
                 description: SPIFFE URI of the certificate in use.
                 type: string
               leader:
-                description: "Holder of the Lease: who writes status and starts jobs and drills."
+                description: >-
+                  The replicator that holds the Lease. It writes status and starts jobs and
+                  drills.
                 type: string
               leaderEpoch:
                 description: >-
-                  leaseTransitions of the Lease; every link has an epoch of its own, in the
-                  journal.
+                  The Lease's leaseTransitions count. It is unrelated to the epochs of links in
+                  the journal.
                 format: int64
                 type: integer
               observedGeneration:
-                description: metadata.generation this status speaks of.
+                description: The metadata.generation that this status describes.
                 format: int64
                 type: integer
               softwareVersion:
                 description: Version of the leader's binary.
                 type: string
               storeFeatures:
-                description: What the store can do, such as Changefeed, Versioning or ObjectLock.
+                description: Features that the store supports, such as Changefeed, Versioning or ObjectLock.
                 items:
                   type: string
                 maxItems: 16

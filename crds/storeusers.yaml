@@ -29,17 +29,17 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: StoreUser is somebody who may sign S3 requests at the store of this site.
+        description: StoreUser is an S3 user of the local store, with access keys and policies.
         properties:
           spec:
-            description: Somebody who may sign S3 requests at the store of this site.
+            description: The access keys and permissions of the user.
             properties:
               disabled:
                 default: false
-                description: Shuts it out, with all its keys and sessions.
+                description: "Rejects all of this user's access keys and temporary credentials. Default: false."
                 type: boolean
               groups:
-                description: Names of its groups, whose policies it has as well.
+                description: "Names of the groups whose policies also apply to this user. Default: none."
                 items:
                   maxLength: 128
                   minLength: 1
@@ -47,21 +47,21 @@ spec:
                 maxItems: 64
                 type: array
               keys:
-                description: Its access keys; several let one be changed without a gap.
+                description: "The user's access keys. Add a second one to rotate a key without downtime. Default: none."
                 items:
                   description: An access key of a user.
                   properties:
                     expires:
-                      description: When the key ends; absent means never.
+                      description: "When the access key expires. Default: never."
                       format: date-time
                       type: string
                     secretRef:
-                      description: >-
-                        Secret with the keys accessKeyId and secretAccessKey. The same Secret at two
-                        sites lets clients go to either.
+                      description: |-
+                        Secret with the keys accessKeyId and secretAccessKey. Use the same Secret at two sites to let clients use either
+                        site.
                       properties:
                         name:
-                          description: Name of the object; its namespace is that of the object that refers to it.
+                          description: Name of the object, in the same namespace.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -74,9 +74,9 @@ spec:
                 maxItems: 16
                 type: array
               policies:
-                description: >-
-                  Names of its policies, such as readonly. Without policies and groups it may do
-                  nothing.
+                description: |-
+                  Names of the policies to attach, such as readonly. A user with no policy and no group is denied by default.
+                  Default: none.
                 items:
                   maxLength: 128
                   minLength: 1
@@ -84,7 +84,7 @@ spec:
                 maxItems: 64
                 type: array
               policy:
-                description: A policy of its own as JSON, in the language of IAM.
+                description: "Inline IAM policy document, as JSON. Default: none."
                 maxLength: 20480
                 type: string
             type: object

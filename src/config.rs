@@ -1,9 +1,8 @@
-//! Settings of a process, by role: drives, ports, paths, a store's buckets and users. Sites, peers and rules are not
-//! settings but documents (`rule.rs`).
+//! The configuration file of each role: drives, ports, paths, and a store's buckets and users. Sites, peers and rules
+//! are resources instead (`rule.rs`).
 //!
-//! Reads a configuration file into plain values and reports all mistakes at once, before a drive is opened or a port is
-//! bound. Opens no store, journal or socket itself. Called by the roles (`role.rs`) and by `cli/check.rs`. Each role
-//! has its keys in a file of its own.
+//! This module reads a file into plain values and reports all errors at once, before a drive is opened or a port is
+//! bound. Each role's keys are defined in a submodule, whose doc comments become `docs/reference/configuration.md`.
 pub mod address;
 mod journal;
 mod kubernetes;
@@ -28,24 +27,25 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// The configuration file of one role, as it is written. Its doc lines are the reference of the keys.
+/// The configuration file of one role, as deserialized. The doc comments of its fields become the configuration
+/// reference.
 trait File: DeserializeOwned + JsonSchema {
     type Settings;
-    /// Turns the file into settings. Relative paths start at `base`; mistakes are added to `problems`.
+    /// Converts the file into settings. Relative paths start at `base`, and errors are added to `problems`.
     fn resolve(self, base: &Path, problems: &mut Problems<'_>) -> Self::Settings;
-    /// Files and folders that the settings name and that do not exist, as (key, what to do).
+    /// The files and directories that the settings name but that do not exist, as (key, error message).
     fn missing(settings: &Self::Settings) -> Vec<(&'static str, String)>;
 }
 
-/// Reads and checks the file of role `site`; relative paths in it start at its folder.
+/// Reads and validates the configuration file of a site. Relative paths start at the file's directory.
 ///
 /// # Errors
-/// All mistakes, one line each.
+/// Every problem in the file.
 pub fn site(path: &Path) -> Result<Site, Vec<Problem>> {
     load::<site::File>(path)
 }
 
-/// The settings that a text would give as the file of role `site`. Does not look for the files that it names.
+/// Parses `text` as a site's configuration, without checking that the files it names exist.
 ///
 /// # Errors
 /// As [`site()`].
@@ -53,7 +53,7 @@ pub fn site_text(path: &Path, text: &str) -> Result<Site, Vec<Problem>> {
     parse::<site::File>(path, text).map(|(_, settings)| settings)
 }
 
-/// Reads and checks the file of role `store`.
+/// Reads and validates the configuration file of a standalone store.
 ///
 /// # Errors
 /// As [`site()`].
@@ -61,7 +61,7 @@ pub fn store(path: &Path) -> Result<Store, Vec<Problem>> {
     load::<store::File>(path)
 }
 
-/// The settings that a text would give as the file of role `store`. Does not look for the files that it names.
+/// Parses `text` as a store's configuration, without checking that the files it names exist.
 ///
 /// # Errors
 /// As [`site()`].
@@ -69,8 +69,8 @@ pub fn store_text(path: &Path, text: &str) -> Result<Store, Vec<Problem>> {
     parse::<store::File>(path, text).map(|(_, settings)| settings)
 }
 
-/// Reads and checks the file of role `replicator`; without a file every key has its default. With `kubeconfig`,
-/// documents come from the API server it names, whatever the file says.
+/// Reads and validates the configuration file of a standalone replicator. Without a file, every key has its default.
+/// With `kubeconfig`, resources come from that API server, whatever the file says.
 ///
 /// # Errors
 /// As [`site()`].
@@ -89,11 +89,11 @@ pub fn replicator(path: Option<&Path>, kubeconfig: Option<PathBuf>) -> Result<Re
     }
 }
 
-/// Reads the section `store` of a running process's configuration file again and again, for changes of users. A text that
-/// has not changed is not judged again.
+/// Returns a function that reloads the `store` section of a running process's configuration file, to pick up changed
+/// users. An unchanged file is not validated again.
 ///
 /// # Errors
-/// All mistakes in the file, in one text.
+/// The function returns every problem in the file as one message.
 pub fn store_again(path: &Path, role: Role) -> impl Fn() -> Result<storage_engine::config::Settings, String> + use<> {
     let (path, judged) = (path.to_owned(), Mutex::new(None));
     move || {
@@ -116,7 +116,7 @@ fn listed(problems: &[Problem]) -> String {
     problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 
-/// A role with a configuration file.
+/// The kind of process that a configuration file is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Site,
@@ -125,8 +125,8 @@ pub enum Role {
 }
 
 impl Role {
-    /// Guesses the role from the keys of a file: only that of a store has `origin` and `api`, and only that of a
-    /// replicator has no `store`.
+    /// Guesses the role from a file's keys: only a store's file has `origin` and `api`, and only a replicator's lacks
+    /// `store`.
     fn guess(text: &str) -> Role {
         let nodes = document::parse(text).unwrap_or_default();
         let has = |key: &str| nodes.first().is_some_and(|root| root.get(key).is_some());
@@ -146,7 +146,7 @@ impl Role {
         }
     }
 
-    /// Its name on the command line.
+    /// The role's name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Role::Site => "site",
@@ -156,11 +156,11 @@ impl Role {
     }
 }
 
-/// The settings in a file, as far as it is valid, and all its mistakes.
+/// The result of validating a configuration file: its settings, if it is valid, and its errors and warnings.
 #[derive(Debug)]
 pub struct Inspection {
     pub role: Role,
-    /// Settings of the store; `None`: this role has none, or the file is invalid.
+    /// The store's settings, or `None` if this role has no store or the file is invalid.
     pub store: Option<storage_engine::config::Settings>,
     /// Certificate files of the private API.
     pub api: Option<storage_engine::identity::IdentityFiles>,
@@ -171,8 +171,8 @@ pub struct Inspection {
     pub warnings: Vec<Problem>,
 }
 
-/// Checks a configuration file without starting anything. `role`: the role it is for; `None`: guess it from the keys.
-/// `with_files`: also check that the files it names exist.
+/// Validates a configuration file without starting anything. If `role` is `None`, it is guessed from the keys.
+/// `with_files` also checks that the files it names exist.
 ///
 /// # Errors
 /// The file cannot be read.
@@ -196,7 +196,7 @@ pub fn inspect(path: &Path, role: Option<Role>, with_files: bool) -> Result<Insp
 }
 
 impl Inspection {
-    /// The settings in `text`; adds its problems and warnings.
+    /// Parses `text` into settings, and records its problems and warnings.
     fn parse<F: File>(&mut self, path: &Path, text: &str, with_files: bool) -> Option<F::Settings> {
         match parse::<F>(path, text) {
             Ok((root, settings)) => {
@@ -218,13 +218,13 @@ impl Inspection {
     }
 }
 
-/// A mistake in a configuration file.
+/// An error or warning in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
     pub file: String,
-    /// From 1; `None`: the whole file is meant.
+    /// The line number, starting at 1, or `None` if the problem concerns the whole file.
     pub line: Option<u64>,
-    /// Such as `store.drives[1]`; empty: the whole file is meant.
+    /// The key's path, such as `store.drives[1]`. Empty if the problem concerns the whole file.
     pub key: String,
     /// What is wrong and what to write instead.
     pub message: String,
@@ -244,18 +244,18 @@ fn load<F: File>(path: &Path) -> Result<F::Settings, Vec<Problem>> {
 }
 
 fn read(path: &Path) -> Result<String, Vec<Problem>> {
-    let text = std::fs::read(path).map_err(|e| format!("cannot be read ({e}); give the path of a YAML file"));
+    let text = std::fs::read(path).map_err(|e| format!("cannot be read ({e}); expected the path of a YAML file"));
     text.and_then(document::text::decode)
         .map_err(|message| vec![Problem { file: path.display().to_string(), line: None, key: String::new(), message }])
 }
 
-/// Returns the settings if all files and folders they name exist.
+/// Returns the settings if every file and directory that they name exists.
 fn checked<F: File>(path: &Path, root: Option<&Node>, settings: F::Settings) -> Result<F::Settings, Vec<Problem>> {
     let missing = missing::<F>(path, root, &settings);
     if missing.is_empty() { Ok(settings) } else { Err(missing) }
 }
 
-/// A problem for each file or folder that the settings name and that does not exist.
+/// Returns a problem for each file or directory that the settings name but that does not exist.
 fn missing<F: File>(path: &Path, root: Option<&Node>, settings: &F::Settings) -> Vec<Problem> {
     let problem = |(key, message): (&str, String)| Problem {
         file: path.display().to_string(),
@@ -266,7 +266,7 @@ fn missing<F: File>(path: &Path, root: Option<&Node>, settings: &F::Settings) ->
     F::missing(settings).into_iter().map(problem).collect()
 }
 
-/// Parses a text into its document and settings. Does not check that the files they name exist.
+/// Parses a configuration into its YAML tree and settings, without checking that the files they name exist.
 fn parse<F: File>(path: &Path, text: &str) -> Result<(Node, F::Settings), Vec<Problem>> {
     let problem = |line: u64, key: &str, message: String| Problem {
         file: path.display().to_string(),
@@ -275,7 +275,7 @@ fn parse<F: File>(path: &Path, text: &str) -> Result<(Node, F::Settings), Vec<Pr
         message,
     };
     let nodes = document::parse(text).map_err(|e| vec![problem(e.line, "", e.message)])?;
-    let many = |nodes: Vec<Node>| vec![problem(1, "", format!("holds {} documents, must hold one", nodes.len()))];
+    let many = |nodes: Vec<Node>| vec![problem(1, "", format!("expected one YAML document, found {}", nodes.len()))];
     let [root] = <[Node; 1]>::try_from(nodes).map_err(many)?;
     let findings = schema::check(&file_schema::<F>(), &root, "");
     if !findings.is_empty() {
@@ -298,10 +298,10 @@ fn file_schema<F: File>() -> serde_json::Value {
     generator.into_root_schema_for::<F>().into()
 }
 
-/// Collects the mistakes in one file.
+/// Collects the errors in one configuration file.
 struct Problems<'a> {
     root: &'a Node,
-    /// Line, key and message of each.
+    /// The line, key and message of each error.
     list: Vec<(u64, String, String)>,
 }
 
@@ -310,22 +310,22 @@ impl Problems<'_> {
         self.list.push((self.root.line_of(key), key.into(), message));
     }
 
-    /// Parses an address. A wrong one adds a problem and returns a placeholder, which nobody uses.
+    /// Parses a listen address. An invalid one records a problem and returns a placeholder, which is never used.
     fn address(&mut self, key: &str, text: &str) -> SocketAddr {
         let typed = || address::listen(text, 0).ok().filter(|address| address.port() != 0);
         text.parse().ok().or_else(typed).unwrap_or_else(|| {
             self.add(
                 key,
-                format!("`{text}` is no address; write host:port with an IP address, such as 127.0.0.1:9000"),
+                format!("invalid address `{text}`: expected an IP address and a port, such as 127.0.0.1:9000"),
             );
             ([127, 0, 0, 1], 0).into()
         })
     }
 
-    /// Checks that a pause is between a second and a day.
+    /// Checks that an interval is between one second and one day.
     fn seconds(&mut self, key: &str, seconds: u32) -> Duration {
         if !(1..=86_400).contains(&seconds) {
-            self.add(key, format!("`{seconds}` is no pause; write seconds from 1 to 86400"));
+            self.add(key, format!("invalid interval `{seconds}`: expected 1 to 86400 seconds"));
         }
         Duration::from_secs(seconds.into())
     }
@@ -336,13 +336,13 @@ impl Problems<'_> {
         for (key, address) in listeners {
             let other = taken.insert(*address, key).filter(|_| address.port() != 0);
             if let Some(other) = other {
-                self.add(key, format!("{address} is taken by {other}; give every listener its own port, or 0"));
+                self.add(key, format!("{address} is already used by {other}; use another port, or 0 for a free one"));
             }
         }
     }
 }
 
-/// Loopback, because this listener lets in everybody who can reach it. Any other address must be configured.
+/// The admin listener defaults to loopback because it does not authenticate its clients.
 fn admin_listen() -> String {
     "127.0.0.1:9090".into()
 }

@@ -1,7 +1,7 @@
-//! YAML documents that remember the line of every value, so that messages can point at a mistake.
+//! A YAML parser that records the line of every value, so that error messages can point to it.
 //!
-//! Pure: takes text and opens no file. Used by `config.rs`, `rule/watch_folder.rs` and `rule/check.rs`;
-//! `document/schema.rs` checks a document against a schema.
+//! It is used for configuration files and resource manifests. `document/schema.rs` validates the parsed tree against a
+//! JSON schema.
 pub mod file;
 pub mod schema;
 pub mod text;
@@ -10,10 +10,11 @@ use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, SeqAccess, Vis
 use serde_saphyr::Spanned;
 use std::fmt;
 
-/// Longest text that is read. Rules for a thousand buckets are far shorter; a file given by mistake may be longer.
+/// The maximum size of a YAML file. Rules for a thousand buckets are far smaller, so a larger file was probably given
+/// by mistake.
 pub const TEXT_BYTES_MAX: usize = 4 << 20;
 
-/// A value and its line, from 1.
+/// A YAML value and its line number, starting at 1.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Node {
     pub line: u64,
@@ -28,11 +29,11 @@ pub enum Value {
     Number(serde_json::Number),
     Text(String),
     List(Vec<Node>),
-    /// In the order of the file, without duplicate keys.
+    /// The entries of a map, in file order and without duplicate keys.
     Map(Vec<(Key, Node)>),
 }
 
-/// A key and its line.
+/// A map key and its line number.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Key {
     pub line: u64,
@@ -43,18 +44,21 @@ pub struct Key {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Malformed {
-    /// Where the parser stopped; 1 if it does not say.
+    /// The line at which parsing failed, or 1 if it is unknown.
     pub line: u64,
     pub message: String,
 }
 
-/// Parses all documents of a text; empty ones are left out.
+/// Parses every YAML document in a text, skipping empty ones.
 ///
 /// # Errors
-/// [`Malformed`] if one of them is not valid YAML, has a duplicate key or exceeds the parser's limits.
+/// [`Malformed`] if a document is invalid YAML, has a duplicate key or exceeds the parser's limits.
 pub fn parse(text: &str) -> Result<Vec<Node>, Malformed> {
     if text.len() > TEXT_BYTES_MAX {
-        return Err(Malformed { line: 1, message: format!("longer than {TEXT_BYTES_MAX} bytes") });
+        return Err(Malformed {
+            line: 1,
+            message: format!("the file is longer than the limit of {TEXT_BYTES_MAX} bytes"),
+        });
     }
     let text = text::tidy(text);
     let nodes: Vec<Node> = serde_saphyr::from_multiple(&text).map_err(|e| {
@@ -98,7 +102,7 @@ impl Node {
         }
         line
     }
-    /// A value that comes from an API server, not from a text: every line is 0.
+    /// Converts JSON, such as an object from an API server, into a node. Every line number is 0.
     pub fn from_json(json: &serde_json::Value) -> Node {
         let value = match json {
             serde_json::Value::Null => Value::Null,
@@ -115,7 +119,7 @@ impl Node {
         };
         Node { line: 0, value }
     }
-    /// The value without its lines.
+    /// Converts the node to JSON, dropping the line numbers.
     pub fn to_json(&self) -> serde_json::Value {
         match &self.value {
             Value::Null => serde_json::Value::Null,
@@ -185,7 +189,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
         let mut entries: Vec<(Key, Node)> = Vec::new();
         while let Some(key) = map.next_key::<Spanned<String>>()? {
             if entries.iter().any(|(known, _)| known.name == key.value) {
-                return Err(A::Error::custom(format!("key `{}` stands twice", key.value)));
+                return Err(A::Error::custom(format!("duplicate key `{}`", key.value)));
             }
             let key = Key { line: key.referenced.line().max(1), name: key.value };
             entries.push((key, map.next_value()?));

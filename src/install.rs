@@ -1,7 +1,7 @@
-//! What a cluster needs for a site: definitions, the manifests with a site's own part, and Secrets. `isthmus install` prints it.
+//! Builds the Kubernetes objects that `isthmus install` prints for a site: CRDs, workloads and Secrets.
 //!
-//! The site's own part is an overlay like those in `manifests/overlays`, so `kubectl kustomize` makes the same of it. Asks no
-//! cluster, and writes nothing but keys (`install/keys.rs`).
+//! The site-specific part is a kustomize overlay like those in `manifests/overlays`, so `kubectl kustomize` renders the
+//! same result. This module never contacts a cluster, and writes only the key directory (`install/keys.rs`).
 pub mod keys;
 mod kustomize;
 pub mod manifests;
@@ -12,28 +12,28 @@ use keys::Keys;
 use manifests::Files;
 use serde_json::{Value as Json, json};
 
-/// Port that peers dial.
+/// The port that peers connect to.
 const PEER_PORT: u16 = 8443;
-/// Ports that a Service may take on the nodes themselves, as Kubernetes has them.
+/// The default NodePort range of Kubernetes.
 const NODE_PORTS: std::ops::RangeInclusive<u16> = 30000..=32767;
-/// Drives of the store in `manifests/base/store.yaml`.
+/// The number of drives in `manifests/base/store.yaml`.
 const DRIVES: usize = 4;
 
-/// Parts that a cluster may have or not.
+/// An optional part of an installation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Component {
-    /// Two replicators that share a PostgreSQL, whose address is in Secret isthmus-journal.
+    /// Run two replicators that share the PostgreSQL database in the Secret isthmus-journal.
     Ha,
-    /// That PostgreSQL, by the operator CloudNativePG.
+    /// Create the PostgreSQL database for `ha` with CloudNativePG.
     Postgres,
-    /// Certificates by cert-manager instead of files.
+    /// Issue certificates with cert-manager instead of generating them.
     CertManager,
-    /// Metrics, alerts and dashboards for the Prometheus Operator and Grafana.
+    /// Add a PodMonitor, alerts and dashboards for the Prometheus Operator and Grafana.
     Monitoring,
 }
 
 impl Component {
-    /// Its folders below `manifests/components`.
+    /// The component's directories in `manifests/components`.
     fn folders(self) -> &'static [&'static str] {
         match self {
             Component::Ha => &["ha"],
@@ -44,19 +44,19 @@ impl Component {
     }
 }
 
-/// A site in a cluster.
+/// The parameters of a site to install on Kubernetes.
 #[derive(Clone, Debug)]
 pub struct ClusterSite {
-    /// Its siteID.
+    /// The site ID.
     pub site: String,
     pub trust_domain: String,
-    /// Host and port by which other sites reach it; `None`: they do not.
+    /// The host and port at which other sites reach this one, or `None` if it is not exposed outside the cluster.
     pub address: Option<(String, u16)>,
     /// Image of all pods, with tag or digest.
     pub image: String,
-    /// Buckets that the store makes at its start; versioned.
+    /// The versioned buckets that the store creates at startup.
     pub buckets: Vec<String>,
-    /// In the order of their names in [`Component`].
+    /// The optional components, in the order of [`Component`]'s variants.
     pub components: Vec<Component>,
     /// Size of each drive, such as `200Gi`.
     pub drive_size: String,
@@ -65,16 +65,16 @@ pub struct ClusterSite {
 }
 
 impl ClusterSite {
-    /// Everything, in the order in which an API server takes it.
+    /// Returns all objects of the installation, in an order in which they can be applied.
     ///
     /// # Errors
-    /// The manifests have something that [`kustomize`] does not know.
+    /// The manifests use a feature that [`kustomize`] does not support.
     pub fn documents(&self, keys: &Keys) -> Result<Vec<Json>, String> {
         let definitions = crd::crds().into_iter().map(|(_, definition)| definition);
         Ok(definitions.chain(self.rendered()?).chain(keys.secrets()).collect())
     }
 
-    /// What `kubectl kustomize` makes of [`Self::folder`] in [`Self::files`], the namespace first.
+    /// Renders the site's overlay as `kubectl kustomize` would, with the Namespace first.
     ///
     /// # Errors
     /// As [`Self::documents`].
@@ -84,8 +84,7 @@ impl ClusterSite {
         Ok(all)
     }
 
-    /// The same as [`Self::files`] with the definitions, for people who keep it all in Git. The overlay needs nothing else but
-    /// the Secrets.
+    /// Returns [`Self::files`] plus the CRDs, for a GitOps repository. Only the Secrets are left out.
     pub fn tree(&self) -> Files {
         let mut files = self.files();
         let definitions = crd::crds();
@@ -100,7 +99,7 @@ impl ClusterSite {
         files
     }
 
-    /// Folder of the overlay, from `manifests/`.
+    /// The directory of the site's overlay, relative to `manifests/`.
     pub fn folder(&self) -> String {
         format!("overlays/{}", self.site)
     }
@@ -198,7 +197,7 @@ store:
   s3_listen: \"0.0.0.0:9000\"
   s3_tls_dir: /etc/isthmus-s3-tls
   users: [{{access_key: {user}, secret_key_file: /etc/isthmus-users/{user}}}]
-  # Made at start, never deleted by it.
+  # Created at startup. Removing an entry does not delete the bucket.
   buckets:{buckets}
 api:
   listen: \"0.0.0.0:9001\"
@@ -212,7 +211,7 @@ admin_listen: \"0.0.0.0:9090\"
         )
     }
 
-    /// The Site document.
+    /// The manifest of the Site resource.
     pub fn site(&self) -> String {
         let endpoint = match &self.address {
             Some((host, port)) => crate::setup::documents::endpoint(host, *port),
@@ -235,7 +234,7 @@ spec:
     }
 }
 
-/// A document as people read it.
+/// Formats a Kubernetes object as YAML.
 pub fn yaml(document: &Json) -> String {
     serde_saphyr::to_string(document).expect("its keys are texts")
 }

@@ -1,8 +1,9 @@
-//! How two sites become peers with a line at each, how one offers a bucket to the other, and takes its users.
+//! Connects two sites as peers (`invite`, `join`, `leave`), sets up bucket replication between them (`replicate`), and
+//! copies users from a peer.
 //!
-//! It writes the documents that a person would have written, to a folder or an API server (`joining/documents.rs`); the
-//! replicator reads them as any others. The other end is asked with `peer/visit.rs`. Started by `role/replication.rs`; the verbs reach it at the local
-//! socket (`joining/requests.rs`).
+//! It writes ordinary resources to a directory or an API server (`joining/documents.rs`), which the replicator then
+//! loads like any others. Commands arrive on the admin socket (`joining/requests.rs`), and requests to the other site
+//! go through `peer/visit.rs`.
 pub mod access;
 mod by_file;
 mod cluster;
@@ -46,35 +47,36 @@ use storage_engine::identity::Identity;
 use token::Secret;
 use tokio::sync::watch;
 
-/// A document is in force about a second after it was written; a slow drive may need more.
+/// How long to wait for a written resource to become active. It usually takes a second, but longer on a slow drive.
 const IN_FORCE_MAX: Duration = Duration::from_secs(10);
 
-/// The refusal of a question that this version does not know. Later versions recognize an older peer by this exact text.
+/// The error for a request that this version does not know. Later versions recognize an older peer by this exact text.
 const UNKNOWN_QUESTION: &str = "this site does not know that question; upgrade it";
 
-/// One site's side of it.
+/// The service that handles joining, leaving and replication setup at this site, for both local commands and peers.
 pub struct Joining {
-    /// Name of the Site document.
+    /// The name of the Site resource.
     pub site: String,
-    /// Where documents are written.
+    /// Where new and changed resources are written.
     pub documents: Arc<dyn Documents>,
-    /// Folder of the invitations that may still be used.
+    /// The directory of pending invitations.
     pub invitations: PathBuf,
     pub rules: watch::Receiver<Snapshot>,
     pub refs: Refs,
     /// The certificate of the peer listener.
     pub identity: Arc<Identity>,
     pub store: Arc<dyn Store>,
-    /// The users of the store.
+    /// Manages the local store's users.
     pub accounts: Option<Arc<dyn Administration>>,
     /// Describes and creates the store's buckets.
     pub provisioning: Option<Arc<dyn Provisioning>>,
     /// The present state of the site's peers and links.
     pub report: Box<dyn Fn() -> SiteReport + Send + Sync>,
-    /// When the next comparison of accounts may be answered; `None`: at once.
+    /// The earliest time at which the next comparison of accounts may be answered, or `None` for immediately.
     pub comparing: tokio::sync::Mutex<Option<tokio::time::Instant>>,
     pub clock: Arc<dyn Clock>,
-    /// Secret of the token by which this site joins right now: who knows it may call back.
+    /// The secret of the token that this site is currently joining with. The inviting site proves it when it calls
+    /// back.
     pub expected: Mutex<Option<Secret>>,
     /// Held while this site joins, or changes its grants, rules or consents, so that such changes do not interleave.
     pub turn: tokio::sync::Mutex<()>,
@@ -82,7 +84,13 @@ pub struct Joining {
 
 impl Joining {
     fn own(&self) -> Result<SiteDoc, String> {
-        self.rules.borrow().rules.sites.get(&self.site).cloned().ok_or_else(|| "the Site document is gone".into())
+        self.rules
+            .borrow()
+            .rules
+            .sites
+            .get(&self.site)
+            .cloned()
+            .ok_or_else(|| "the Site resource no longer exists".into())
     }
 
     fn peer(&self, name: &str) -> Result<PeerDoc, String> {
@@ -90,30 +98,32 @@ impl Joining {
         let known = || snapshot.rules.peer_names().cloned().collect::<Vec<_>>().join(", ");
         snapshot.rules.peers.get(name).cloned().ok_or_else(|| match known() {
             all if all.is_empty() => {
-                format!("there is no peer {name}, nor any other; one joins by: isthmus invite {name}")
+                format!("peer {name} not found: this site has no peers; to add it, run: isthmus invite {name}")
             }
-            all => format!("no site is a peer {name} here; there are: {all}"),
+            all => format!("no isthmus site named {name} is a peer; known peers: {all}"),
         })
     }
 
-    /// How this site introduces itself.
+    /// Returns the details that another site needs for a Peer resource of this one.
     async fn me(&self) -> Result<Introduction, String> {
         let own = self.own()?;
         let ca = self.refs.tls(&own.tls_secret).map_err(|e| e.to_string())?.ca;
-        let ca = tokio::fs::read_to_string(&ca).await.map_err(|e| format!("read {}: {e}", ca.display()))?;
-        // A certificate that `isthmus site` made holds for this name, whatever address the site has.
+        let ca = tokio::fs::read_to_string(&ca).await.map_err(|e| format!("cannot read {}: {e}", ca.display()))?;
+        // A certificate from `isthmus site` is valid for the trust domain, whatever the site's address is.
         let has_own_name = own.trust_domain == trust_domain(&own.site_id);
         let server_name = if has_own_name { own.trust_domain } else { host_of(&own.advertised_endpoint) };
-        let identity = self.identity.uri().ok_or("the certificate of this site names nobody")?;
+        let identity = self.identity.uri().ok_or("this site's certificate has no URI SAN")?;
         Ok(Introduction { site: own.site_id, endpoint: own.advertised_endpoint, server_name, identity, ca })
     }
 
-    /// Asks a peer a question that every version knows.
+    /// Sends a peer a request that every version supports.
     async fn ask(&self, peer: &PeerDoc, question: &Question) -> Result<Answer, String> {
-        self.ask_if_known(peer, question).await?.ok_or_else(|| format!("{} says: {UNKNOWN_QUESTION}", peer.name))
+        self.ask_if_known(peer, question)
+            .await?
+            .ok_or_else(|| format!("{} does not support this request; upgrade it", peer.name))
     }
 
-    /// Asks a peer, as this site; `None`: it runs a version that does not know the question.
+    /// Sends a request to a peer over mutual TLS. Returns `None` if the peer's version does not support it.
     async fn ask_if_known(&self, peer: &PeerDoc, question: &Question) -> Result<Option<Answer>, String> {
         let site = self.own()?;
         let files = self.refs.towards(&site, peer).map_err(|e| e.to_string())?;
@@ -124,7 +134,10 @@ impl Joining {
         let (answer, host) = answer.map_err(|e| format!("{} does not answer at {}: {e}", peer.name, peer.endpoint))?;
         let named = storage_engine::identity::subject_of(Some(&host.certificates)).map_err(|e| e.to_string())?;
         if !peer.identities.contains(&named.uri) {
-            return Err(format!("who answers at {} is {}, not {}", peer.endpoint, named.uri, peer.name));
+            return Err(format!(
+                "the server at {} has the identity {}, which is not that of peer {}",
+                peer.endpoint, named.uri, peer.name
+            ));
         }
         match serde_json::from_slice(&answer) {
             Ok(Answer::Refused(why)) if why == UNKNOWN_QUESTION => Ok(None),
@@ -132,16 +145,16 @@ impl Joining {
         }
     }
 
-    /// Waits until the documents say so.
+    /// Waits until the active resources satisfy `is_so`.
     ///
     /// # Errors
-    /// They do not: a document that was written is not accepted.
+    /// The wait timed out, usually because a written resource was rejected.
     async fn in_force(&self, is_so: impl Fn(&Snapshot) -> bool) -> Result<(), String> {
         let mut rules = self.rules.clone();
         let waiting = rules.wait_for(|snapshot| is_so(snapshot));
         match tokio::time::timeout(IN_FORCE_MAX, waiting).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err("the documents were written, but are not in force; `isthmus status` says why".into()),
+            _ => Err("the resources were written but did not become active; run `isthmus status` to see why".into()),
         }
     }
 }
@@ -169,20 +182,20 @@ impl Reception for Joining {
             _ => Err(UNKNOWN_QUESTION.into()),
         };
         let answer = answer.unwrap_or_else(|why| {
-            tracing::info!(from = %visitor.from, why, "A site that asked was refused.");
+            tracing::info!(from = %visitor.from, why, "Refused a request from another site.");
             Answer::Refused(why)
         });
         serde_json::to_vec(&answer).expect("an answer has plain fields")
     }
 }
 
-/// Reads an answer; a refusal is an error.
+/// Parses another site's response. A refusal becomes an error.
 fn read(answer: &[u8], from: &str) -> Result<Answer, String> {
     match serde_json::from_slice(answer) {
         Ok(Answer::Refused(why)) => Err(format!("{from} says: {}", printable(&why))),
         Ok(Answer::Done { files }) => Ok(Answer::Done { files: files.iter().map(|file| printable(file)).collect() }),
         Ok(answer) => Ok(answer),
-        Err(_) => Err(format!("{from} answers something that this version does not know; upgrade the older site")),
+        Err(_) => Err(format!("{from} sent a response that this version cannot parse; upgrade the older site")),
     }
 }
 
@@ -192,23 +205,23 @@ fn host_of(endpoint: &str) -> String {
     host.trim_start_matches('[').trim_end_matches(']').into()
 }
 
-/// Checks that a site that was called is the one that introduced itself: as the lines to it will do.
+/// Verifies a server's certificate against the details that its site sent, as replication connections later will.
 fn check_host(host: &Host, introduced: &Introduction, now_millis: u64) -> Result<(), String> {
-    let wrong = |why: String| format!("the certificate of {} does not hold: {why}", introduced.site);
+    let wrong = |why: String| format!("cannot verify the certificate of {}: {why}", introduced.site);
     visit::check(&host.certificates, introduced.authorities(), &introduced.server_name, now_millis).map_err(wrong)?;
     let subject = storage_engine::identity::subject_of(Some(&host.certificates)).map_err(|e| wrong(e.to_string()))?;
     if subject.uri != introduced.identity {
-        return Err(wrong(format!("it names {}", subject.uri)));
+        return Err(wrong(format!("unexpected identity {}", subject.uri)));
     }
     Ok(())
 }
 
-/// A question as bytes.
+/// Serializes a request.
 fn bytes(question: &Question) -> Vec<u8> {
     serde_json::to_vec(question).expect("a question has plain fields")
 }
 
-/// Proves the secret to the other end; see [`token::prove`].
+/// Computes the proof that this site knows the secret; see [`token::prove`].
 fn proof(secret: &Secret, role: &str, channel: &Channel) -> Vec<u8> {
     token::prove(secret, role, channel)
 }

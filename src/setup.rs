@@ -1,8 +1,7 @@
-//! What a person needs to begin with a site of his own: the folder that `isthmus site DIR` makes, with configuration,
-//! documents, certificates and the first user's secret key.
+//! Creates the directory of a new site for `isthmus site DIR`: configuration, Site resource, certificates and the first
+//! user's secret key.
 //!
-//! It writes files that a person could have written, and never one that is there already. What it writes is read as any
-//! other configuration (`config.rs`, `rule.rs`). Called by `cli/site.rs` and `cli/demo/sites.rs`.
+//! These are ordinary files that an operator could have written, and an existing site is never overwritten.
 pub mod address;
 pub mod documents;
 pub mod drives;
@@ -14,32 +13,33 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// The configuration in the folder of a site. Where it is, the folder is whole: it is written last.
+/// The name of the configuration file in a site's directory. It is written last, so its presence means that the
+/// directory is complete.
 pub const CONFIGURATION: &str = "site.yaml";
-/// The configuration while the other files are written.
+/// The temporary name of the configuration file while the other files are written.
 const UNFINISHED: &str = ".site.yaml.unfinished";
 /// The Secret with the site's own certificate.
 pub const OWN_TLS: &str = "own-tls";
-/// Drives of a site that is told none: two may be lost or damaged, and each can move to a disk of its own later.
+/// The default number of drives. Two of them can be lost or damaged, and each can be moved to its own disk later.
 pub const DRIVES: usize = 4;
-/// What an empty folder may hold: the mark of a file system, and what file managers leave.
+/// Entries that file systems and file managers create, and that an empty directory may therefore contain.
 const NOTHING: [&str; 3] = ["lost+found", ".DS_Store", ".directory"];
 
-/// What a folder holds.
+/// The contents of a directory that is meant for a site.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Found {
-    /// Nothing, or what an interrupted start left: a site can be made here.
+    /// The directory is empty, or holds the remains of an interrupted setup. A site can be created in it.
     Nothing,
-    /// The folder of a site.
+    /// The directory holds a site.
     Site,
-    /// Something else, such as these files.
+    /// The directory holds these unrelated files.
     Other(Vec<String>),
 }
 
-/// Looks at what a folder holds; a missing one holds nothing.
+/// Classifies the contents of a directory. A missing directory counts as empty.
 ///
 /// # Errors
-/// It is no folder, or it cannot be read.
+/// The path is not a directory or cannot be read.
 pub fn look(dir: &Path) -> io::Result<Found> {
     let entries = match std::fs::read_dir(dir) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Found::Nothing),
@@ -56,24 +56,24 @@ pub fn look(dir: &Path) -> io::Result<Found> {
     })
 }
 
-/// A site that is to be made.
+/// The parameters of a site to create.
 #[derive(Clone, Debug)]
 pub struct NewSite {
-    /// Its folder.
+    /// The site's directory.
     pub dir: PathBuf,
-    /// Its siteID.
+    /// The site ID.
     pub name: String,
-    /// Paths of the drives, from the folder or absolute.
+    /// The paths of the drives, absolute or relative to `dir`.
     pub drives: Vec<String>,
     pub s3_listen: SocketAddr,
     pub peer_listen: SocketAddr,
     pub admin_listen: SocketAddr,
-    /// The name or address that other machines reach this one by.
+    /// The host name or IP address at which other machines reach this one.
     pub host: String,
-    /// Of the first user.
+    /// The first user's access key.
     pub access_key: String,
     pub secret_key: String,
-    /// Buckets to begin with; versioned, so that they can be replicated.
+    /// The buckets to create. They are versioned so that they can be replicated.
     pub buckets: Vec<String>,
 }
 
@@ -85,17 +85,17 @@ impl NewSite {
         let buckets = if buckets.is_empty() { " []\n".into() } else { format!("\n{buckets}") };
         format!(
             "\
-# The configuration of this site, yours to edit. `isthmus check --config site.yaml` says whether it would start.
+# The configuration of this site. After editing it, validate it with `isthmus check --config site.yaml`.
 store:
-  drives: {drives}   # their number never changes; each may move to a disk of its own
+  drives: {drives}   # the number of drives is fixed; each can be moved to its own disk
   s3_listen: \"{s3}\"
   # s3_tls_dir: s3-tls   # S3 over TLS; clients need s3-tls/ca.crt
   users:
     - {{access_key: {user}, secret_key_file: secret-key}}
-  buckets:{buckets}rules_dir: rules   # Site, Peer and ReplicationRule documents; changes take effect at once
-refs_dir: refs     # certificates that the documents name
+  buckets:{buckets}rules_dir: rules   # Site, Peer and ReplicationRule resources; changes apply immediately
+refs_dir: refs     # certificates and credentials that resources refer to
 journal: journal.sqlite
-peer_listen: \"{peer}\"    # where other sites connect, by mutual TLS
+peer_listen: \"{peer}\"    # where other sites connect, over mutual TLS
 admin_listen: \"{admin}\"   # status page, probes and metrics
 ",
             drives = json!(self.drives).to_string().replace("\",\"", "\", \""),
@@ -106,7 +106,7 @@ admin_listen: \"{admin}\"   # status page, probes and metrics
         )
     }
 
-    /// Writes the folder. If it is interrupted, the same call writes it anew.
+    /// Writes the site's directory. After an interruption, calling it again starts from scratch.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -129,11 +129,11 @@ admin_listen: \"{admin}\"   # status page, probes and metrics
 
         let endpoint = documents::endpoint(&self.host, self.peer_listen.port());
         write(&at("rules/site.yaml"), &documents::site(&self.name, &domain, &endpoint), 0o644)?;
-        std::fs::rename(at(UNFINISHED), at(CONFIGURATION)).context("finish site.yaml")
+        std::fs::rename(at(UNFINISHED), at(CONFIGURATION)).context("cannot create site.yaml")
     }
 }
 
-/// What of the folder does not belong into Git: data, progress and secrets.
+/// The files that must stay out of Git: data, replication progress and secrets.
 const GITIGNORE: &str = "\
 /drives/
 /journal.sqlite*

@@ -251,12 +251,12 @@ async fn a_second_site_joins_by_a_token_and_shares_a_bucket() {
     // What goes wrong is refused, and leaves nothing.
     let before = (files(&dir.join("one/fra/rules")), files(&dir.join("two/ams/rules")));
     let (old, good) = (invite("ams"), invite("ams"));
-    assert!(said(dir, "invite fra --socket one/fra", 64).contains("fra itself"));
+    assert!(said(dir, "invite fra --socket one/fra", 64).contains("fra is this site itself"));
     for (token, answer) in [
         (&good[..good.len() - 3], "cut off"),
         (&invite("waw"), "isthmus invite ams"),
-        (&old, "not the last one"),
-        ("abc", "no token"),
+        (&old, "replaced by a newer one"),
+        ("abc", "invalid join token"),
     ] {
         let said = said(dir, &format!("join {token} --socket two/ams"), 64);
         assert!(said.contains(answer), "{answer}: {said}");
@@ -268,14 +268,14 @@ async fn a_second_site_joins_by_a_token_and_shares_a_bucket() {
     let until = Token::read(&good).expect("it is whole").until_millis.to_string();
     process::rewrite(&dir.join("one/fra/invitations/ams.json"), &until, "1700000000000");
     let answer = said(dir, &format!("join {good} --socket two/ams"), 64);
-    assert!(answer.contains("good until 2023-11-14") && answer.contains("isthmus invite ams"), "{answer}");
+    assert!(answer.contains("expired at 2023-11-14") && answer.contains("isthmus invite ams"), "{answer}");
     nobody_is_reached_at_a_wrong_address(dir, &good).await;
     let good = invite("ams");
     assert_eq!(before, (files(&dir.join("one/fra/rules")), files(&dir.join("two/ams/rules"))));
 
     let joined = said(dir, &format!("join {good} --socket two/ams"), 0);
     assert!(joined.contains("rules/peer-fra.yaml") && joined.contains("rules/peer-ams.yaml"), "{joined}");
-    assert!(said(dir, &format!("join {good} --socket two/ams"), 64).contains("a peer already"));
+    assert!(said(dir, &format!("join {good} --socket two/ams"), 64).contains("already a peer"));
     assert!(said(dir, "replicate music --to ams --socket one/fra", 64).contains("no bucket music"));
     let shared = said(dir, "replicate photos --with ams --socket one/fra", 0);
     assert!(shared.contains("bucket photos") && shared.contains("photos-to-ams.yaml"), "{shared}");

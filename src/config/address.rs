@@ -1,11 +1,11 @@
-//! Addresses that a process listens on, as people type them. Pure.
+//! Parses listen addresses in the short forms that users type, such as `:9000`.
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// An address to listen on, as people type it: `9000`, `:9000`, `127.0.0.1`, `localhost:9000`, `[::1]:9000`. Without a
-/// host it is every interface, without a port `port`.
+/// Parses a listen address: `9000`, `:9000`, `127.0.0.1`, `localhost:9000` or `[::1]:9000`. The host defaults to all
+/// interfaces, and the port to `port`.
 ///
 /// # Errors
-/// What to write instead.
+/// The text has none of these forms.
 pub fn listen(text: &str, port: u16) -> Result<SocketAddr, String> {
     let every = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
     let typed = text.trim().replace("localhost", "127.0.0.1");
@@ -14,7 +14,7 @@ pub fn listen(text: &str, port: u16) -> Result<SocketAddr, String> {
         let ip = typed.trim_matches(['[', ']']).parse().ok().map(|ip| SocketAddr::new(ip, port));
         ip.or_else(|| tail.parse().ok().filter(|_| host.is_empty()).map(|port| SocketAddr::new(every, port)))
     });
-    found.ok_or_else(|| format!("`{text}` is no address to listen on; write a port such as :9000, or 127.0.0.1:9000"))
+    found.ok_or_else(|| format!("invalid listen address `{text}`: expected a form such as :9000 or 127.0.0.1:9000"))
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
-//! The key `journal` of roles `site` and `replicator`: a SQLite file, or a PostgreSQL database that the replicators of
-//! a site share. Does not open it; `journal.rs` does.
+//! The `journal` key of a site or replicator: a SQLite file, or a PostgreSQL database that a site's replicators share.
+//! The journal itself is opened by `src/journal.rs`.
 use crate::journal::{Settings, postgres};
 use schemars::generate::SchemaGenerator;
 use schemars::{JsonSchema, Schema};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 
-/// Text or a map; the schema has already refused everything else.
+/// The value of `journal`: a path or a map. Schema validation has already rejected every other type.
 #[derive(Deserialize)]
 #[serde(untagged)]
 pub enum JournalFile {
@@ -20,10 +20,11 @@ impl Default for JournalFile {
     }
 }
 
-/// Schema of the key. The derive would use `anyOf`, which `document/schema.rs` does not support.
+/// The schema of the `journal` key. It is written by hand because the derive would use `anyOf`, which
+/// `document/schema.rs` does not support.
 pub fn schema(generator: &mut SchemaGenerator) -> Schema {
     let mut postgres = generator.subschema_for::<PostgresFile>();
-    postgres.insert("description".into(), "A PostgreSQL database, version 12 or later.".into());
+    postgres.insert("description".into(), "Stores the journal in PostgreSQL 12 or later.".into());
     schemars::json_schema!({"type": ["string", "object"], "properties": {"postgres": postgres}, "required": ["postgres"]})
 }
 
@@ -31,20 +32,22 @@ pub fn schema(generator: &mut SchemaGenerator) -> Schema {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PostgresFile {
-    /// File that holds postgres://user:password@host:port/database; read again when the database refuses it.
+    /// File that contains the connection URL, `postgres://user:password@host:port/database`. It is read again when the
+    /// database rejects the credentials.
     url_file: PathBuf,
-    /// How the server is believed: verify_full (CA and host name), verify_ca, or off. A Unix socket needs none.
+    /// How the server's certificate is verified: `verify_full` checks the CA and host name, `verify_ca` checks only the
+    /// CA, and `off` disables TLS. A Unix socket needs no TLS. Default: `verify_full`.
     #[serde(default)]
     tls: TlsFile,
-    /// CA of the server's certificate, PEM; left out: the public CAs that come with the program.
+    /// PEM file with the CA of the server's certificate. Default: the public CAs built into isthmus.
     ca_file: Option<PathBuf>,
-    /// Connections at most, of this process.
+    /// Maximum number of database connections from this process. Default: 8.
     #[serde(default = "connections_max")]
     #[schemars(range(min = 2, max = 64))]
     connections_max: u32,
 }
 
-/// How a server is believed.
+/// The TLS mode of a PostgreSQL connection.
 #[derive(Clone, Copy, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum TlsFile {
@@ -54,8 +57,8 @@ enum TlsFile {
     Off,
 }
 
-/// One for the claims, one for the admin's questions, and the rest for links that record at the same time. Links batch
-/// their records, so only a few do.
+/// The default pool size: one connection for link ownership, one for admin requests, and the rest for links that write
+/// at the same time. Links batch their writes, so few do.
 fn connections_max() -> u32 {
     8
 }
@@ -80,7 +83,8 @@ impl JournalFile {
     }
 }
 
-/// The socket of the verbs: as configured, else beside the journal's file, else beside the configuration file.
+/// The path of the admin socket: as configured, or else next to the SQLite journal, or else next to the configuration
+/// file.
 pub fn admin_socket(configured: Option<PathBuf>, journal: &Settings, base: &Path) -> PathBuf {
     match (configured, journal) {
         (Some(configured), _) => base.join(configured),
@@ -97,5 +101,5 @@ pub fn missing(settings: &Settings) -> Vec<(&'static str, String)> {
         ("journal.postgres.ca_file", database.ca_file.as_ref()),
     ];
     let absent = files.into_iter().filter_map(|(key, file)| Some((key, file.filter(|f| !f.is_file())?)));
-    absent.map(|(key, file)| (key, format!("there is no file {}; put it there", file.display()))).collect()
+    absent.map(|(key, file)| (key, format!("file {} does not exist", file.display()))).collect()
 }

@@ -1,27 +1,27 @@
-//! The key `kubernetes` of roles `site` and `replicator`: documents come from an API server instead of a folder. Does
-//! not connect; `rule/watch_kube/cluster.rs` does.
+//! The `kubernetes` key of a site or replicator, which reads resources from an API server instead of a directory.
+//! `rule/watch_kube/cluster.rs` makes the connection.
 use crate::rule::watch_kube::cluster::{LEASE, Settings};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 
-/// The section as it is written.
+/// The `kubernetes` section of a configuration file.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct File {
-    /// Namespace of the documents; left out: that of the kubeconfig, or of the pod.
+    /// Namespace whose resources are watched. Default: that of the kubeconfig or the pod.
     namespace: Option<String>,
-    /// Kubeconfig of the API server; left out: what a pod is given.
+    /// Path of the kubeconfig file. Default: the pod's service account.
     kubeconfig: Option<PathBuf>,
-    /// Name of the Lease that says which replicator of the site writes status and runs jobs.
+    /// Name of the Lease used for leader election. The leader writes status and runs jobs and drills.
     #[serde(default = "lease")]
     lease: String,
-    /// Where the Secrets and ConfigMaps that documents name come from: watched (read from the API server, written to
-    /// refs_dir) or mounted (somebody else puts them there).
+    /// How the Secrets and ConfigMaps that resources refer to reach `refs_dir`: `watched` copies them from the API
+    /// server, and `mounted` expects them to be mounted there. Default: `watched`.
     #[serde(default)]
     secrets: SecretsFile,
-    /// File with the Site document, applied to the API server at each start where the file is there; left out: somebody
-    /// else applies it.
+    /// File with a Site manifest. If the file exists, it is applied to the API server at every start. Default: none;
+    /// you apply the Site.
     site_file: Option<PathBuf>,
 }
 
@@ -38,7 +38,7 @@ fn lease() -> String {
 }
 
 impl File {
-    /// The settings; relative paths start at `base`.
+    /// Converts the section into settings. Relative paths start at `base`.
     pub fn settings(self, base: &Path) -> Settings {
         Settings {
             namespace: self.namespace,

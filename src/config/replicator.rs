@@ -1,4 +1,4 @@
-//! Settings of role `replicator`. The address of its store, and the identity it must prove, are in the Site document.
+//! The configuration of a standalone replicator. The address and identity of its store come from the Site resource.
 use super::journal::{self, JournalFile};
 use super::kubernetes;
 use super::{Kubernetes, Problems, admin_listen};
@@ -11,73 +11,81 @@ use std::time::Duration;
 /// Settings of a replicator. Every path is absolute, or relative to the working directory.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Site document that this process serves; `None`: there is only one.
+    /// The name of the Site resource that this process serves, or `None` to use the only one.
     pub site_name: Option<String>,
-    /// Folder of Site, Peer and ReplicationRule documents; not read if `kubernetes` is set.
+    /// The directory of resource manifests. It is not read if `kubernetes` is set.
     pub rules_dir: PathBuf,
-    /// The API server that documents come from instead.
+    /// The API server that supplies resources instead of `rules_dir`.
     pub kubernetes: Option<Kubernetes>,
-    /// Folder of `secrets/<name>/<key>` and `configmaps/<name>/<key>`.
+    /// The directory that holds `secrets/<name>/<key>` and `configmaps/<name>/<key>`.
     pub refs_dir: PathBuf,
-    /// Where the journal is.
+    /// The SQLite file or PostgreSQL database of the journal.
     pub journal: crate::journal::Settings,
-    /// Unix socket of the verbs.
+    /// The Unix socket that administrative commands connect to.
     pub admin_socket: PathBuf,
-    /// File with the token by which this site joins another one.
+    /// The file with a join token for another site.
     pub join_token_file: Option<PathBuf>,
     /// Listener for peers.
     pub peer_listen: SocketAddr,
     /// Listener for probes, metrics and status.
     pub admin_listen: SocketAddr,
-    /// File with the token that the status page asks for; `None`: the page is open, and shows no keys.
+    /// The file with the status page's access token. Without one, the page needs no login and hides object keys.
     pub page_token_file: Option<PathBuf>,
-    /// Shortest pause between two passes of a link's slow proof.
+    /// The minimum pause between two passes of a link's background verification.
     pub proof_pause: Duration,
-    /// Where the bound addresses are written as JSON.
+    /// The file that the listeners' actual addresses are written to, as JSON.
     pub ports_file: Option<PathBuf>,
 }
 
-/// The file as it is written. Its doc lines are the reference of the keys.
+/// The configuration file as deserialized. The doc comments of its fields become the configuration reference.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct File {
-    /// Name of the Site document this process serves; may be left out where there is only one.
+    /// Name of the Site resource that this process serves. Required only if there are several. Default: the only Site.
     pub(super) site_name: Option<String>,
-    /// Folder of Site, Peer and ReplicationRule documents; changes take effect live. No effect if `kubernetes` is set.
+    /// Directory of Site, Peer, ReplicationRule and StoreUser manifests. Changes apply without a restart. No effect if
+    /// `kubernetes` is set. Default: `rules`.
     #[serde(default = "rules_dir")]
     pub(super) rules_dir: PathBuf,
-    /// Documents come from an API server instead of rules_dir; an empty map takes what the pod is given.
+    /// Reads resources from a Kubernetes API server instead of `rules_dir`. `{}` uses the pod's service account and
+    /// namespace. Default: none.
     pub(super) kubernetes: Option<kubernetes::File>,
-    /// Folder the documents' references resolve to: secrets/<name>/<key>, configmaps/<name>/<key>.
+    /// Directory of the Secrets and ConfigMaps that resources refer to, as files `secrets/NAME/KEY` and
+    /// `configmaps/NAME/KEY`. Default: `refs`.
     #[serde(default = "refs_dir")]
     pub(super) refs_dir: PathBuf,
-    /// The replicator's journal: a file, made where it is absent and held by one process; or a map with `postgres`, a
-    /// database that the replicators of this site share.
+    /// Where replication progress is stored: the path of a SQLite file, which is created if missing and locked by one
+    /// process, or a map with `postgres` for a database that the site's replicators share. Default: `journal.sqlite`.
     #[serde(default)]
     #[schemars(schema_with = "journal::schema")]
     pub(super) journal: JournalFile,
-    /// Unix socket for the verbs; left out: admin.sock beside the journal's file, or beside this file.
+    /// Path of the Unix socket that administrative commands connect to. Default: `admin.sock` next to the SQLite
+    /// journal, or else next to this file.
     pub(super) admin_socket: Option<PathBuf>,
-    /// File with a token of `isthmus invite`: this site joins the one that made it, as soon as the file is there.
+    /// File with a join token from `isthmus invite`. As soon as the file exists, this site joins the site that issued
+    /// the token. Default: none.
     pub(super) join_token_file: Option<PathBuf>,
-    /// Address that peers dial, mutual TLS; port 0 takes a free one.
+    /// IP address and port on which peers connect, over mutual TLS. Port 0 picks a free port. Default: `0.0.0.0:8443`.
     #[serde(default = "peer_listen")]
     pub(super) peer_listen: String,
-    /// Address of probes, metrics and status; port 0 takes a free one.
+    /// IP address and port of the health probes, metrics and status page. Port 0 picks a free port. Default:
+    /// `127.0.0.1:9090`.
     #[serde(default = "admin_listen")]
     pub(super) admin_listen: String,
-    /// File with a token of 16 characters or more that the status page asks for, as password or bearer token, and shows
-    /// keys then; left out: the page is open, and shows none.
+    /// File with a token of at least 16 characters, which the status page then requires as a password or bearer token.
+    /// Without it, the page needs no login and hides object keys and error details. Default: none.
     pub(super) page_token_file: Option<PathBuf>,
-    /// Seconds the slow proof rests between two passes over a bucket at least, on each link; 1 to 86400.
+    /// Minimum pause between two passes of a link's background verification, in seconds (1 to 86400). Default: 5.
     #[serde(default = "proof_pause_seconds")]
     pub(super) proof_pause_seconds: u32,
-    /// File the bound addresses are written to, as JSON, once all are bound.
+    /// File to which the actual address of each listener is written as JSON, once all are listening. Useful with port
+    /// 0. Default: none.
     pub(super) ports_file: Option<PathBuf>,
 }
 
 impl File {
-    /// The settings. The caller checks that listeners have distinct addresses, because role `site` has more of them.
+    /// Converts the file into settings. The caller checks that listen addresses are distinct, because a site has one
+    /// more listener.
     pub(super) fn settings(self, base: &Path, problems: &mut Problems<'_>) -> Settings {
         let journal = self.journal.resolve(base);
         Settings {
@@ -111,34 +119,32 @@ impl super::File for File {
     }
 }
 
-/// Files and folders that a replicator needs and that do not exist.
+/// Returns the files and directories that a replicator needs but that do not exist.
 pub fn missing(settings: &Settings) -> Vec<(&'static str, String)> {
     let mut missing = journal::missing(&settings.journal);
     if settings.kubernetes.is_none() && !settings.rules_dir.is_dir() {
-        let message = format!(
-            "{} is no folder; make it, with a Site document in it that says who this site is",
-            settings.rules_dir.display()
-        );
+        let message =
+            format!("{} is not a directory; create it and add this site's Site resource", settings.rules_dir.display());
         missing.push(("rules_dir", message));
     }
     if let Some(file) = settings.kubernetes.iter().find_map(|k| k.kubeconfig.as_ref()).filter(|file| !file.is_file()) {
-        missing.push(("kubernetes.kubeconfig", format!("there is no file {}; put it there", file.display())));
+        missing.push(("kubernetes.kubeconfig", format!("file {} does not exist", file.display())));
     }
     missing.extend(settings.page_token_file.as_deref().and_then(no_token).map(|message| ("page_token_file", message)));
     missing
 }
 
-/// A shorter token could be found by trying.
+/// A shorter token could be guessed by brute force.
 const TOKEN_CHARS_MIN: usize = 16;
 
-/// Why this file has no usable token.
+/// Returns an error message if the file does not contain a usable token.
 fn no_token(file: &Path) -> Option<String> {
     let message = match std::fs::read_to_string(file) {
         Ok(token) if token.trim().chars().count() >= TOKEN_CHARS_MIN => return None,
-        Ok(_) => format!("holds fewer than {TOKEN_CHARS_MIN} characters"),
+        Ok(_) => format!("contains fewer than {TOKEN_CHARS_MIN} characters"),
         Err(e) => format!("cannot be read ({e})"),
     };
-    Some(format!("{} {message}; write a random token into it, such as of openssl rand -hex 24", file.display()))
+    Some(format!("{} {message}; write a random token to it, for example from `openssl rand -hex 24`", file.display()))
 }
 
 pub fn rules_dir() -> PathBuf {

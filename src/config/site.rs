@@ -1,5 +1,5 @@
-//! Settings of role `site`, which is a store and a replicator in one process. The keys are those of `config/store.rs`
-//! and `config/replicator.rs`.
+//! The configuration of a site, which runs a store and a replicator in one process. It combines the `store` section of
+//! `config/store.rs` with the keys of `config/replicator.rs`.
 use super::journal::{self, JournalFile};
 use super::kubernetes;
 use super::replicator::{self, peer_listen, proof_pause_seconds, refs_dir, rules_dir};
@@ -16,44 +16,51 @@ pub struct Settings {
     pub replicator: replicator::Settings,
 }
 
-/// The file as it is written. Its doc lines are the reference of the keys.
+/// The configuration file as deserialized. The doc comments of its fields become the configuration reference.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct File {
-    /// Name of the Site document this process serves; may be left out where there is only one.
+    /// Name of the Site resource that this process serves. Required only if there are several. Default: the only Site.
     site_name: Option<String>,
-    /// The store: drives, S3 listener, users, buckets.
+    /// The object store: drives, S3 endpoint, users and buckets.
     store: StoreFile,
-    /// Folder of Site, Peer and ReplicationRule documents; changes take effect live. No effect if `kubernetes` is set.
+    /// Directory of Site, Peer, ReplicationRule and StoreUser manifests. Changes apply without a restart. No effect if
+    /// `kubernetes` is set. Default: `rules`.
     #[serde(default = "rules_dir")]
     rules_dir: PathBuf,
-    /// Documents come from an API server instead of rules_dir; an empty map takes what the pod is given.
+    /// Reads resources from a Kubernetes API server instead of `rules_dir`. `{}` uses the pod's service account and
+    /// namespace. Default: none.
     kubernetes: Option<kubernetes::File>,
-    /// Folder the documents' references resolve to: secrets/<name>/<key>, configmaps/<name>/<key>.
+    /// Directory of the Secrets and ConfigMaps that resources refer to, as files `secrets/NAME/KEY` and
+    /// `configmaps/NAME/KEY`. Default: `refs`.
     #[serde(default = "refs_dir")]
     refs_dir: PathBuf,
-    /// The replicator's journal: a file, made where it is absent and held by one process; or a map with `postgres`, a
-    /// database that the replicators of this site share.
+    /// Where replication progress is stored: the path of a SQLite file, which is created if missing and locked by one
+    /// process, or a map with `postgres` for a database that the site's replicators share. Default: `journal.sqlite`.
     #[serde(default)]
     #[schemars(schema_with = "journal::schema")]
     journal: JournalFile,
-    /// Unix socket for the verbs; left out: admin.sock beside the journal's file, or beside this file.
+    /// Path of the Unix socket that administrative commands connect to. Default: `admin.sock` next to the SQLite
+    /// journal, or else next to this file.
     admin_socket: Option<PathBuf>,
-    /// File with a token of `isthmus invite`: this site joins the one that made it, as soon as the file is there.
+    /// File with a join token from `isthmus invite`. As soon as the file exists, this site joins the site that issued
+    /// the token. Default: none.
     join_token_file: Option<PathBuf>,
-    /// Address that peers dial, mutual TLS; port 0 takes a free one.
+    /// IP address and port on which peers connect, over mutual TLS. Port 0 picks a free port. Default: `0.0.0.0:8443`.
     #[serde(default = "peer_listen")]
     peer_listen: String,
-    /// Address of probes, metrics and status; port 0 takes a free one.
+    /// IP address and port of the health probes, metrics and status page. Port 0 picks a free port. Default:
+    /// `127.0.0.1:9090`.
     #[serde(default = "admin_listen")]
     admin_listen: String,
-    /// File with a token of 16 characters or more that the status page asks for, as password or bearer token, and shows
-    /// keys then; left out: the page is open, and shows none.
+    /// File with a token of at least 16 characters, which the status page then requires as a password or bearer token.
+    /// Without it, the page needs no login and hides object keys and error details. Default: none.
     page_token_file: Option<PathBuf>,
-    /// Seconds the slow proof rests between two passes over a bucket at least, on each link; 1 to 86400.
+    /// Minimum pause between two passes of a link's background verification, in seconds (1 to 86400). Default: 5.
     #[serde(default = "proof_pause_seconds")]
     proof_pause_seconds: u32,
-    /// File the bound addresses are written to, as JSON, once all are bound.
+    /// File to which the actual address of each listener is written as JSON, once all are listening. Useful with port
+    /// 0. Default: none.
     ports_file: Option<PathBuf>,
 }
 

@@ -1,4 +1,4 @@
-//! Settings of role `store`, and the section `store` that it shares with role `site`.
+//! The configuration of a standalone store, and the `store` section that a site's configuration has too.
 mod services;
 
 use super::{Problems, admin_listen};
@@ -17,133 +17,141 @@ use storage_engine::identity::{IdentityFiles, ServerCertificate};
 /// Settings of a store. Every path is absolute, or relative to the working directory.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// siteID written into every version born here.
+    /// The site ID that is recorded in every version written here.
     pub origin: String,
-    /// The store node.
+    /// The settings of the storage engine.
     pub store: engine::Settings,
-    /// Its private API.
+    /// The settings of the private API, which the replicator uses.
     pub api: api::ApiSettings,
     /// Listener for probes and metrics.
     pub admin_listen: SocketAddr,
-    /// Where the bound addresses are written as JSON.
+    /// The file that the listeners' actual addresses are written to, as JSON.
     pub ports_file: Option<PathBuf>,
 }
 
-/// The file as it is written. Its doc lines are the reference of the keys.
+/// The configuration file as deserialized. The doc comments of its fields become the configuration reference.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct File {
-    /// The siteID of the site it belongs to: every version born here bears it, and it never changes.
+    /// ID of the site that this store belongs to. It is recorded in every version written here and must never change.
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[a-z0-9]([a-z0-9-]*[a-z0-9])?$"))]
     origin: String,
-    /// The store: drives, S3 listener, users, buckets.
+    /// The object store: drives, S3 endpoint, users and buckets.
     store: StoreFile,
-    /// The private API, which its replicator asks.
+    /// The private API, through which the replicator reaches the store.
     api: ApiFile,
-    /// Address of probes and metrics; port 0 takes a free one.
+    /// IP address and port of the health probes and metrics. Port 0 picks a free port. Default: `127.0.0.1:9090`.
     #[serde(default = "admin_listen")]
     admin_listen: String,
-    /// File the bound addresses are written to, as JSON, once all are bound.
+    /// File to which the actual address of each listener is written as JSON, once all are listening. Useful with port
+    /// 0. Default: none.
     ports_file: Option<PathBuf>,
 }
 
-/// The private API: mutual TLS, nobody is let in who is not named.
+/// The `api` section. The private API uses mutual TLS and accepts only the listed clients.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct ApiFile {
-    /// Address that the replicator dials; port 0 takes a free one.
+    /// IP address and port on which the replicator connects, over mutual TLS. Port 0 picks a free port. Default:
+    /// `0.0.0.0:9001`.
     #[serde(default = "api_listen")]
     listen: String,
-    /// Folder with tls.crt and tls.key, which the store shows, and ca.crt, which its callers chain to.
+    /// Directory with the store's certificate (`tls.crt`, `tls.key`) and the CA of client certificates (`ca.crt`).
     tls_dir: PathBuf,
-    /// The URI in the certificate of each caller that is let in, such as spiffe://example.org/site/fra/replicator.
+    /// URI SANs of the client certificates to accept, such as `spiffe://example.org/site/fra/replicator`.
     #[schemars(length(min = 1))]
     clients: Vec<String>,
 }
 
-/// A store node.
+/// The `store` section of a configuration file.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StoreFile {
-    /// Directories, one a drive; their number belongs to the store and never changes.
-    #[schemars(length(min = 1, max = 255))]
+    /// One directory per drive. The number of drives cannot change after the store is created.
+    #[schemars(length(min = 1, max = storage_engine::drive::open::DRIVES_MAX))]
     drives: Vec<PathBuf>,
-    /// Parity shards: so many drives may be lost. Half of the drives up to 8 drives, else 4.
+    /// Number of parity shards, which is how many drives can fail without data loss. It cannot exceed half of the
+    /// drives, or change later. Default: half of the drives, at most 4.
     parity: Option<u8>,
-    /// In how many days everything on the drives is read once, to find and mend damage (30); 0: never.
+    /// Number of days in which the scrubber reads all data once, to find and repair bit rot. 0 disables scrubbing.
+    /// Default: 30.
     scrub_days: Option<u32>,
-    /// After how many days a replicated bucket with object lock frees the bytes of what was deleted for good (never). A retention
-    /// or legal hold that arrives from another site after that cannot bring the version back here.
+    /// Number of days after which a replicated bucket with Object Lock frees the data of permanently deleted versions.
+    /// After that, a retention or legal hold that arrives from another site cannot restore the version here. Default:
+    /// never.
     #[schemars(range(min = 1))]
     free_locked_after_days: Option<u32>,
-    /// Address of the S3 listener; port 0 takes a free one.
+    /// IP address and port of the S3 endpoint. Port 0 picks a free port. Default: `0.0.0.0:9000`.
     #[serde(default = "s3_listen")]
     s3_listen: String,
-    /// Folder with tls.crt (PEM, the listener's certificate first) and tls.key: S3 is spoken over TLS 1.2 and 1.3 alone.
-    /// The files are read again every minute. Left out: plain HTTP.
+    /// Directory with `tls.crt` (PEM, server certificate first) and `tls.key`. If set, the S3 endpoint accepts only TLS
+    /// 1.2 and 1.3. The files are reloaded every minute. Default: plain HTTP.
     s3_tls_dir: Option<PathBuf>,
-    /// Folder of the audit log, with a line of JSON for every S3 request (none).
+    /// Directory of the audit log, which has one line of JSON per S3 request. Default: no audit log.
     audit_dir: Option<PathBuf>,
-    /// File with the master keys of server-side encryption, a line `name:key` each, the newest last; the key is 32 random
-    /// bytes in base64. Keep a copy elsewhere: without it nothing encrypted can be read (nothing can be encrypted).
+    /// File with the master keys for server-side encryption: one `name:key` per line, newest last, where the key is 32
+    /// random bytes in base64. Back it up, because encrypted objects cannot be read without it. Default: none; SSE-S3
+    /// and SSE-KMS are unavailable.
     encryption_keys_file: Option<PathBuf>,
-    /// Where Vault or OpenBao decrypts the keys of that file: `https://vault:8200/v1/transit/decrypt/KEY` (none: they stand
-    /// there as they are).
+    /// Vault or OpenBao Transit endpoint that decrypts the keys in `encryption_keys_file`, such as
+    /// `https://vault:8200/v1/transit/decrypt/KEY`. Default: none; the file holds plaintext keys.
     encryption_vault: Option<WebhookFile>,
-    /// Bucket to which the audit log is moved, at the latest an hour after a request, and where nobody can delete it in time
-    /// (none: it stays in its folder).
+    /// Bucket to which audit log files are moved within an hour, and where Object Lock protects them. Requires
+    /// `audit_dir`. Default: none; files stay in `audit_dir`.
     audit_bucket: Option<AuditBucketFile>,
-    /// Address that gets the lines of the audit log as they come (none).
+    /// Webhook that receives audit log entries as they are written. Requires `audit_dir`. Default: none.
     audit_webhook: Option<WebhookFile>,
-    /// Who can be told of events, such as a pipeline that starts when a file arrives. Buckets choose among them by
-    /// PutBucketNotificationConfiguration.
+    /// Targets for event notifications. A bucket selects among them with PutBucketNotificationConfiguration. Default:
+    /// none.
     #[serde(default)]
     event_receivers: Vec<EventReceiverFile>,
-    /// Buckets at other S3 endpoints to which lifecycle rules may move the bytes of old objects.
+    /// Remote tiers: buckets at other S3 endpoints to which lifecycle rules can transition object data. Default: none.
     #[serde(default)]
     tiers: Vec<TierFile>,
-    /// Whether clients may send encryption keys of their own (SSE-C) over plain HTTP: behind a proxy that ends TLS, and for
-    /// tests (false).
+    /// Accepts SSE-C keys over plain HTTP. Use it only behind a proxy that terminates TLS, or for tests. Default:
+    /// false.
     #[serde(default)]
     customer_keys_over_http: bool,
-    /// Domains whose host names begin with a bucket, such as s3.example.org for photos.s3.example.org. Buckets in the path
-    /// are always understood.
+    /// Domains for virtual-hosted-style requests, such as `s3.example.org` for `photos.s3.example.org`. Path-style
+    /// requests always work. Default: none.
     #[serde(default)]
     s3_domains: Vec<String>,
-    /// Region in request signatures.
+    /// Region that clients must use in request signatures. Default: `us-east-1`.
     #[serde(default = "region")]
     region: String,
-    /// Who may sign S3 requests.
+    /// Users and their access keys. Default: none.
     #[serde(default)]
     users: Vec<UserFile>,
-    /// Groups of users.
+    /// Groups, which attach policies to several users. Default: none.
     #[serde(default)]
     groups: Vec<GroupFile>,
-    /// Policies for users and groups, besides readonly, readwrite, writeonly, diagnostics and consoleAdmin, which are always there.
+    /// Named IAM policies for users and groups, in addition to the built-in `readonly`, `readwrite`, `writeonly`,
+    /// `diagnostics` and `consoleAdmin`. Default: none.
     #[serde(default)]
     policies: Vec<PolicyFile>,
-    /// Issuers of web identities, such as the API server of a Kubernetes cluster: whom their tokens name gets temporary keys.
+    /// OIDC issuers, such as a Kubernetes API server, whose tokens AssumeRoleWithWebIdentity exchanges for temporary
+    /// credentials. Default: none.
     #[serde(default)]
     web_identities: Vec<WebIdentityFile>,
-    /// Buckets made at start and never deleted by it.
+    /// Buckets to create at startup. Removing an entry does not delete the bucket. Default: none.
     #[serde(default)]
     buckets: Vec<BucketFile>,
-    /// Object ownership of buckets that clients create without stating one; it decides whether ACLs apply there.
-    /// It does not affect the buckets listed under `buckets`. Default: BucketOwnerEnforced, which disables ACLs.
+    /// Object ownership of buckets that clients create without specifying it. `BucketOwnerEnforced` disables ACLs. It
+    /// does not affect the buckets listed under `buckets`. Default: `BucketOwnerEnforced`.
     #[serde(default)]
     object_ownership: OwnershipFile,
-    /// What S3 clients may take; what is left out is as the store has it.
+    /// Limits on S3 clients. A key that is omitted keeps its default.
     #[serde(default)]
     limits: LimitsFile,
 }
 
-/// Where the audit log is kept.
+/// The bucket that stores the audit log.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct AuditBucketFile {
-    /// Its name; it is made with object lock.
+    /// Name of the bucket. It is created with Object Lock, and must not also be listed under `buckets`.
     name: String,
-    /// For how many days after a file came it cannot be deleted, by whoever.
+    /// Retention period of each audit log file, in days (1 to 36500). No user can delete the file earlier.
     keep_days: u32,
 }
 
@@ -153,7 +161,7 @@ impl AuditBucketFile {
     }
 }
 
-/// Object ownership, by S3's names.
+/// The S3 Object Ownership settings.
 #[derive(Clone, Copy, Default, Deserialize, JsonSchema)]
 enum OwnershipFile {
     #[default]
@@ -162,131 +170,135 @@ enum OwnershipFile {
     ObjectWriter,
 }
 
-/// What the S3 listener lets clients take.
+/// The `store.limits` section.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct LimitsFile {
-    /// Connections at once; clients beyond it wait (1024).
+    /// Maximum number of concurrent S3 connections. Further clients wait. Default: 1024.
     connections_max: Option<u32>,
-    /// Connections at once from one IPv4 address or IPv6 /64; those beyond it get 503 (512).
+    /// Maximum number of concurrent S3 connections from one IPv4 address or IPv6 /64. Further ones get 503 `SlowDown`.
+    /// Default: 512.
     connections_per_address_max: Option<u32>,
-    /// Wrong signatures a minute for one access key from one address, before both wait (30).
+    /// Maximum number of invalid signatures per minute for one access key from one address. Further invalid ones are
+    /// delayed and get 503 `SlowDown`. Default: 30.
     failed_logins_per_minute_max: Option<u32>,
 }
 
-/// Somebody who may sign S3 requests.
+/// A user in the configuration file.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct UserFile {
-    /// Name in policies (the access key).
+    /// User name, as used in policies. Default: the access key.
     name: Option<String>,
-    /// Access key.
+    /// Access key ID, 3 to 128 characters.
     access_key: String,
-    /// File that holds the secret key.
+    /// File that contains the secret key.
     secret_key_file: PathBuf,
-    /// When the access key ends, such as 2027-01-31T00:00:00Z (never).
+    /// Time at which the access key expires, such as `2027-01-31T00:00:00Z`. Default: never.
     expires: Option<String>,
-    /// Further keys of the same user, to change one without a gap.
+    /// Additional access keys of this user, for rotating a key without downtime. Default: none.
     #[serde(default)]
     other_keys: Vec<KeyFile>,
-    /// Whether they may bypass governance retention where a request asks for it (false).
+    /// Allows this user to bypass governance retention with `x-amz-bypass-governance-retention`. Default: false.
     #[serde(default)]
     bypass_governance: bool,
-    /// Names of their policies. A user without this and without groups may do everything that no bucket denies.
+    /// Names of the policies attached to this user. A user with neither `policies` nor `groups` may do everything that
+    /// no bucket policy denies.
     policies: Option<Vec<String>>,
-    /// Names of their groups, whose policies they have as well.
+    /// Names of the groups whose policies also apply to this user. Default: none.
     #[serde(default)]
     groups: Vec<String>,
-    /// Whether they are shut out for now, with all their keys (false).
+    /// Rejects all of this user's access keys. Default: false.
     #[serde(default)]
     disabled: bool,
 }
 
-/// A further access key of a user.
+/// An additional access key of a user.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct KeyFile {
-    /// Access key.
+    /// Access key ID, 3 to 128 characters.
     access_key: String,
-    /// File that holds the secret key.
+    /// File that contains the secret key.
     secret_key_file: PathBuf,
-    /// When it ends, such as 2027-01-31T00:00:00Z (never).
+    /// Time at which this key expires, such as `2027-01-31T00:00:00Z`. Default: never.
     expires: Option<String>,
 }
 
-/// Users with the same policies.
+/// A group of users that share policies.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct GroupFile {
-    /// Name that users are in.
+    /// Group name, as listed in a user's `groups`.
     name: String,
-    /// Names of its policies.
+    /// Names of the policies to attach.
     policies: Vec<String>,
 }
 
-/// A policy in the language of IAM.
+/// A named IAM policy.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct PolicyFile {
-    /// Name that users and groups have.
+    /// Policy name, as listed in the `policies` of a user or group.
     name: String,
-    /// The policy itself: Version and Statement. JSON can be pasted here as it is.
+    /// The IAM policy document, with `Version` and `Statement`. JSON can be pasted unchanged.
     document: serde_json::Map<String, serde_json::Value>,
 }
 
-/// An issuer of tokens that say who somebody is (JWT).
+/// An OIDC issuer whose tokens (JWTs) the store accepts.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct WebIdentityFile {
-    /// Name here; policies know those whom it names as `<name>:<subject>`.
+    /// Local name of the issuer. In policies, its subjects are named `NAME:SUBJECT`.
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[a-z0-9]([a-z0-9-]*[a-z0-9])?$"))]
     name: String,
-    /// The issuer as its tokens name it (`iss`), such as https://kubernetes.default.svc.cluster.local.
+    /// Required `iss` claim, such as `https://kubernetes.default.svc.cluster.local`.
     issuer: String,
-    /// For whom its tokens must be (`aud`); one of them is enough.
+    /// Accepted audiences. A token's `aud` claim must contain at least one.
     #[schemars(length(min = 1))]
     audiences: Vec<String>,
-    /// Where the issuer publishes its keys (JWKS): a file, or an address such as
-    /// https://kubernetes.default.svc/openid/v1/jwks.
+    /// The issuer's signing keys (JWKS): a file, or an HTTPS URL such as
+    /// `https://kubernetes.default.svc/openid/v1/jwks`.
     keys: String,
-    /// The CAs of that address, PEM (those of the system).
+    /// PEM file with the CAs to trust for the `keys` URL. Default: the system's CAs.
     ca_file: Option<PathBuf>,
-    /// File with the token to ask that address with (none).
+    /// File with a bearer token to send when fetching the `keys` URL. Default: none.
     token_file: Option<PathBuf>,
-    /// Claim of its tokens that names policies (none).
+    /// Name of a token claim that lists the policies to attach. Default: none.
     policies_claim: Option<String>,
-    /// Policies by subject.
+    /// Policies to attach, by the token's subject. Default: none.
     #[serde(default)]
     subjects: Vec<SubjectFile>,
 }
 
-/// Whom an issuer names.
+/// The policies of the tokens whose subject matches a pattern.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct SubjectFile {
-    /// As tokens name it (`sub`), such as system:serviceaccount:ml:mlflow; a `*` at its end stands for any characters.
+    /// The `sub` claim to match, such as `system:serviceaccount:ml:mlflow`. A trailing `*` matches any suffix.
     subject: String,
-    /// Names of its policies.
+    /// Names of the policies to attach.
     #[schemars(length(min = 1))]
     policies: Vec<String>,
 }
 
-/// A bucket that shall exist.
+/// A bucket to create at startup.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct BucketFile {
-    /// Name, as S3 allows it.
+    /// Bucket name, following the S3 naming rules.
     #[schemars(length(min = 3, max = 63), regex(pattern = r"^[a-z0-9][a-z0-9.-]*[a-z0-9]$"))]
     name: String,
-    /// Whether versioning is on; only such buckets are replicated.
+    /// Enables versioning, which replication requires. Default: false.
     #[serde(default)]
     versioning: bool,
-    /// Whether object lock is on: retention and legal hold can be set. It needs versioning and stays on for ever.
+    /// Enables Object Lock (retention and legal holds). It requires `versioning` and cannot be disabled later. Default:
+    /// false.
     #[serde(default)]
     object_lock: bool,
-    /// Most bytes that all its versions may have together, such as `100Gi`; more is refused (no limit).
+    /// Maximum total size of all versions, in bytes, such as `100Gi`. Writes beyond it are refused. Default: no limit.
     quota_bytes: Option<Bytes>,
-    /// Most versions it may have, without delete markers; more is refused (no limit).
+    /// Maximum number of versions, not counting delete markers. Writes beyond it are refused. Default: no limit.
     quota_objects: Option<u64>,
 }
 
@@ -307,7 +319,8 @@ impl super::File for File {
         };
         for (index, client) in settings.api.clients.iter().enumerate() {
             if !client.starts_with("spiffe://") {
-                let message = format!("`{client}` is no identity; write spiffe://<trust domain>/site/<id>/replicator");
+                let message =
+                    format!("invalid identity `{client}`: expected spiffe://<trust domain>/site/<id>/replicator");
                 problems.add(&format!("api.clients[{index}]"), message);
             }
         }
@@ -325,7 +338,7 @@ impl super::File for File {
         let authorities = files.authorities.iter().map(|bundle| &bundle.authorities);
         for file in [&files.certificate, &files.key].into_iter().chain(authorities) {
             if !file.is_file() {
-                missing.push(("api.tls_dir", format!("there is no file {}; put it there", file.display())));
+                missing.push(("api.tls_dir", format!("file {} does not exist", file.display())));
             }
         }
         missing
@@ -333,7 +346,7 @@ impl super::File for File {
 }
 
 impl StoreFile {
-    /// The store node's settings; mistakes are added to `problems`.
+    /// Converts the section into the storage engine's settings. Errors are added to `problems`.
     pub fn resolve(self, base: &Path, problems: &mut Problems<'_>) -> engine::Settings {
         let StoreFile { drives, parity, scrub_days, s3_listen, s3_tls_dir, audit_dir, s3_domains, region, .. } = self;
         let (encryption_keys_file, customer_keys_over_http) = (self.encryption_keys_file, self.customer_keys_over_http);
@@ -405,7 +418,7 @@ impl WebIdentityFile {
         let at = |path: Option<PathBuf>| path.map(|path| base.join(path));
         let is_url = self.keys.starts_with("https://");
         if !is_url && (self.keys.contains("://") || self.ca_file.is_some() || self.token_file.is_some()) {
-            let message = format!("`{}` is no https address; others could put keys of their own there", self.keys);
+            let message = format!("`{}` must be an https URL, or a file without ca_file and token_file", self.keys);
             problems.add(&format!("store.web_identities[{index}].keys"), message);
         }
         let keys = match is_url {
@@ -442,11 +455,11 @@ impl UserFile {
     }
 }
 
-/// A date with its time in Unix milliseconds.
+/// Parses an RFC 3339 timestamp into Unix milliseconds.
 fn millis(text: &str, user: usize, problems: &mut Problems<'_>) -> Option<u64> {
     let date = text.parse::<jiff::Timestamp>().ok().and_then(|at| u64::try_from(at.as_millisecond()).ok());
     if date.is_none() {
-        let message = format!("`{text}` is no time; write it like 2027-01-31T00:00:00Z");
+        let message = format!("invalid timestamp `{text}`: expected a form such as 2027-01-31T00:00:00Z");
         problems.add(&format!("store.users[{user}].expires"), message);
     }
     date
@@ -467,8 +480,8 @@ impl LimitsFile {
     }
 }
 
-/// Adds a problem for each contradiction that the store finds in its settings, and for bucket names that no pattern
-/// catches.
+/// Adds the problems that the storage engine finds in its settings, and invalid bucket names that the schema's pattern
+/// accepts.
 fn add_contradictions(settings: &engine::Settings, problems: &mut Problems<'_>) {
     // The store reports mistakes as messages without a key. The first word of a message tells which key it belongs to.
     const KEYS: [(&str, &str); 13] = [
@@ -492,26 +505,27 @@ fn add_contradictions(settings: &engine::Settings, problems: &mut Problems<'_>) 
     }
     for (index, bucket) in settings.buckets.iter().enumerate() {
         if bucket.name.contains("..") || bucket.name.parse::<std::net::Ipv4Addr>().is_ok() {
-            let message = format!("`{}` is no bucket name: no two dots in a row, no IP address", bucket.name);
+            let message =
+                format!("invalid bucket name `{}`: it must not contain `..` or be an IP address", bucket.name);
             problems.add(&format!("store.buckets[{index}].name"), message);
         }
     }
 }
 
-/// Secret keys and files of the S3 listener that do not exist.
+/// Returns the key, certificate and token files that the store needs but that do not exist.
 pub fn missing_files(settings: &engine::Settings) -> Vec<(&'static str, String)> {
     let absent = settings.keys().filter(|key| !key.secret_key_file.is_file());
     let problem = |key: &engine::AccessKey| {
         let (file, key) = (key.secret_key_file.display(), &key.access_key);
-        ("store.users", format!("there is no file {file}; write the secret key of {key} into it"))
+        ("store.users", format!("file {file} does not exist; create it with the secret key of {key}"))
     };
     let files = settings.s3_tls_dir.iter().flat_map(|dir| ServerCertificate::files_in(dir));
     let of_listener = files
         .filter(|file| !file.is_file())
-        .map(|file| ("store.s3_tls_dir", format!("there is no file {}; put it there", file.display())));
+        .map(|file| ("store.s3_tls_dir", format!("file {} does not exist", file.display())));
     let keys = settings.encryption_keys_file.iter().filter(|file| !file.is_file()).map(|file| {
-        let how = "write a line `name:key` into it, the key from `openssl rand -base64 32`, and keep a copy elsewhere";
-        ("store.encryption_keys_file", format!("there is no file {}; {how}", file.display()))
+        let how = "create it with a line `name:key`, using a key from `openssl rand -base64 32`, and back it up";
+        ("store.encryption_keys_file", format!("file {} does not exist; {how}", file.display()))
     });
     absent.map(problem).chain(of_listener).chain(keys).chain(services::missing_files(settings)).collect()
 }

@@ -179,7 +179,7 @@ fn the_s3_listener_takes_a_certificate_and_both_its_files_must_be_there() {
     std::fs::write(dir.path().join("s3-tls/tls.crt"), "looked at when the store opens").unwrap();
     let lines: Vec<String> = site(&path).unwrap_err().iter().map(ToString::to_string).collect();
     assert_eq!(lines.len(), 1, "{lines:?}");
-    assert!(lines[0].contains("store.s3_tls_dir: ") && lines[0].contains("s3-tls/tls.key; put it there"), "{lines:?}");
+    assert!(lines[0].contains("store.s3_tls_dir: ") && lines[0].contains("s3-tls/tls.key does not exist"), "{lines:?}");
     std::fs::write(dir.path().join("s3-tls/tls.key"), "that too").unwrap();
     assert_eq!(site(&path).unwrap().store.s3_tls_dir, Some(dir.path().join("s3-tls")));
 }

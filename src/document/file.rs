@@ -1,18 +1,18 @@
-//! Reads single files of text, however people saved them.
+//! Reads text files in UTF-8 or UTF-16, with or without a byte order mark.
 use super::text::decode;
 use std::path::Path;
 
-/// The text of a file, without a byte order mark.
+/// Reads a text file and strips its byte order mark.
 ///
 /// # Errors
-/// A sentence that names the file.
+/// The file cannot be read or decoded. The message names it.
 pub fn read(file: &Path) -> Result<String, String> {
     let text = std::fs::read(file).map_err(|e| e.to_string()).and_then(decode);
-    let text = text.map_err(|why| format!("read {}: {why}", file.display()))?;
+    let text = text.map_err(|why| format!("cannot read {}: {why}", file.display()))?;
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
-/// A password or a key, without the white space at its end.
+/// Reads a password or key from a file, without trailing whitespace.
 ///
 /// # Errors
 /// As [`read`].

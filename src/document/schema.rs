@@ -1,25 +1,24 @@
-//! Checks a document against a JSON schema, as an API server does before it evaluates CEL rules: unknown and missing
-//! fields, types, patterns, lengths, ranges, enums and list maps. Returns all findings, not only the first. Pure.
+//! Validates YAML against a JSON schema, as a Kubernetes API server does before it evaluates CEL rules. It reports
+//! every unknown or missing field and every wrong type, pattern, length, range, enum value and duplicate list entry.
 //!
-//! It supports only the part of JSON Schema that our own types generate (inlined and structural) and is not a general
-//! validator. Called by `config.rs` and `rule/judge.rs`.
+//! It supports only the subset of JSON Schema that this crate's types generate (inlined and structural).
 use super::{Node, Value};
 use regex::Regex;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-/// One mistake.
+/// One violation of the schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub line: u64,
-    /// Such as `spec.destinations[0].peer`.
+    /// The path of the field, such as `spec.destinations[0].peer`.
     pub path: String,
-    /// What is wrong and what belongs there.
+    /// What is wrong and what was expected.
     pub message: String,
 }
 
-/// All mistakes in `node`, which is at `path` in its document.
+/// Returns every violation of `schema` in `node`, which is at `path` in its document.
 pub fn check(schema: &Json, node: &Node, path: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     walk(schema, node, path, &mut findings);
@@ -35,7 +34,7 @@ fn walk(schema: &Json, node: &Node, path: &str, out: &mut Vec<Finding>) {
         let hint =
             schema["pattern"].as_str().and_then(|pattern| PATTERN_HINTS.iter().find(|(known, _)| *known == pattern));
         return say(match (&node.value, hint) {
-            (Value::Number(number), Some((_, instead))) => format!("is `{number}`; write {instead}"),
+            (Value::Number(number), Some((_, instead))) => format!("is `{number}`; expected {instead}"),
             (Value::Text(text), _) if text.parse::<f64>().is_ok() => format!("is `{text}` in quotes, must be {wanted}"),
             (value, _) => format!("is {}, must be {wanted}", kind_of(value)),
         });
@@ -109,29 +108,29 @@ fn check_text(schema: &Json, text: &str) -> Vec<String> {
     let mut wrong = Vec::new();
     let length = text.chars().count() as u64;
     if let Some(min) = schema["minLength"].as_u64().filter(|min| length < *min) {
-        wrong.push(format!("has {length} characters, needs at least {min}"));
+        wrong.push(format!("has {length} characters, must have at least {min}"));
     }
     if let Some(max) = schema["maxLength"].as_u64().filter(|max| length > *max) {
-        wrong.push(format!("has {length} characters, may have {max}"));
+        wrong.push(format!("has {length} characters, must have at most {max}"));
     }
     if let Some(pattern) = schema["pattern"].as_str().filter(|pattern| !matches(pattern, text)) {
         wrong.push(match PATTERN_HINTS.iter().find(|(known, _)| *known == pattern) {
-            Some((_, instead)) => format!("is `{text}`; write {instead}"),
+            Some((_, instead)) => format!("is `{text}`; expected {instead}"),
             None => format!("is `{text}`, must match {pattern}"),
         });
     }
     wrong
 }
 
-/// What to write instead if a value does not match a pattern of our types.
+/// A plain-language description of each pattern in the schemas, for error messages.
 const PATTERN_HINTS: [(&str, &str); 8] = [
     ("^([0-9]{1,5}(h|m|s|ms)){1,4}$", "a duration such as 30s, 15m or 1h30m"),
-    ("^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$", "bytes such as 100Mi, in quotes where there is no unit"),
+    ("^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$", "a quantity such as 100Mi (quote it if it has no unit)"),
     ("^[a-z0-9][a-z0-9.-]*[a-z0-9]$", "a bucket name: lower-case letters, digits, dots and hyphens"),
     ("^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", "lower-case letters, digits, dots and hyphens"),
     ("^[a-z0-9]([-a-z0-9]*[a-z0-9])?$", "lower-case letters, digits and hyphens"),
     ("^[a-z0-9]([a-z0-9-]*[a-z0-9])?$", "lower-case letters, digits and hyphens"),
-    (r"^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$", "a siteID, or \"*\" for all of them"),
+    (r"^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$", "a site ID, or \"*\" for all sites"),
     ("^[a-z0-9._-]+$", "lower-case letters, digits, dots, hyphens and underscores"),
 ];
 
@@ -159,17 +158,17 @@ fn check_list(schema: &Json, node: &Node, items: &[Node], path: &str, out: &mut 
     let mut say = |line: u64, path: String, message: String| out.push(Finding { line, path, message });
     let length = items.len() as u64;
     if let Some(min) = schema["minItems"].as_u64().filter(|min| length < *min) {
-        say(node.line, path.into(), format!("has {length} entries, needs at least {min}"));
+        say(node.line, path.into(), format!("has {length} entries, must have at least {min}"));
     }
     if let Some(max) = schema["maxItems"].as_u64().filter(|max| length > *max) {
-        say(node.line, path.into(), format!("has {length} entries, may have {max}"));
+        say(node.line, path.into(), format!("has {length} entries, must have at most {max}"));
     }
     let mut seen = BTreeSet::new();
     for (index, item) in items.iter().enumerate() {
         if let Some(id) = identity(schema, item)
             && !seen.insert(id.clone())
         {
-            say(item.line, format!("{path}[{index}]"), format!("{id} stands twice in the list"));
+            say(item.line, format!("{path}[{index}]"), format!("{id} is listed twice"));
         }
     }
     for (index, item) in items.iter().enumerate() {
@@ -177,7 +176,7 @@ fn check_list(schema: &Json, node: &Node, items: &[Node], path: &str, out: &mut 
     }
 }
 
-/// What must be unique in the list: the item of a set, the keys of a list map.
+/// The value that must be unique in a list: the item itself in a set, or its key fields in a list map.
 fn identity(schema: &Json, item: &Node) -> Option<String> {
     match schema["x-kubernetes-list-type"].as_str()? {
         "set" => Some(item.to_json().to_string()),
@@ -200,18 +199,18 @@ fn check_map(schema: &Json, node: &Node, path: &str, out: &mut Vec<Finding>) {
         }
     }
     if let Some(max) = schema["maxProperties"].as_u64().filter(|max| entries.len() as u64 > *max) {
-        let message = format!("has {} entries, may have {max}", entries.len());
+        let message = format!("has {} entries, must have at most {max}", entries.len());
         out.push(Finding { line: node.line, path: path.into(), message });
     }
     for (key, child) in entries {
         match (known.and_then(|k| k.get(&key.name)), &schema["additionalProperties"]) {
             (Some(child_schema), _) => walk(child_schema, child, &place(&key.name), out),
             (None, Json::Object(_)) => walk(&schema["additionalProperties"], child, &place(&key.name), out),
-            // A document in another language.
+            // Free-form content, such as a policy document.
             (None, Json::Bool(true)) => {}
             (None, _) => {
                 let names: Vec<&str> = known.into_iter().flatten().map(|(name, _)| name.as_str()).collect();
-                let message = format!("is not a field; known here: {}", names.join(", "));
+                let message = format!("is not a field; valid fields: {}", names.join(", "));
                 out.push(Finding { line: key.line, path: place(&key.name), message });
             }
         }
@@ -276,7 +275,7 @@ mod tests {
         }
         assert!(untold.is_empty(), "{untold:?}");
         let message = |pattern: &str, text: &str| check_text(&json!({"pattern": pattern}), text);
-        let expected = ["is `15 minutes`; write a duration such as 30s, 15m or 1h30m"];
+        let expected = ["is `15 minutes`; expected a duration such as 30s, 15m or 1h30m"];
         assert_eq!(message(PATTERN_HINTS[0].0, "15 minutes"), expected);
         assert_eq!(message("^x$", "y"), ["is `y`, must match ^x$"]);
     }

@@ -1,15 +1,15 @@
-//! The text of a document as people save it: other encodings, invisible characters, lines of Markdown around it; and what
-//! is wrong with it, said for people. Pure. Called by whoever reads a file of documents or settings.
+//! Prepares YAML text for parsing, and rewords the parser's errors. It tolerates what editors and copying from a web
+//! page add: UTF-16, non-breaking spaces and Markdown code fences.
 use std::borrow::Cow;
 
-/// Turns the bytes of a file into text: UTF-8, or UTF-16 with its mark, as PowerShell writes it.
+/// Decodes a file as UTF-8, or as UTF-16 if it has a byte order mark, as PowerShell writes it.
 ///
 /// # Errors
-/// What to do about a file that is neither.
+/// The bytes are in neither encoding.
 pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
     let wide = |pair: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = bytes[2..].chunks(2).map(|two| pair([two[0], *two.get(1).unwrap_or(&0)])).collect();
-        String::from_utf16(&units).map_err(|_| "it begins as UTF-16 and goes on otherwise; save it as UTF-8".into())
+        String::from_utf16(&units).map_err(|_| "invalid UTF-16; save the file as UTF-8".into())
     };
     match bytes.as_slice() {
         [0xFF, 0xFE, ..] => wide(u16::from_le_bytes),
@@ -17,18 +17,19 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
         _ => String::from_utf8(bytes).map_err(|e| {
             let good = e.utf8_error().valid_up_to();
             let line = e.as_bytes()[..good].iter().filter(|byte| **byte == b'\n').count() + 1;
-            format!("line {line} has characters that are not UTF-8; save it as UTF-8")
+            format!("line {line} is not valid UTF-8; save the file as UTF-8")
         }),
     }
 }
 
-/// Spaces that look like one and are none for YAML: they come with text that was copied from a page.
+/// Whether this is a non-breaking space. Text copied from a web page has them, and YAML does not treat them as
+/// whitespace.
 fn is_other_space(c: char) -> bool {
     matches!(c, '\u{a0}' | '\u{2007}' | '\u{202f}')
 }
 
-/// Replaces what can only be meant otherwise, line by line: other spaces in an indentation and after a key, and the lines with
-/// ``` around a text that was copied from Markdown. What stands in quotes stays.
+/// Replaces non-breaking spaces in indentation and after keys, and blanks the Markdown code fences around a copied
+/// text. Quoted strings and line numbers are preserved.
 pub(super) fn tidy(text: &str) -> Cow<'_, str> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let has_fence = text.trim_start().starts_with("```");
@@ -58,16 +59,16 @@ fn with_plain_spaces(line: &str) -> String {
     line.chars().map(plain).collect()
 }
 
-/// Says what a parser found for people, with the line that is meant.
+/// Rewords a parser error, and returns it with the line that caused it.
 pub(super) fn explain(text: &str, line: u64, message: &str) -> (u64, String) {
     let has_tab = |line: &str| line[..line.len() - line.trim_start().len()].contains('\t');
     let near = text.lines().zip(1..).filter(|(_, number)| line.abs_diff(*number) <= 1);
     if let Some((_, number)) = near.into_iter().find(|(line, _)| has_tab(line)) {
-        return (number, "is indented with a tab, which YAML does not take; write spaces".into());
+        return (number, "the line is indented with a tab; YAML requires spaces".into());
     }
     if let Some(rest) = message.strip_prefix("duplicate mapping key: ") {
         let key = rest.split(", set ").next().unwrap_or(rest);
-        return (line, format!("`{key}` stands twice; leave one of them out"));
+        return (line, format!("duplicate key `{key}`; remove one of them"));
     }
     (line, message.split(" at line ").next().unwrap_or(message).into())
 }
@@ -107,7 +108,7 @@ mod tests {
 
     #[test]
     fn mistakes_are_said_for_people() {
-        for (text, line, said) in [("a: 1\nb: 2\na: 3\n", 3, "`a` stands twice"), ("a:\n\tb: 2\n", 2, "a tab")] {
+        for (text, line, said) in [("a: 1\nb: 2\na: 3\n", 3, "duplicate key `a`"), ("a:\n\tb: 2\n", 2, "a tab")] {
             let wrong = parse(text).unwrap_err();
             assert!(wrong.line == line && wrong.message.contains(said), "{text:?}: {wrong:?}");
         }

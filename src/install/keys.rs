@@ -1,5 +1,7 @@
-//! The certificates and the first user's key of a site in a cluster, in a folder: the same line takes them from there the next
-//! time. Another CA would part the site from its peers, and another key from its clients.
+//! The key directory of `isthmus install`, which holds a site's certificates and its first user's secret key.
+//!
+//! Later runs reuse it, because a new CA would disconnect the site's peers and a new secret key would lock out its
+//! clients.
 use crate::certificate::{self, spiffe_id};
 use crate::setup::documents::trust_domain;
 use base64::Engine;
@@ -10,34 +12,34 @@ use serde_json::{Map, Value as Json, json};
 use std::path::{Path, PathBuf};
 use storage_engine::identity::subject_of;
 
-/// The first user.
+/// The name and access key of the first user.
 pub const USER: &str = "admin";
-/// The secret key of that user, below the folder of the site.
+/// The name of the file with the first user's secret key.
 const SECRET_KEY: &str = "secret-key";
-/// The names by which pods reach the store.
+/// The DNS names at which pods reach the store.
 const SERVICES: [&str; 3] =
     ["isthmus-store.isthmus.svc", "isthmus-s3.isthmus.svc", "isthmus-s3.isthmus.svc.cluster.local"];
 
-/// What the Secrets of a site hold.
+/// The contents of a site's Secrets.
 pub struct Keys {
-    /// Name, keys and values.
+    /// The name and data of each Secret.
     secrets: Vec<(&'static str, Map<String, Json>)>,
     pub trust_domain: String,
     token: Option<String>,
-    /// They were made by this call.
+    /// Whether the keys were just generated instead of read from an earlier run.
     pub are_new: bool,
     /// File with the secret key of [`USER`].
     pub secret_key: PathBuf,
-    /// File with the CA of the S3 endpoint; `None`: cert-manager makes one.
+    /// The file with the S3 endpoint's CA, or `None` if cert-manager issues the certificates.
     pub ca: Option<PathBuf>,
 }
 
 impl Keys {
-    /// Reads the keys of a site from a folder; makes them if they are not there. `host`: a name by which the site is reached
-    /// from outside. `with_certificates`: else cert-manager makes those.
+    /// Reads a site's keys from a directory, and generates those that are missing. `host` is the site's external name.
+    /// Without `with_certificates`, cert-manager issues the certificates.
     ///
     /// # Errors
-    /// What cannot be read or written, or why nothing can be added.
+    /// A file cannot be read or written, or the directory belongs to another site.
     pub fn open(dir: &Path, site: &str, host: Option<&str>, with_certificates: bool) -> Result<Keys, String> {
         let own = dir.join(site);
         let is_there = |file: &str| own.join(file).is_file();
@@ -45,7 +47,7 @@ impl Keys {
         if with_certificates && !is_there("tls.crt") {
             if dir.join("ca.crt").exists() {
                 return Err(format!(
-                    "{0} has certificates of other sites, and the key of their CA is kept nowhere; name another folder, such as --keys {0}-{site}",
+                    "{0} holds another site's certificates, and their CA cannot issue more; use another directory, such as --keys {0}-{site}",
                     dir.display()
                 ));
             }
@@ -71,12 +73,13 @@ impl Keys {
         Ok(Keys { secrets, token: None, trust_domain: domain, are_new, secret_key: own.join(SECRET_KEY), ca })
     }
 
-    /// Adds the token by which the site joins another one.
+    /// Adds a Secret with the token that this site uses to join another site.
     pub fn add_token(&mut self, token: &str) {
         self.token = Some(token.into());
     }
 
-    /// The Secrets. An API server refuses to change them: keys from another folder would replace them unnoticed.
+    /// Returns the Secrets. Those with keys are immutable, so that a run with another key directory cannot silently
+    /// replace them.
     pub fn secrets(&self) -> Vec<Json> {
         let secret = |(name, data): &(&str, Map<String, Json>)| {
             let metadata =
@@ -86,7 +89,7 @@ impl Keys {
         let token = self.token.iter().map(|token| {
             let mut joining =
                 secret(&("isthmus-join", Map::from_iter([("token".into(), json!(BASE64.encode(token)))])));
-            // The next token takes its place.
+            // A later token must be able to replace this one.
             joining["immutable"] = json!(false);
             joining
         });
@@ -94,33 +97,33 @@ impl Keys {
     }
 }
 
-/// Makes a CA and the site's certificates, all of them or none.
+/// Generates a CA and the site's certificates atomically.
 fn make_certificates(dir: &Path, site: &str, host: Option<&str>) -> anyhow::Result<()> {
     use anyhow::Context;
     let domain = trust_domain(site);
     let hosts: Vec<&str> =
         [domain.as_str(), "localhost", "127.0.0.1"].into_iter().chain(SERVICES).chain(host).collect();
-    let name = dir.file_name().context("name a folder for the keys")?.to_string_lossy();
+    let name = dir.file_name().context("--keys must name a directory")?.to_string_lossy();
     let unfinished = dir.with_file_name(format!(".{name}.unfinished"));
     if unfinished.exists() {
-        std::fs::remove_dir_all(&unfinished).with_context(|| format!("remove {}", unfinished.display()))?;
+        std::fs::remove_dir_all(&unfinished).with_context(|| format!("cannot remove {}", unfinished.display()))?;
     }
     certificate::make(&unfinished, &domain, &[(site, &hosts)])?;
-    // A key that is there already, from a time when cert-manager made the certificates, stays.
+    // Keep the secret key of an earlier installation that used cert-manager.
     let (old, new) = (dir.join(site).join(SECRET_KEY), unfinished.join(site).join(SECRET_KEY));
     if old.is_file() {
-        std::fs::rename(&old, new).with_context(|| format!("move {}", old.display()))?;
-        std::fs::remove_dir(dir.join(site)).with_context(|| format!("replace {}", dir.display()))?;
+        std::fs::rename(&old, new).with_context(|| format!("cannot move {}", old.display()))?;
+        std::fs::remove_dir(dir.join(site)).with_context(|| format!("cannot replace {}", dir.display()))?;
     }
     std::fs::rename(&unfinished, dir)
-        .with_context(|| format!("write {}; name an empty folder with --keys", dir.display()))
+        .with_context(|| format!("cannot write {}; pass an empty directory to --keys", dir.display()))
 }
 
-/// Files of a folder as the data of a Secret.
+/// Reads files from a directory as the `data` of a Secret.
 fn read(dir: &Path, files: &[&str]) -> Result<Map<String, Json>, String> {
     let read = |file: &&str| {
         let path = dir.join(file);
-        let bytes = std::fs::read(&path).map_err(|e| format!("read {}: {e}", path.display()))?;
+        let bytes = std::fs::read(&path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
         Ok((file.to_string(), json!(BASE64.encode(bytes.trim_ascii_end()))))
     };
     files.iter().map(read).collect()
@@ -133,7 +136,7 @@ fn domain_of(file: &Path, site: &str) -> Result<String, String> {
     let uri = subject_of(Some(&[certificate])).map_err(|e| wrong(e.to_string()))?.uri;
     let domain = uri.strip_prefix("spiffe://").and_then(|rest| rest.split('/').next()).unwrap_or_default();
     if uri != spiffe_id(domain, site) {
-        return Err(wrong(format!("it is a certificate of {uri}, not of site {site}")));
+        return Err(wrong(format!("the certificate belongs to {uri}, not to site {site}")));
     }
     Ok(domain.into())
 }

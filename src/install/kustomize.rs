@@ -1,7 +1,7 @@
-//! Renders the kustomizations of `manifests/` as `kubectl kustomize` does, for machines that have none. Pure.
+//! A minimal implementation of kustomize, so that `isthmus install` does not need kubectl.
 //!
-//! It knows the fields that these manifests use, and refuses every other one. `tests/install.rs` compares what it makes with
-//! what kustomize makes.
+//! It supports only the fields that `manifests/` uses and rejects all others. `tests/manifests/install.rs` compares its
+//! output with that of `kubectl kustomize`.
 use super::manifests::Files;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
@@ -32,7 +32,7 @@ struct Kustomization {
     images: Vec<Image>,
 }
 
-/// A ConfigMap of files.
+/// An entry of `configMapGenerator`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Generator {
@@ -66,7 +66,7 @@ struct GeneratorOptions {
 #[serde(deny_unknown_fields)]
 struct Patch {
     target: Target,
-    /// Operations of RFC 6902, as YAML.
+    /// A JSON Patch (RFC 6902), as YAML.
     patch: String,
     /// `allowKindChange`, which is always allowed here.
     #[serde(rename = "options")]
@@ -105,16 +105,16 @@ struct Operation {
     value: Json,
 }
 
-/// An object, and whether its name ends with a hash of what it holds.
+/// A Kubernetes object, and whether its name gets a content hash as a suffix.
 struct Object {
     json: Json,
     is_hashed: bool,
 }
 
-/// Renders the kustomization in a folder.
+/// Renders the kustomization in a directory.
 ///
 /// # Errors
-/// The file, and what in it is wrong or not supported.
+/// A file is missing, invalid or uses an unsupported feature.
 pub fn render(files: &Files, folder: &str) -> Result<Vec<Json>, String> {
     let mut all = Vec::new();
     accumulate(files, folder, &mut all)?;
@@ -130,7 +130,7 @@ pub fn render(files: &Files, folder: &str) -> Result<Vec<Json>, String> {
     Ok(all)
 }
 
-/// Reads a YAML file as the tools of Kubernetes do: a number that begins with 0 is octal.
+/// Parses YAML as Kubernetes tools do, where a number with a leading 0 is octal.
 pub fn parse<T: serde::de::DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
     let options = serde_saphyr::options! { legacy_octal_numbers: true };
     serde_saphyr::from_multiple_with_options(text, options).map_err(|e| e.to_string())
@@ -138,10 +138,10 @@ pub fn parse<T: serde::de::DeserializeOwned>(text: &str) -> Result<Vec<T>, Strin
 
 fn accumulate(files: &Files, folder: &str, all: &mut Vec<Object>) -> Result<(), String> {
     let place = join(folder, "kustomization.yaml");
-    let read = |path: &str| files.get(path).ok_or_else(|| format!("{place}: there is no {path}"));
+    let read = |path: &str| files.get(path).ok_or_else(|| format!("{place}: file {path} not found"));
     let wrong = |why: String| format!("{place}: {why}");
     let mut one: Vec<Kustomization> = parse(read(&place)?).map_err(wrong)?;
-    let kustomization = one.pop().ok_or_else(|| wrong("it is empty".into()))?;
+    let kustomization = one.pop().ok_or_else(|| wrong("the file is empty".into()))?;
 
     for resource in &kustomization.resources {
         let path = join(folder, resource);
@@ -173,7 +173,7 @@ fn accumulate(files: &Files, folder: &str, all: &mut Vec<Object>) -> Result<(), 
         };
         let mut meant = all.iter_mut().filter(|object| is_meant(&object.json)).peekable();
         if meant.peek().is_none() {
-            return Err(wrong(format!("a patch is for {}, and there is none", target.kind)));
+            return Err(wrong(format!("no {} matches the target of a patch", target.kind)));
         }
         for object in meant {
             for operation in operations.iter().flatten() {
@@ -203,7 +203,7 @@ fn text(json: &Json) -> String {
     json.as_str().unwrap_or_default().into()
 }
 
-/// A path from a folder, without `..`.
+/// Joins a relative path to a directory and resolves `..`.
 fn join(folder: &str, path: &str) -> String {
     let mut parts: Vec<&str> = folder.split('/').filter(|part| !part.is_empty()).collect();
     for part in path.split('/') {
@@ -243,18 +243,18 @@ fn generate(
         (Behavior::Merge, Some(object)) => {
             object.json["data"].as_object_mut().expect("it was made here").append(&mut data);
         }
-        (Behavior::Create, Some(_)) => return Err(format!("ConfigMap {} is there already", generator.name)),
-        (_, None) => return Err(format!("there is no ConfigMap {} to change", generator.name)),
+        (Behavior::Create, Some(_)) => return Err(format!("ConfigMap {} already exists", generator.name)),
+        (_, None) => return Err(format!("cannot merge or replace ConfigMap {}: not found", generator.name)),
     }
     Ok(())
 }
 
-/// Carries out one operation of RFC 6902: add, replace or remove.
+/// Applies one JSON Patch operation: add, replace or remove.
 fn apply(json: &mut Json, operation: &Operation) -> Result<(), String> {
     let Operation { op, path, value } = operation;
-    let (parent, key) = path.rsplit_once('/').ok_or_else(|| format!("{path} is no path"))?;
+    let (parent, key) = path.rsplit_once('/').ok_or_else(|| format!("invalid patch path {path}"))?;
     let key = key.replace("~1", "/").replace("~0", "~");
-    let nothing = || format!("{op} {path}: there is nothing at that path");
+    let nothing = || format!("cannot {op} {path}: path not found");
     let parent = json.pointer_mut(parent).ok_or_else(nothing)?;
     match (op.as_str(), parent) {
         ("add" | "replace", Json::Object(map)) if op == "add" || map.contains_key(&key) => {
@@ -266,7 +266,7 @@ fn apply(json: &mut Json, operation: &Operation) -> Result<(), String> {
             *key.parse().ok().and_then(|at: usize| list.get_mut(at)).ok_or_else(nothing)? = value.clone();
         }
         ("add" | "replace" | "remove", _) => return Err(nothing()),
-        _ => return Err(format!("{op} is not supported")),
+        _ => return Err(format!("patch operation {op} is not supported")),
     }
     Ok(())
 }
@@ -306,13 +306,12 @@ fn name_image(json: &mut Json, image: &Image) {
     }
 }
 
-/// The suffix of a ConfigMap's name: pods start anew when what they read has changed.
+/// The content hash that is appended to a ConfigMap's name, so that pods restart when it changes.
 ///
 /// # Source
 /// kustomize, `api/hasher/hasher.go`.
 fn hash(data: &Json) -> String {
-    // As Go writes JSON: keys in order, and three characters that mean something in HTML as numbers. The name is always empty
-    // there.
+    // Match Go's JSON encoding: sorted keys, and `<`, `>` and `&` escaped. kustomize always hashes an empty name.
     let data: BTreeMap<&String, &Json> = data.as_object().into_iter().flatten().collect();
     let text = format!(r#"{{"data":{},"kind":"ConfigMap","name":""}}"#, json!(data));
     let text = text.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026");

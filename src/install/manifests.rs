@@ -1,14 +1,14 @@
-//! The files of `manifests/`, carried in the program, so that a cluster can be installed without a checkout.
+//! The files of `manifests/`, embedded in the binary so that `isthmus install` needs no checkout.
 use std::collections::BTreeMap;
 
-/// Texts by path, from `manifests/`.
+/// File contents by path, relative to `manifests/`.
 pub type Files = BTreeMap<String, String>;
 
 macro_rules! files {
     ($($path:literal)*) => { [$(($path, include_str!(concat!("../../manifests/", $path)))),*] };
 }
 
-/// Every file that a kustomization may read. `tests/install.rs` finds one that is missing here.
+/// Every file that a kustomization may read. `tests/manifests/install.rs` fails if one is missing here.
 const FILES: [(&str, &str); 33] = files! {
     "base/config/replicator.yaml"
     "base/kustomization.yaml"
@@ -45,7 +45,7 @@ const FILES: [(&str, &str); 33] = files! {
     "components/self-signed-ca/kustomization.yaml"
 };
 
-/// All files.
+/// Returns all embedded files.
 pub fn files() -> Files {
     FILES.iter().map(|(path, text)| ((*path).into(), (*text).into())).collect()
 }

@@ -10,11 +10,11 @@ pub struct PeerAccess {
     pub peer: String,
     /// Nothing below applies while the Peer or the Site is suspended.
     pub is_suspended: bool,
-    /// Its inbound grants.
+    /// The peer's inbound grants.
     pub writes: Vec<Writable>,
-    /// What rules send to it, and the keys that it may write.
+    /// The keys that the peer may read: those that rules send to it, and those that it may write.
     pub reads: Vec<Readable>,
-    /// It may fetch the users that were created with the CLI, with their secret keys.
+    /// Whether the peer may fetch the users that were created with the CLI, with their secret keys.
     pub reads_users: bool,
     /// The users that were created at the peer can sign requests here.
     pub provides_users: bool,
@@ -31,7 +31,7 @@ pub struct Writable {
     pub prefix: String,
     pub deletes: bool,
     pub version_deletes: bool,
-    /// It may set lifecycle, tags and CORS.
+    /// Whether the peer may set the bucket's lifecycle, tags and CORS.
     pub documents: bool,
 }
 
@@ -50,7 +50,7 @@ pub struct PendingConsent {
     pub bucket: String,
     /// The command that the peer may run to complete it.
     pub command: String,
-    /// Unix milliseconds.
+    /// When the consent expires, in Unix milliseconds.
     pub until_millis: u64,
 }
 

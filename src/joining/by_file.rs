@@ -1,26 +1,26 @@
-//! Joining by a token that a file holds, such as a mounted Secret: nobody types at this site.
+//! Joins another site automatically with a token from a file, such as a mounted Secret (`join_token_file`).
 use super::Joining;
 use super::token::Token;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-/// Time between two attempts: the file or the other site may come later.
+/// The interval between attempts. The file may appear, or the other site may start, later.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// What came of an attempt.
+/// The outcome of an attempt to join.
 #[derive(Debug, PartialEq, Eq)]
 enum Attempt {
     /// There is nothing left to do.
     Over,
     /// There is no file yet.
     NoFile,
-    /// It may work later; why not now.
+    /// The attempt failed for this reason and will be retried.
     Failed(String),
 }
 
 impl Joining {
-    /// Joins the site whose token is in the file, unless it is a peer already. Ends when that is done, or can never be.
+    /// Joins the site whose token is in the file. Retries until that site is a peer or the token has expired.
     pub async fn join_by_file(&self, file: &Path) {
         let mut last = Attempt::NoFile;
         loop {
@@ -28,7 +28,7 @@ impl Joining {
             match &attempt {
                 Attempt::Over => return,
                 Attempt::Failed(why) if attempt != last => {
-                    tracing::warn!(why, file = %file.display(), "This site does not join yet, and tries again.");
+                    tracing::warn!(why, file = %file.display(), "Cannot join the other site yet; retrying.");
                 }
                 _ => {}
             }
@@ -41,7 +41,7 @@ impl Joining {
         let text = match tokio::fs::read_to_string(file).await {
             Ok(text) => text,
             Err(e) if e.kind() == ErrorKind::NotFound => return Attempt::NoFile,
-            Err(e) => return Attempt::Failed(format!("the file cannot be read: {e}")),
+            Err(e) => return Attempt::Failed(format!("cannot read the token file: {e}")),
         };
         let token = match Token::read(&text) {
             Ok(token) => token,
@@ -53,11 +53,11 @@ impl Joining {
         }
         match self.join(&text).await {
             Ok(joined) => {
-                tracing::info!(peer = joined.peer, reached_at = joined.reached_at, "This site joined another one.");
+                tracing::info!(peer = joined.peer, reached_at = joined.reached_at, "Joined another site.");
                 Attempt::Over
             }
             Err(why) if self.clock.now_millis() > token.until_millis => {
-                tracing::error!(why, file = %file.display(), "This site cannot join by this token any more.");
+                tracing::error!(why, file = %file.display(), "Cannot join: the token has expired. Create a new one with `isthmus invite`, then restart.");
                 Attempt::Over
             }
             Err(why) => Attempt::Failed(why),

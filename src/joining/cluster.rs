@@ -1,5 +1,5 @@
-//! The documents that joining writes, as objects at an API server. The CAs of peers stand in one ConfigMap, since the controller
-//! may write no Secret.
+//! Writes Peers, grants and rules to a Kubernetes API server. The peers' CAs are stored in one ConfigMap, because the
+//! replicator has no permission to write Secrets.
 use super::documents::{Documents, Mode, RuleChange};
 use super::message::Introduction;
 use crate::document;
@@ -10,7 +10,7 @@ use crate::setup::documents;
 use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
-/// Where the documents of a site in a cluster are written.
+/// Writes a site's resources as Kubernetes objects.
 pub struct Objects {
     pub cluster: Cluster,
     pub refs: Refs,
@@ -86,7 +86,7 @@ impl Documents for Objects {
         for (rule, others) in rules_to(&self.cluster, peer).await? {
             if others {
                 return Err(format!(
-                    "ReplicationRule/{rule} sends to others than {peer} too; take {peer} out there, then type it again"
+                    "ReplicationRule/{rule} also sends to other peers; remove {peer} from its destinations, then try again"
                 ));
             }
         }
@@ -94,7 +94,7 @@ impl Documents for Objects {
     }
 
     async fn remove_peer(&self, peer: &str) -> Result<Vec<String>, String> {
-        // Rules first: so none ever names a peer that is not there.
+        // Delete the rules first, so that none ever refers to a missing Peer.
         let mut removed = Vec::new();
         for (rule, _) in rules_to(&self.cluster, peer).await? {
             self.cluster.delete("ReplicationRule", &rule).await?;
@@ -107,7 +107,7 @@ impl Documents for Objects {
     }
 }
 
-/// Key of a peer's CA.
+/// The ConfigMap key of a peer's CA.
 fn ca_key(site: &str) -> String {
     format!("{site}.crt")
 }
@@ -122,7 +122,7 @@ async fn rules_to(cluster: &Cluster, peer: &str) -> Result<Vec<(String, bool)>, 
     Ok(cluster.specs("ReplicationRule").await?.into_iter().filter_map(to_peer).collect())
 }
 
-/// A document that this program wrote, as JSON.
+/// Converts a generated manifest to JSON.
 fn parsed(text: &str) -> Json {
     document::parse(text).expect("it is YAML")[0].to_json()
 }
@@ -166,7 +166,7 @@ mod tests {
         let spec = mock.get("ReplicationRule", &rule)["spec"].clone();
         assert_eq!((&spec["replicate"]["versionDeletes"], &spec["bucket"]), (&"Enabled".into(), &"photos".into()));
 
-        // A rule that sends elsewhere too is a person's to change.
+        // Only an operator may change a rule that also sends to other peers.
         mock.put("ReplicationRule", "mesh", json!({"destinations": [{"peer": "ams"}, {"peer": "waw"}]}));
         assert!(objects.check_removal("ams").await.unwrap_err().contains("ReplicationRule/mesh"));
         mock.delete("ReplicationRule", "mesh");

@@ -21,7 +21,7 @@ pub struct Consent {
     /// The consent does not apply to a later bucket of the same name.
     pub bucket_id: String,
     pub terms: Terms,
-    /// Unix milliseconds.
+    /// When the consent expires, in Unix milliseconds.
     pub until_millis: u64,
 }
 

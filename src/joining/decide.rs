@@ -45,7 +45,7 @@ pub fn decide(wanted: &Terms, here: &Side, theirs: Option<&BucketSettings>, may_
     }
 }
 
-/// Those of the `wanted` settings that `source` has and `target` lacks or has differently.
+/// Returns the `wanted` settings that `source` has and that are missing or different in `target`.
 pub fn to_copy(wanted: &BTreeSet<Copyable>, source: &BucketSettings, target: &BucketSettings) -> BTreeSet<Copyable> {
     let differs = |setting: &Copyable| {
         source.digests.get(setting.name()).is_some_and(|digest| target.digests.get(setting.name()) != Some(digest))
@@ -53,7 +53,7 @@ pub fn to_copy(wanted: &BTreeSet<Copyable>, source: &BucketSettings, target: &Bu
     wanted.iter().copied().filter(differs).collect()
 }
 
-/// A bucket's settings with the texts of only these.
+/// Returns a copy of a bucket's settings that includes the contents of only the `kept` settings.
 pub fn with_texts(settings: &BucketSettings, kept: &BTreeSet<Copyable>) -> BucketSettings {
     let mut settings = settings.clone();
     settings.texts.retain(|setting, _| kept.contains(setting));

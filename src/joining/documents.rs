@@ -1,4 +1,5 @@
-//! Where the documents of a site are written when it joins others: a folder (`folder.rs`) or an API server (`cluster.rs`).
+//! The trait for writing a site's Peers, grants and rules, implemented for a directory (`folder.rs`) and for a
+//! Kubernetes API server (`cluster.rs`).
 use super::message::Introduction;
 use crate::setup::documents;
 use async_trait::async_trait;
@@ -50,20 +51,20 @@ pub fn free_name(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
     std::iter::once(name.to_owned()).chain(numbered).find(|name| !is_taken(name)).expect("few names are taken")
 }
 
-/// Writes documents about peers. Each answer names what was written, for people.
+/// Writes the resources that concern peers. Each method returns the names of what it changed, for display.
 #[async_trait]
 pub trait Documents: Send + Sync {
-    /// Checks that something can be written, before anything else is done.
+    /// Checks that resources can be written, without changing any.
     async fn check(&self) -> Result<(), String>;
-    /// Writes the Peer document of a site, and its CA.
+    /// Writes the Peer resource and the CA of another site.
     async fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String>;
     /// Lets a peer write to a bucket here: adds an inbound entry, or enables `versionDeletes` in the existing one.
     async fn put_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String>;
     /// Adds or edits a rule; returns its name first. An edit that could harm what an operator wrote is refused.
     async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String>;
-    /// Checks that the documents of a peer can be removed whole.
+    /// Checks that a Peer and its rules can be removed without affecting anything else.
     async fn check_removal(&self, peer: &str) -> Result<(), String>;
-    /// Removes them.
+    /// Removes a Peer, its CA and the rules that send to it.
     async fn remove_peer(&self, peer: &str) -> Result<Vec<String>, String>;
 
     /// Adds a bucket to what a peer may write here.

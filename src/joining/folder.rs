@@ -1,5 +1,5 @@
-//! The documents that joining writes: a Peer with its CA, grants in it, and rules. Each file is whole or not there, and
-//! what a person changed in it stays.
+//! Writes Peers, their CAs, grants and rules as files. Each file is replaced atomically, and an operator's edits are
+//! preserved.
 mod grant;
 
 use super::documents::{Documents, Mode, RuleChange, free_name};
@@ -13,21 +13,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// Where the documents of a site stand.
+/// Writes a site's resources as files.
 pub struct Folder {
-    /// rules_dir.
+    /// The directory of resource manifests (`rules_dir`).
     pub rules: PathBuf,
-    /// refs_dir.
+    /// The directory of Secrets and ConfigMaps (`refs_dir`).
     pub refs: PathBuf,
-    /// Is told of each change, so that it takes effect at once.
+    /// Notified after each change, so that the resources are reloaded immediately.
     pub written: Arc<Notify>,
 }
 
-/// A document in a file.
+/// A resource and its location in a file.
 struct Place {
     file: PathBuf,
     line: u64,
-    /// How many documents the file has.
+    /// The number of YAML documents in the file.
     among: usize,
     node: Node,
 }
@@ -62,31 +62,31 @@ impl Documents for Folder {
 }
 
 impl Folder {
-    /// Says that something was written.
+    /// Triggers a reload of the resources and passes the result through.
     fn told<T>(&self, done: Result<T, String>) -> Result<T, String> {
         self.written.notify_one();
         done
     }
 
-    /// Checks that files can be written, before anything else is done.
+    /// Checks that both directories are writable.
     ///
     /// # Errors
-    /// Which folder is closed.
+    /// A directory cannot be created or written to.
     fn check(&self) -> Result<(), String> {
         for dir in [&self.rules, &self.refs] {
             let probe = dir.join(".isthmus-probe");
             let written = std::fs::create_dir_all(dir).and_then(|()| std::fs::write(&probe, ""));
-            written.map_err(|e| format!("nothing can be written to {}: {e}", dir.display()))?;
+            written.map_err(|e| format!("cannot write to {}: {e}", dir.display()))?;
             let _ = std::fs::remove_file(probe);
         }
         Ok(())
     }
 
-    /// Writes the Peer document of a site and its CA; returns the files.
+    /// Writes the Peer resource and the CA of another site, and returns their paths.
     fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String> {
         let site = &other.site;
         if let Ok(place) = self.peer(site) {
-            return Err(format!("{} is there already; remove it, then join again", place.file.display()));
+            return Err(format!("{} already defines this peer; remove it, then join again", place.file.display()));
         }
         // The rule for a bucket whose name begins with `peer` may have the usual file name.
         let stem = free_name(&format!("peer-{site}"), |stem| self.file(stem).exists());
@@ -115,7 +115,7 @@ impl Folder {
     fn write_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String> {
         let place = self.peer(peer)?;
         let file = place.file.display();
-        let text = read_text(&place.file).map_err(|e| format!("read {file}: {e}"))?;
+        let text = read_text(&place.file).map_err(|e| format!("cannot read {file}: {e}"))?;
         let entry = grant::entry(bucket, version_deletes);
         let changed = grant::put(&text, peer, bucket, version_deletes).ok_or_else(|| {
             format!(
@@ -167,10 +167,10 @@ impl Folder {
         Err(format!("{file}:{line}: rule {name} was edited by hand; set {setting} there, then try again"))
     }
 
-    /// Checks that the documents of a peer can be removed whole.
+    /// Checks that a Peer and its rules can be removed by deleting whole files.
     ///
     /// # Errors
-    /// What a person must take out first.
+    /// A file also has other contents, so an operator must edit it first.
     fn check_removal(&self, peer: &str) -> Result<(), String> {
         self.peer(peer)?;
         let naming = self.naming(peer)?;
@@ -183,14 +183,14 @@ impl Folder {
         match naming.iter().find(|place| !is_alone(place)) {
             None => Ok(()),
             Some(place) => Err(format!(
-                "{}:{} has more than what concerns {peer}; take {peer} out there, then type it again",
+                "{}:{}: the file also has other resources or destinations; remove {peer} from it, then try again",
                 place.file.display(),
                 place.line
             )),
         }
     }
 
-    /// Removes the documents of a peer, after [`Folder::check_removal`]; returns the files.
+    /// Deletes the files of a Peer and its rules, and returns their paths. Call [`Folder::check_removal`] first.
     fn remove_peer(&self, peer: &str) -> Result<Vec<String>, String> {
         let mut places = self.naming(peer)?;
         // The Peer's file goes last, so that no rule ever names a peer that is not there.
@@ -201,30 +201,30 @@ impl Folder {
         let ca = self.ca(peer);
         files.extend(ca.is_file().then(|| ca.clone()));
         for file in &files {
-            std::fs::remove_file(file).map_err(|e| format!("remove {}: {e}", file.display()))?;
+            std::fs::remove_file(file).map_err(|e| format!("cannot remove {}: {e}", file.display()))?;
         }
         let _ = ca.parent().map(std::fs::remove_dir);
         Ok(files.iter().map(|file| shown(file)).collect())
     }
 
-    /// The Peer document of this name.
+    /// Finds the Peer resource with this name.
     fn peer(&self, peer: &str) -> Result<Place, String> {
         let places = self.naming(peer)?.into_iter();
         let mut peers = places.filter(|place| place.node.text("kind") == Some("Peer"));
         peers.next().ok_or_else(|| format!("no file in {} has the Peer {peer}", self.rules.display()))
     }
 
-    /// All documents that are the Peer of this name, or rules that send to it.
+    /// Finds the Peer with this name and the rules that send to it.
     fn naming(&self, peer: &str) -> Result<Vec<Place>, String> {
         Ok(self.places()?.into_iter().filter(|place| sends_elsewhere(&place.node, peer).is_some()).collect())
     }
 
-    /// All documents in the directory.
+    /// Reads all resources in the directory.
     fn places(&self) -> Result<Vec<Place>, String> {
-        let files = list(&self.rules).map_err(|e| format!("read {}: {e}", self.rules.display()))?;
+        let files = list(&self.rules).map_err(|e| format!("cannot read {}: {e}", self.rules.display()))?;
         let mut found = Vec::new();
         for file in files {
-            // A file that is no YAML names nobody; `status` shows it.
+            // Skip files with invalid YAML; `isthmus status` reports them.
             let nodes = read_text(&file).ok().and_then(|text| document::parse(&text).ok()).unwrap_or_default();
             let among = nodes.len();
             found.extend(nodes.into_iter().map(|node| Place { file: file.clone(), line: node.line, among, node }));
@@ -237,7 +237,7 @@ fn name_of(node: &Node) -> Option<&str> {
     node.get("metadata")?.text("name")
 }
 
-/// Whether a document that concerns a peer concerns others too; `None`: it does not concern it.
+/// Whether a resource that refers to this peer also refers to others. Returns `None` if it does not refer to this peer.
 fn sends_elsewhere(node: &Node, peer: &str) -> Option<bool> {
     match node.text("kind")? {
         "Peer" => (name_of(node)? == peer).then_some(false),
@@ -259,12 +259,12 @@ fn shown(file: &Path) -> String {
     file.display().to_string()
 }
 
-/// Writes a file as a whole: whoever reads the folder finds the old one or the new one.
+/// Replaces a file atomically, so that a reader sees either the old or the new contents.
 fn write(file: &Path, text: &str) -> Result<(), String> {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let new = file.with_file_name(format!(".{name}.new"));
     certificate::write(&new, text, 0o644).map_err(|e| format!("{e:#}"))?;
-    std::fs::rename(&new, file).map_err(|e| format!("write {}: {e}", file.display()))
+    std::fs::rename(&new, file).map_err(|e| format!("cannot write {}: {e}", file.display()))
 }
 
 #[cfg(test)]

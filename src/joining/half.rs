@@ -31,7 +31,7 @@ impl Joining {
         Consents::in_directory(&self.invitations)
     }
 
-    /// Asks the local store; `None`: it is too old for the request.
+    /// Sends a request to the local store. Returns `None` if the store's version does not support it.
     pub(super) async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, String> {
         let Some(store) = &self.provisioning else { return Ok(None) };
         store.provision(request).await.map_err(|error| error.to_string())
@@ -56,7 +56,7 @@ impl Joining {
 }
 
 impl Half<'_> {
-    /// Reads the present state.
+    /// Reads the current state of the bucket, grant, rules and consent.
     pub async fn read(&self) -> Result<Side, String> {
         let Half { joining, bucket: name, .. } = *self;
         let read_millis = joining.clock.now_millis();
@@ -130,7 +130,8 @@ impl Half<'_> {
         self.change_rules(here, terms, Mode::DryRun).await.map(drop)
     }
 
-    /// Creates the bucket like `source` or enables its versioning, and sets the texts of `source`. Returns what changed.
+    /// Creates the bucket like `source` or enables its versioning, and applies the settings whose contents `source`
+    /// includes. Returns what changed.
     pub async fn change_bucket(&self, here: &Side, source: &BucketSettings, mode: Mode) -> Result<Vec<String>, String> {
         let bucket = self.bucket;
         let mut changed = match &here.bucket {

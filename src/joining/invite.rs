@@ -1,5 +1,5 @@
-//! Becoming peers: one site invites, the other one joins by the token. Each proves the secret to the other, the inviting
-//! site calls back, and only then both write a Peer document.
+//! The join handshake. One site issues a token, and the other connects with it. Each proves that it knows the token's
+//! secret, the inviting site checks that it can connect back, and only then do both write a Peer resource.
 use super::message::{Answer, Introduction, Question, is_endpoint, is_site};
 use super::requests::{Invited, Joined};
 use super::token::{Secret, Token, is_proven};
@@ -12,21 +12,23 @@ use std::path::PathBuf;
 
 /// How long a token may be used.
 const VALID_MILLIS: u64 = 3_600_000;
-/// Clocks further apart are no good for replication: versions of the one ahead would wait at the other.
+/// The maximum clock skew between joining sites. With more, versions from the site that is ahead would be delayed at
+/// the other.
 const CLOCKS_APART_MAX_MILLIS: u64 = 60_000;
 
-/// What is proven: the role of whoever proves it.
+/// The labels of the four proofs in a handshake. Each is different, so that one proof cannot be replayed as another.
 const CALLER: &str = "caller";
 const HOST: &str = "host";
 const RING: &str = "ring";
 const HERE: &str = "here";
 
-/// An invitation that stands.
+/// A stored invitation.
 #[derive(Serialize, Deserialize)]
 struct Invitation {
     secret: Secret,
     until_millis: u64,
-    /// Hash of the CA of the site that joined by it; only that site may repeat it, if it did not hear the answer.
+    /// The hash of the CA of the site that used the invitation. Only that site may retry, in case it missed the
+    /// response.
     used_by: Option<Vec<u8>>,
 }
 
@@ -40,25 +42,25 @@ impl Joining {
         certificate::write(&self.invitation(site), &text, 0o600).map_err(|e| format!("{e:#}"))
     }
 
-    /// Makes a token for one site; an earlier one for it ends. `address`: what that site dials, if not the advertised
+    /// Issues a join token for one site, which invalidates any earlier token for it. `address` overrides the advertised
     /// endpoint.
     pub(super) async fn invite(&self, site: &str, address: Option<&str>) -> Result<Invited, String> {
         self.documents.check().await?;
         let me = self.me().await?;
         if !is_site(site) {
-            return Err(format!("`{site}` is no name of a site; it is the one that `isthmus status` says there"));
+            return Err(format!("invalid site ID `{site}`: use the ID that `isthmus status` shows at the other site"));
         }
         if site == me.site {
-            return Err(format!("this site is {site} itself; give the name of the other one"));
+            return Err(format!("{site} is this site itself; specify the ID of the other site"));
         }
         if self.rules.borrow().rules.peers.values().any(|peer| peer.site_id == site) {
-            return Err(format!("{site} is a peer already; to begin again, type first: isthmus leave {site}"));
+            return Err(format!("{site} is already a peer; to join again, first run: isthmus leave {site}"));
         }
         let endpoint = address.map_or(Ok(me.endpoint.clone()), |typed| {
             let bare = typed.split("://").last().unwrap_or_default().trim_end_matches('/');
             let port = me.endpoint.rsplit_once(':').map_or("8443", |(_, port)| port);
             let full = if is_endpoint(bare) { bare.into() } else { format!("{bare}:{port}") };
-            if is_endpoint(&full) { Ok(full) } else { Err(format!("`{typed}` is no address; write host:port")) }
+            if is_endpoint(&full) { Ok(full) } else { Err(format!("invalid address `{typed}`: expected host:port")) }
         })?;
         let secret = *storage_engine::entropy::id().as_bytes();
         let until_millis = self.clock.now_millis() + VALID_MILLIS;
@@ -67,23 +69,23 @@ impl Joining {
         Ok(Invited { site: site.into(), token: token.text(), until_millis, endpoint })
     }
 
-    /// Joins the site that made the token.
+    /// Joins the site that issued the token.
     pub(super) async fn join(&self, text: &str) -> Result<Joined, String> {
         let token = Token::read(text)?;
         let own = self.own()?.site_id;
-        // Whether it is late, the site that made it says: the clock here may be the wrong one.
+        // The issuing site checks the expiry, because the local clock may be wrong.
         let Token { from, endpoint, to, secret, .. } = token;
         if from == own {
             return Err(format!(
-                "both sites are called {own}; a site keeps its name, so make one anew: isthmus site DIR --name NAME"
+                "both sites are called {own}, and a site cannot be renamed; create one of them again: isthmus site DIR --name NAME"
             ));
         }
         if to != own {
-            return Err(format!("the token is for site {to}, and this is {own}; at {from} type: isthmus invite {own}"));
+            return Err(format!("the token is for site {to}, but this is {own}; at {from}, run: isthmus invite {own}"));
         }
-        let again = format!("at {from} type again: isthmus invite {own}");
+        let again = format!("for a new token, run at {from}: isthmus invite {own}");
         if self.rules.borrow().rules.peers.values().any(|peer| peer.site_id == from) {
-            return Err(format!("{from} is a peer already; to begin again, type first: isthmus leave {from}"));
+            return Err(format!("{from} is already a peer; to join again, first run: isthmus leave {from}"));
         }
         self.documents.check().await?;
         let me = self.me().await?;
@@ -95,13 +97,13 @@ impl Joining {
         let called = visit::ask(&endpoint, &host_of(&endpoint), settings_to_join(None), question).await;
         drop(expected);
         let (answer, host) = called.map_err(|e| {
-            format!("{from} cannot be reached at {endpoint}: {e}. Open that port there, or name an address that this machine reaches: isthmus invite {own} --address HOST:PORT")
+            format!("{from} cannot be reached at {endpoint}: {e}. Open that port, or create a token with an address that this machine can reach: isthmus invite {own} --address HOST:PORT")
         })?;
         let Answer::Welcome { proof, me: other, you_at, files } = read(&answer, &from)? else {
-            return Err(format!("{from} answers something else; {again}"));
+            return Err(format!("{from} sent an unexpected response; {again}"));
         };
         if !is_proven(&secret, HOST, &host.channel, &proof) || other.site != from {
-            return Err(format!("who answers at {endpoint} does not know the token; is that {from}?"));
+            return Err(format!("the server at {endpoint} did not issue this token; check that it is site {from}"));
         }
         other.check()?;
         check_host(&host, &other, self.clock.now_millis())?;
@@ -111,7 +113,7 @@ impl Joining {
         Ok(Joined { peer: from, files: written, there: files, reached_at: you_at })
     }
 
-    /// Answers a site that joins.
+    /// Handles a join request from an invited site.
     pub(super) async fn welcome(
         &self,
         visitor: &Visitor,
@@ -122,29 +124,29 @@ impl Joining {
         other.check()?;
         let me = self.me().await?;
         let (own, site) = (me.site.clone(), other.site.clone());
-        let again = format!("at {own} type: isthmus invite {site}");
+        let again = format!("for a new token, run at {own}: isthmus invite {site}");
         let kept = tokio::fs::read(self.invitation(&site)).await.ok();
         let kept = kept.and_then(|kept| serde_json::from_slice::<Invitation>(&kept).ok());
-        let mut invitation = kept.ok_or_else(|| format!("no invitation for {site} stands any more; {again}"))?;
+        let mut invitation = kept.ok_or_else(|| format!("there is no pending invitation for {site}; {again}"))?;
         if !is_proven(&invitation.secret, CALLER, &visitor.channel, proven) {
-            return Err(format!("the token is not the last one that was made for {site}; {again}"));
+            return Err(format!("the token was replaced by a newer one for {site}; {again}"));
         }
         let now = self.clock.now_millis();
         if now > invitation.until_millis {
-            return Err(format!("the token was good until {}; {again}", crate::words::utc(invitation.until_millis)));
+            return Err(format!("the token expired at {}; {again}", crate::words::utc(invitation.until_millis)));
         }
         let ca = Sha256::digest(other.ca.as_bytes()).to_vec();
         if invitation.used_by.as_ref().is_some_and(|used| *used != ca) {
-            return Err(format!("the token was used already; {again}"));
+            return Err(format!("the token has already been used; {again}"));
         }
         compare_clocks((&own, now), (&site, clock_millis))?;
         self.documents.check().await?;
         let endpoint = self.call_back(visitor, &other, &invitation.secret).await?;
         let is_known = self.rules.borrow().rules.peers.contains_key(&site);
         let files = match is_known {
-            // It did not hear the answer the last time.
+            // The joining site missed the previous response and is retrying.
             true if invitation.used_by.is_some() => Vec::new(),
-            true => return Err(format!("{own} has a peer {site} already; there type first: isthmus leave {site}")),
+            true => return Err(format!("{site} is already a peer of {own}; first run at {own}: isthmus leave {site}")),
             false => {
                 invitation.used_by = Some(ca);
                 self.keep(&site, &invitation)?;
@@ -152,13 +154,13 @@ impl Joining {
             }
         };
         self.in_force(|snapshot| snapshot.rules.peers.contains_key(&site)).await?;
-        tracing::info!(site, endpoint, "A site joined.");
+        tracing::info!(site, endpoint, "Another site joined as a peer.");
         let proof = proof(&invitation.secret, HOST, &visitor.channel);
         Ok(Answer::Welcome { proof, me, you_at: endpoint, files })
     }
 
-    /// Calls the site that joins, as the lines to it will: at its advertised endpoint, or else where it calls from. Returns
-    /// the address that works.
+    /// Checks that the joining site is reachable, first at its advertised endpoint and then at the address it connected
+    /// from. Returns the address that works.
     async fn call_back(&self, visitor: &Visitor, other: &Introduction, secret: &Secret) -> Result<String, String> {
         let port = other.endpoint.rsplit_once(':').map_or("8443", |(_, port)| port);
         let host = match visitor.from.ip() {
@@ -174,12 +176,12 @@ impl Joining {
             let ring = |channel: &Channel| bytes(&Question::Ring { proof: proof(secret, RING, channel) });
             let calling = visit::ask(&address, &other.server_name, settings_to_join(Some(roots)), ring);
             let called = tokio::time::timeout(visit::CALL_MAX, calling).await;
-            let called = called.unwrap_or_else(|_| Err(visit::NoAnswer("no answer; does a firewall drop it?".into())));
+            let called = called.unwrap_or_else(|_| Err(visit::NoAnswer("timed out; check the firewall".into())));
             let answer = called.map_err(|e| e.to_string()).and_then(|(answer, host)| {
                 check_host(&host, other, self.clock.now_millis())?;
                 match read(&answer, &other.site)? {
                     Answer::Here { proof } if is_proven(secret, HERE, &host.channel, &proof) => Ok(()),
-                    _ => Err("another site answers there".into()),
+                    _ => Err("a different site answered".into()),
                 }
             });
             match answer {
@@ -189,19 +191,19 @@ impl Joining {
         }
         let (own, site) = (self.own()?.site_id, &other.site);
         Err(format!(
-            "{own} cannot reach {site} at {}. Open that port, or write an address that {own} reaches as advertisedEndpoint into the Site document of {site} (rules/site.yaml; in a cluster isthmus install --address), and join again",
-            tried.join(", nor at ")
+            "{own} cannot reach {site} at {}. Open that port, or set advertisedEndpoint in the Site resource of {site} to an address that {own} can reach (rules/site.yaml, or isthmus install --address on Kubernetes), then join again",
+            tried.join(" or at ")
         ))
     }
 
-    /// Answers the site that this one is joining.
+    /// Handles the callback from the site that this one is joining.
     pub(super) fn here(&self, channel: &Channel, proven: &[u8]) -> Result<Answer, String> {
         let secret = *self.expected.lock().expect("no panic while held");
         match secret {
             Some(secret) if is_proven(&secret, RING, channel, proven) => {
                 Ok(Answer::Here { proof: proof(&secret, HERE, channel) })
             }
-            _ => Err("this site is not joining".into()),
+            _ => Err("this site has no join in progress with that token".into()),
         }
     }
 }
@@ -215,11 +217,11 @@ fn compare_clocks(own: (&str, u64), other: (&str, u64)) -> Result<(), String> {
     let apart = crate::words::seconds(apart as f64 / 1000.0);
     let (own, other) = (own.0, other.0);
     Err(format!(
-        "the clocks of {own} and {other} are {apart} apart; set the wrong one (chronyc makestep), then join again"
+        "the clocks of {own} and {other} are {apart} apart; correct the wrong one (chronyc makestep), then join again"
     ))
 }
 
-/// While it lives, the site with this secret may call back.
+/// A guard that accepts callbacks with this secret until it is dropped.
 struct Expected<'a>(&'a Joining);
 
 impl<'a> Expected<'a> {

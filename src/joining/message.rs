@@ -1,5 +1,5 @@
-//! What two sites say to each other to become peers, to offer a bucket, and to part; and the checks of what came from
-//! outside. Pure.
+//! The requests and responses that two sites exchange to join, set up replication and leave, and the validation of the
+//! values in them.
 use super::side::Side;
 use super::terms::Terms;
 use super::verdict::Difference;
@@ -9,18 +9,18 @@ use serde::{Deserialize, Serialize};
 use storage_engine::account::Made;
 use storage_engine::s3::provision::settings::{BucketSettings, Fingerprint};
 
-/// A site introduces itself: all that a Peer document needs.
+/// The details that a site sends about itself, from which the other site writes a Peer resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Introduction {
-    /// Its siteID.
+    /// The site ID.
     pub site: String,
-    /// `host:port` of its peer listener.
+    /// The `host:port` of the site's peer listener.
     pub endpoint: String,
-    /// A DNS name or IP address in its certificate.
+    /// A DNS name or IP address in the site's certificate.
     pub server_name: String,
-    /// The URI in its certificate.
+    /// The URI SAN in the site's certificate.
     pub identity: String,
-    /// PEM: the CA of its certificate.
+    /// The CA of the site's certificate, as PEM.
     pub ca: String,
 }
 
@@ -33,15 +33,15 @@ pub struct Proposal {
     pub settings: BucketSettings,
 }
 
-/// What is asked.
+/// A request from one site to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Question {
-    /// A site wants to join by a token.
+    /// An invited site asks to join with its token.
     Join { proof: Vec<u8>, me: Introduction, clock_millis: u64 },
-    /// The inviting site calls back, to find out whether it can.
+    /// The inviting site connects back to check that the joining site is reachable.
     Ring { proof: Vec<u8> },
-    /// A peer wants to send a bucket here: to be made, with a grant to write.
+    /// A peer wants to send a bucket here, and asks for the bucket and a grant to be created.
     Offer {
         bucket: String,
         object_lock: bool,
@@ -58,35 +58,36 @@ pub enum Question {
     Describe { bucket: String },
     /// A peer wants to know which of its users, groups, policies and keys differ here.
     Compare { salt: String, fingerprints: Vec<Fingerprint> },
-    /// A peer wants the users that verbs made here, with their secrets.
+    /// A peer asks for the users that were created here with the CLI, including their secret keys.
     Users,
     /// A peer is leaving.
     Leave,
 }
 
-/// What is answered.
+/// The response to a [`Question`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// To `Join`: the site that invited, and what it wrote.
+    /// The response to `Join`: the inviting site's details, and what it wrote.
     Welcome { proof: Vec<u8>, me: Introduction, you_at: String, files: Vec<String> },
-    /// To `Ring`.
+    /// The response to `Ring`.
     Here { proof: Vec<u8> },
-    /// To `Users`.
+    /// The response to `Users`.
     Users(Made),
-    /// To `Describe`; `None`: the bucket is not shared with the peer, or does not exist.
+    /// The response to `Describe`. It is `None` if the bucket does not exist or is not shared with the peer.
     Described(Option<Box<Side>>),
-    /// To `Compare`: the position of each fingerprint that differs.
+    /// The response to `Compare`: the index of each fingerprint that differs.
     Compared(Vec<(usize, Difference)>),
-    /// To a proposal: the mirrored command must run at the answering site, whose Peer for the asking site has this name.
+    /// A proposal needs the mirrored command at the responding site, whose Peer resource for the requesting site has
+    /// this name.
     NeedsConsent { known_as: String },
-    /// To everything else: what was written or made there.
+    /// The request succeeded, and these files or objects were changed.
     Done { files: Vec<String> },
-    /// Why not, and what to do.
+    /// The request was refused. The message says why, and what to do.
     Refused(String),
 }
 
-/// A siteID, as documents have it.
+/// Whether a text is a valid site ID.
 pub fn is_site(name: &str) -> bool {
     let is_letter = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     (1..=32).contains(&name.len())
@@ -100,7 +101,7 @@ pub fn is_resource_name(name: &str) -> bool {
     is_host(name) && name.starts_with(|c: char| c.is_ascii_alphanumeric()) && !name.contains([':', '[', ']'])
 }
 
-/// `host:port` with a host name or an IP address.
+/// Whether a text is `host:port`, with a host name or an IP address.
 pub fn is_endpoint(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| port.parse::<u16>().is_ok_and(|port| port > 0) && is_host(host))
 }
@@ -112,15 +113,15 @@ fn is_host(host: &str) -> bool {
 }
 
 impl Introduction {
-    /// The certificates of its CA.
+    /// Parses the site's CA certificates.
     pub fn authorities(&self) -> Vec<CertificateDer<'static>> {
         CertificateDer::pem_slice_iter(self.ca.as_bytes()).filter_map(Result::ok).collect()
     }
 
-    /// Checks what is going to stand in a document and in file names.
+    /// Validates the fields, which come from another site and end up in a manifest and in file names.
     ///
     /// # Errors
-    /// What cannot be.
+    /// A field is invalid.
     pub fn check(&self) -> Result<(), String> {
         let is_plain = |text: &str| text.len() <= 2048 && text.bytes().all(|b| b.is_ascii_graphic() && b != b'"');
         let wrong = match () {
@@ -131,7 +132,7 @@ impl Introduction {
             () if self.authorities().is_empty() => "CA",
             () => return Ok(()),
         };
-        Err(format!("the other site introduces itself with a {wrong} that cannot be"))
+        Err(format!("the other site sent an invalid {wrong}"))
     }
 }
 

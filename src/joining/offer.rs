@@ -1,7 +1,9 @@
-//! Answers a peer that runs `isthmus replicate`. `decide.rs` decides, and nothing is changed before all checks have passed.
+//! Handles the requests of a peer that runs `isthmus replicate`. `decide.rs` makes the decision, and nothing changes
+//! until all checks have passed.
 //!
-//! A command that sends asks with an Offer, which is answered with a bucket and a grant. A command that receives asks with a
-//! SendBack once its own grant is active, which is answered with a rule. Both are decided on the terms of the whole command.
+//! A peer that wants to send makes an `Offer`, for which this site creates a bucket and a grant. A peer that wants to
+//! receive activates its own grant and then sends `SendBack`, for which this site creates a rule. Both requests are
+//! decided on the terms of the whole command.
 use super::Joining;
 use super::consent::AFTER_CREATION_MILLIS;
 use super::decide::{Decision, check_compatible, decide, to_copy, with_texts};

@@ -14,17 +14,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage_engine::s3::provision::settings::{BucketSettings, Fingerprint, FingerprintKind};
 
-/// A site answers one comparison in this time, with one digest for each key, so a peer can test one guess of a secret key a
-/// second.
+/// The minimum interval between comparisons. Each has one digest per key, so a peer can test only one guess of a secret
+/// key per second.
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
-/// Fingerprints in one question; so many fit into a message.
+/// The maximum number of fingerprints in one request, which keeps it within the message size limit.
 const FINGERPRINTS_MAX: usize = 1500;
 /// Buckets that are compared at the same time.
 const BUCKETS_AT_ONCE: usize = 4;
 /// Longest wait for the peer's answers.
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What a peer lacks.
+/// What a peer lacks to take over from this site.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Readiness {
@@ -40,7 +40,7 @@ pub struct Readiness {
 /// Something that this site has, and the peer lacks or has differently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
-    /// bucket, bucket setting, user, group, policy, access key or encryption key.
+    /// The kind of item: bucket, bucket setting, user, group, policy, access key or encryption key.
     pub kind: String,
     pub name: String,
     /// The bucket of a bucket setting.

@@ -61,9 +61,9 @@ struct Command<'a> {
     /// Both sides before the command.
     here: &'a Side,
     there: &'a Remote,
-    /// The peer's bucket, with the texts that are copied from it.
+    /// The settings of the peer's bucket, including the contents of those that are copied from it.
     pulled: BucketSettings,
-    /// The local bucket as it will be, with the texts that are offered to the peer.
+    /// The settings that the local bucket will have, including the contents of those that are offered to the peer.
     offered: BucketSettings,
     done: Replicated,
 }

@@ -1,4 +1,5 @@
-//! The verbs that join sites, as requests on the local socket, and their answers. What is refused is a sentence, as 400.
+//! The admin socket's routes for `invite`, `join`, `replicate` and `leave`, and their JSON responses. An error is
+//! returned as plain text with status 400.
 use super::terms::{Terms, copyable};
 use super::{Joining, access};
 use axum::extract::{Query, State};
@@ -15,9 +16,9 @@ pub struct Invited {
     /// The site that may join.
     pub site: String,
     pub token: String,
-    /// Unix milliseconds.
+    /// When the token expires, in Unix milliseconds.
     pub until_millis: u64,
-    /// Where it will call.
+    /// The address that the invited site will connect to.
     pub endpoint: String,
 }
 
@@ -26,7 +27,7 @@ pub struct Invited {
 pub struct Joined {
     /// The site that invited.
     pub peer: String,
-    /// What was written here, and there.
+    /// The files or objects written at this site. `there` lists those at the peer.
     pub files: Vec<String>,
     pub there: Vec<String>,
     /// The address at which the other site reaches this one.
@@ -38,7 +39,7 @@ pub struct Joined {
 pub struct Replicated {
     /// Name of the rule; empty with `--from`.
     pub rule: String,
-    /// What was written here, and made or written there.
+    /// What was created or changed at this site. `there` lists the changes at the peer.
     pub files: Vec<String>,
     pub there: Vec<String>,
     /// The command that is left to run at the peer.
@@ -53,16 +54,16 @@ pub struct Replicated {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Left {
     pub peer: String,
-    /// This site.
+    /// The ID of this site.
     pub own: String,
-    /// What was removed here, and there.
+    /// The files or objects removed at this site. `there` lists those at the peer.
     pub files: Vec<String>,
     pub there: Vec<String>,
-    /// Why nothing was removed there.
+    /// The error that prevented the removal at the peer, if any.
     pub trouble: Option<String>,
 }
 
-/// The arguments of a verb.
+/// The query parameters of all routes.
 #[derive(Debug, Default, Deserialize)]
 struct JoiningQuery {
     site: Option<String>,
@@ -81,7 +82,7 @@ struct JoiningQuery {
     copy_settings: String,
 }
 
-/// Routes of the verbs.
+/// Returns the admin socket's routes for joining, leaving and setting up replication.
 pub fn routes(joining: Arc<Joining>) -> Router {
     Router::new()
         .route("/invite", post(invite))

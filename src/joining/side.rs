@@ -11,7 +11,7 @@ use storage_engine::s3::provision::settings::BucketSettings;
 pub struct Side {
     /// `None`: the bucket does not exist.
     pub bucket: Option<BucketSettings>,
-    /// What lets the peer write to the bucket.
+    /// The grant that lets the peer write to the bucket.
     pub grant: Option<GrantState>,
     /// The rules that send the bucket to the peer.
     pub rules: Vec<RuleState>,
@@ -28,7 +28,7 @@ pub struct Side {
 #[serde(default)]
 pub struct GrantState {
     pub version_deletes: bool,
-    /// The ways in which it admits less than the whole bucket.
+    /// The restrictions that make the grant cover less than the whole bucket.
     pub limits: Vec<String>,
 }
 
@@ -39,25 +39,25 @@ pub struct RuleState {
     pub name: String,
     pub active_active: bool,
     pub version_deletes: bool,
-    /// The ways in which it sends less than the whole bucket.
+    /// The restrictions that make the rule send less than the whole bucket.
     pub limits: Vec<String>,
     pub link: LinkState,
 }
 
-/// How far a link is.
+/// The progress of a link.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkState {
     /// The link has not started.
     #[default]
     Absent,
-    /// It had nothing left to send at this time, by its site's clock.
+    /// The link had nothing left to send at this time, by its site's clock.
     Drained { at_millis: u64 },
-    /// It is sending; the backlog is zero while it is unknown.
+    /// The link is sending. An unknown backlog is reported as zero.
     Copying { versions: u64, bytes: u64 },
     /// The peer refused versions.
     Parked,
-    /// It cannot send, for this reason.
+    /// The link cannot send, for this reason.
     Blocked(String),
 }
 

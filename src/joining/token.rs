@@ -1,31 +1,32 @@
-//! The token that one site prints and another one joins by: where to call, who may, until when, and a secret. Pure.
+//! The join token, which holds the inviting site's address, the invited site's ID, an expiry time and a secret. Also
+//! the HMAC proofs by which both sites show that they know the secret.
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// What every token begins with.
+/// The prefix of every token.
 const BEGIN: &str = "isthmus1-";
-/// Bytes of the checksum at its end, by which one that was cut off is known.
+/// The length of the trailing checksum, which detects a truncated token.
 const CHECKSUM_BYTES: usize = 4;
 
-/// Proves who knows it, and is never sent.
+/// The shared secret in a token. Sites exchange only proofs of it, never the secret itself.
 pub type Secret = [u8; 16];
 
-/// What a token says.
+/// The contents of a join token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
     /// The site that invites.
     #[serde(rename = "f")]
     pub from: String,
-    /// `host:port` of its peer listener.
+    /// The `host:port` of the inviting site's peer listener.
     #[serde(rename = "a")]
     pub endpoint: String,
-    /// The only site that may join by it.
+    /// The only site that may use the token.
     #[serde(rename = "t")]
     pub to: String,
-    /// Unix milliseconds.
+    /// When the token expires, in Unix milliseconds.
     #[serde(rename = "u")]
     pub until_millis: u64,
     #[serde(rename = "s")]
@@ -33,7 +34,7 @@ pub struct Token {
 }
 
 impl Token {
-    /// The token as people copy it.
+    /// Encodes the token as the text that users copy.
     pub fn text(&self) -> String {
         let mut bytes = serde_json::to_vec(self).expect("a token has plain fields");
         let checksum = Sha256::digest(&bytes);
@@ -41,30 +42,32 @@ impl Token {
         format!("{BEGIN}{}", BASE64.encode(bytes))
     }
 
-    /// Reads a token, also one that was wrapped into lines, quoted, or copied with its command.
+    /// Parses a token, even if it was wrapped over lines, quoted, or copied with its command.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The text is not a token, is damaged, or comes from an incompatible version.
     pub fn read(text: &str) -> Result<Token, &'static str> {
         let text = text.trim().trim_start_matches("isthmus join ");
         let plain: String = text.chars().filter(|c| !c.is_whitespace() && !"'\"`".contains(*c)).collect();
-        let coded = plain.strip_prefix(BEGIN).ok_or("that is no token; it begins with isthmus1-")?;
-        let cut = "the token is cut off or was changed; copy all of the line that `isthmus invite` printed";
+        let coded = plain.strip_prefix(BEGIN).ok_or("invalid join token: expected text that starts with isthmus1-")?;
+        let cut = "the join token is cut off or altered; copy the whole line that `isthmus invite` printed";
         let bytes = BASE64.decode(coded).map_err(|_| cut)?;
         let (said, checksum) = bytes.split_at_checked(bytes.len().wrapping_sub(CHECKSUM_BYTES)).ok_or(cut)?;
         if Sha256::digest(said)[..CHECKSUM_BYTES] != *checksum {
             return Err(cut);
         }
-        serde_json::from_slice(said).map_err(|_| "the token is of another version of isthmus; upgrade the older site")
+        serde_json::from_slice(said)
+            .map_err(|_| "the join token comes from an incompatible version of isthmus; upgrade the older site")
     }
 }
 
-/// Proves to the other end of a connection that this one knows the secret. `role` keeps a proof from being sent back.
+/// Computes an HMAC that proves knowledge of the secret and is bound to one TLS connection. `role` prevents reflection
+/// of the proof.
 pub fn prove(secret: &Secret, role: &str, channel: &[u8]) -> Vec<u8> {
     mac(secret, role, channel).finalize().into_bytes().to_vec()
 }
 
-/// Whether the other end has proven that it knows the secret; takes as long for a wrong proof as for a right one.
+/// Verifies a proof from [`prove`] in constant time.
 pub fn is_proven(secret: &Secret, role: &str, channel: &[u8], proof: &[u8]) -> bool {
     mac(secret, role, channel).verify_slice(proof).is_ok()
 }
@@ -103,7 +106,7 @@ mod tests {
         for end in BEGIN.len()..text.len() {
             assert!(Token::read(&text[..end]).unwrap_err().contains("cut off"), "{end}");
         }
-        assert!(Token::read(&text.replace("isthmus1", "isthmus2")).unwrap_err().contains("no token"));
+        assert!(Token::read(&text.replace("isthmus1", "isthmus2")).unwrap_err().contains("invalid join token"));
     }
 
     #[test]

@@ -1,6 +1,8 @@
-//! Users that verbs made at a peer count here too, where the Peer documents of both sites say so.
+//! Copies the users that were created with the CLI at a peer, if that peer has `giveUsers` and this site has
+//! `takeUsers` enabled.
 //!
-//! The site that takes them asks, so no peer can put users anywhere. Its store keeps them while the peer is away.
+//! The receiving site polls, so a peer can never push users. The local store keeps the copies while the peer is
+//! unreachable.
 use super::Joining;
 use super::message::{Answer, Question};
 use crate::rule::PeerDoc;
@@ -9,11 +11,11 @@ use futures::future::join_all;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How often peers are asked, and so how long a key that was removed there still works here.
+/// The polling interval, and therefore how long a key that was removed at a peer still works here.
 const EVERY: Duration = Duration::from_secs(5);
 
 impl Joining {
-    /// Follows the users of peers until it is dropped, which is safe at any time.
+    /// Polls the peers' users forever. The future is cancel-safe.
     pub async fn follow_users(&self) {
         let (mut followed, mut logged) = (None, BTreeSet::new());
         loop {
@@ -26,7 +28,7 @@ impl Joining {
             };
             let names: Vec<String> = peers.iter().map(|peer| peer.site_id.clone()).collect();
             if !is_complete {
-                // A document that cannot be read may be a Peer whose users are needed.
+                // An unreadable resource may be a Peer whose users are still needed.
                 followed = None;
             } else if followed.as_ref() != Some(&names) {
                 // A store that does not answer is asked again in the next round.
@@ -36,7 +38,7 @@ impl Joining {
             let taken = join_all(peers.iter().filter(|peer| !peer.suspend).map(|peer| self.take_users(peer))).await;
             let troubles: BTreeSet<String> = taken.into_iter().filter_map(Result::err).collect();
             for why in troubles.difference(&logged) {
-                tracing::warn!(why, "The users of a peer stay as they were.");
+                tracing::warn!(why, "Cannot refresh a peer's users; keeping the previous copy.");
             }
             logged = troubles;
             tokio::time::sleep(EVERY).await;
@@ -45,7 +47,7 @@ impl Joining {
 
     async fn take_users(&self, peer: &PeerDoc) -> Result<(), String> {
         let Answer::Users(accounts) = self.ask(peer, &Question::Users).await? else {
-            return Err(format!("{} answers something else; upgrade the older site", peer.name));
+            return Err(format!("{} sent an unexpected response; upgrade the older site", peer.name));
         };
         self.administer(AccountRequest::Follow { peer: peer.site_id.clone(), accounts }).await.map(drop)
     }
@@ -55,7 +57,7 @@ impl Joining {
         let (doc, own) = (self.peer(peer)?, self.own()?.site_id);
         if !doc.give_users {
             return Err(format!(
-                "{own} gives {peer} no users: write `giveUsers: Enabled` into its Peer document there"
+                "{own} does not share its users with {peer}; set `giveUsers: Enabled` in Peer {peer} at {own}"
             ));
         }
         if doc.suspend {
@@ -66,7 +68,7 @@ impl Joining {
     }
 
     async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, String> {
-        let accounts = self.accounts.as_ref().ok_or("the store of this site has no accounts")?;
+        let accounts = self.accounts.as_ref().ok_or("this site's store does not support user management")?;
         accounts.administer(request).await.map_err(|e| e.to_string())
     }
 }

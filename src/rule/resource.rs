@@ -1,13 +1,14 @@
-//! The custom resources of `replication.isthmus.dev/v1alpha1`. Files in rules_dir are the same documents.
+//! The custom resources of `replication.isthmus.dev/v1alpha1`. The files in `rules_dir` have the same format.
 //!
-//! These types are the source of the definitions in `crds/`. Every kind is namespaced, and every reference is a bare
-//! name in the same namespace. Rules for the files of the kinds:
-//! - A `///` on every field, because `kubectl explain` shows it.
-//! - Under CEL a maximum length for every string and a maximum size for every list, because the API server estimates
-//!   the cost of CEL rules from them.
-//! - Status words are strings, so that an older binary can read what a newer one wrote.
+//! The CRDs in `crds/` and `docs/reference/resources.md` are generated from these types. Every kind is namespaced, and
+//! a reference is a name in the same namespace. When you change a type:
+//! - Give every field a doc comment, which `kubectl explain` shows. End it with "Default: VALUE." if the field is
+//!   optional.
+//! - Give every string and list under a CEL rule a maximum size, because the API server estimates the rule's cost from
+//!   it.
+//! - Keep status values as strings, not enums, so that an older binary can read what a newer one wrote.
 //!
-//! `rule/judge.rs` checks documents against the schemas and CEL rules here.
+//! `rule/judge.rs` validates resources against these schemas and CEL rules.
 #![allow(
     clippy::duplicated_attributes,
     reason = "every printcolumn has the same keys, and the lint takes them for duplicates"
@@ -37,12 +38,12 @@ use std::sync::OnceLock;
 /// Group and version of every kind.
 pub const API_VERSION: &str = "replication.isthmus.dev/v1alpha1";
 
-/// Kinds that describe replication.
+/// The kinds that declare a site's desired state.
 pub const RULE_SET_KINDS: [&str; 4] = ["Site", "Peer", "ReplicationRule", "StoreUser"];
-/// Kinds that ask for something to be done once.
+/// The kinds that request a one-time operation.
 pub const REQUEST_KINDS: [&str; 2] = ["ReplicationJob", "FailoverDrill"];
 
-/// A document that describes replication.
+/// A resource that declares part of a site's desired state.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Resource {
     Site(Box<Site>),
@@ -51,14 +52,14 @@ pub enum Resource {
     User(Box<StoreUser>),
 }
 
-/// A document that asks for something to be done once.
+/// A resource that requests a one-time operation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
     Job(Box<ReplicationJob>),
     Drill(Box<FailoverDrill>),
 }
 
-/// Schema of a kind's spec, as the API server has it; `None`: no such kind.
+/// Returns the schema of a kind's `spec`, as in its CRD, or `None` for an unknown kind.
 pub fn spec_schema(kind: &str) -> Option<&'static Json> {
     static SCHEMAS: OnceLock<BTreeMap<&'static str, Json>> = OnceLock::new();
     let all = SCHEMAS.get_or_init(|| {
@@ -85,7 +86,7 @@ fn whole_schema_of<K: CustomResourceExt>() -> Json {
     crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"].take()
 }
 
-/// The CEL rules of a kind. Compiled once, because a set can have a thousand documents.
+/// Returns the CEL rules of a kind. They are compiled once, because a site can have a thousand resources.
 fn cel_rules(kind: &str) -> Option<&'static CompiledSchema> {
     static RULES: OnceLock<BTreeMap<&'static str, CompiledSchema>> = OnceLock::new();
     let all = RULES.get_or_init(|| {
@@ -101,7 +102,7 @@ fn cel_rules(kind: &str) -> Option<&'static CompiledSchema> {
     all.get(kind)
 }
 
-/// Broken CEL rules of a document that has its defaults filled in, as (field, message).
+/// Returns the CEL rules that a resource violates, as (field, message). Its defaults must already be applied.
 fn check_cel(kind: &str, document: &Json, old: Option<&Json>) -> Vec<(String, String)> {
     let rules = cel_rules(kind).expect("it is one of the kinds");
     let pairs = |e: ValidationErrors| e.into_vec().into_iter().map(|e| (e.field_path, e.message)).collect();
@@ -109,10 +110,10 @@ fn check_cel(kind: &str, document: &Json, old: Option<&Json>) -> Vec<(String, St
 }
 
 impl Resource {
-    /// Reads a document of a kind that describes replication, after a check of its spec against [`spec_schema`].
+    /// Deserializes a resource whose `spec` has been validated against [`spec_schema`].
     ///
     /// # Errors
-    /// The message of serde, if the schema let a mistake through; or that the kind does not describe replication.
+    /// The kind is not one of [`RULE_SET_KINDS`], or deserialization found an error that the schema missed.
     pub fn from_json(kind: &str, document: Json) -> Result<Self, String> {
         let message = |e: serde_json::Error| e.to_string();
         match kind {
@@ -120,11 +121,11 @@ impl Resource {
             "Peer" => Ok(Resource::Peer(Box::new(serde_json::from_value(document).map_err(message)?))),
             "ReplicationRule" => Ok(Resource::Rule(Box::new(serde_json::from_value(document).map_err(message)?))),
             "StoreUser" => Ok(Resource::User(Box::new(serde_json::from_value(document).map_err(message)?))),
-            other => Err(format!("kind {other} describes no replication")),
+            other => Err(format!("unexpected kind {other}: expected Site, Peer, ReplicationRule or StoreUser")),
         }
     }
 
-    /// The document as JSON, as [`Resource::from_json`] reads it.
+    /// Serializes the resource to the JSON that [`Resource::from_json`] reads.
     pub fn to_json(&self) -> Json {
         let json = match self {
             Resource::Site(site) => serde_json::to_value(site),
@@ -135,13 +136,14 @@ impl Resource {
         json.expect("a document that was read has string keys")
     }
 
-    /// Broken CEL rules as (field, message); `old` is the document that was in force before.
+    /// Returns the CEL rules that the resource violates, as (field, message). `old` is its previously accepted version,
+    /// for transition rules.
     pub fn check_cel(&self, old: Option<&Resource>) -> Vec<(String, String)> {
         let old = old.filter(|old| old.kind() == self.kind()).map(Resource::to_json);
         check_cel(self.kind(), &self.to_json(), old.as_ref())
     }
 
-    /// Kind of the document.
+    /// The resource's kind.
     pub fn kind(&self) -> &'static str {
         match self {
             Resource::Site(_) => "Site",
@@ -151,7 +153,7 @@ impl Resource {
         }
     }
 
-    /// metadata.name; empty where there is none.
+    /// The resource's `metadata.name`, or an empty string if it has none.
     pub fn name(&self) -> &str {
         let meta = match self {
             Resource::Site(r) => &r.metadata,
@@ -162,7 +164,7 @@ impl Resource {
         meta.name.as_deref().unwrap_or_default()
     }
 
-    /// metadata.uid, where an API server gave one.
+    /// The resource's `metadata.uid`, if an API server assigned one.
     pub fn uid(&self) -> Option<&String> {
         match self {
             Resource::Site(r) => r.metadata.uid.as_ref(),
@@ -172,7 +174,7 @@ impl Resource {
         }
     }
 
-    /// metadata.namespace, where the document names one.
+    /// The resource's `metadata.namespace`, if it is set.
     pub fn namespace(&self) -> Option<&str> {
         let meta = match self {
             Resource::Site(r) => &r.metadata,
@@ -185,20 +187,20 @@ impl Resource {
 }
 
 impl Request {
-    /// Reads a document of a kind that asks for something once, after a check of its spec against [`spec_schema`].
+    /// Deserializes a job or drill whose `spec` has been validated against [`spec_schema`].
     ///
     /// # Errors
-    /// As [`Resource::from_json`].
+    /// The kind is not one of [`REQUEST_KINDS`], or deserialization found an error that the schema missed.
     pub fn from_json(kind: &str, document: Json) -> Result<Self, String> {
         let message = |e: serde_json::Error| e.to_string();
         match kind {
             "ReplicationJob" => Ok(Request::Job(Box::new(serde_json::from_value(document).map_err(message)?))),
             "FailoverDrill" => Ok(Request::Drill(Box::new(serde_json::from_value(document).map_err(message)?))),
-            other => Err(format!("kind {other} asks for nothing")),
+            other => Err(format!("unexpected kind {other}: expected ReplicationJob or FailoverDrill")),
         }
     }
 
-    /// Broken CEL rules as (field, message).
+    /// Returns the CEL rules that the job or drill violates, as (field, message).
     pub fn check_cel(&self) -> Vec<(String, String)> {
         let (kind, json) = match self {
             Request::Job(job) => ("ReplicationJob", serde_json::to_value(job)),

@@ -1,15 +1,15 @@
-//! How this machine is called, and the address that others reach it by. Reads what the operating system says and dials nobody.
+//! Finds this machine's host name and primary IP address from the operating system, without using the network.
 use std::net::{IpAddr, Ipv4Addr};
 
-/// The machine's own name; `None`: it has none that can stand in a certificate.
+/// Returns the machine's host name, or `None` if it is not valid in a certificate.
 pub fn hostname() -> Option<String> {
     let name = hostname::get().ok()?.into_string().ok()?.to_ascii_lowercase();
     let is_name = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'.');
     is_name.then_some(name)
 }
 
-/// The address that other machines most likely reach this one by: that of the interface with the default route. `None`:
-/// there is none, or this is no Linux.
+/// Returns the address of the interface with the default route, which other machines most likely use. Returns `None`
+/// without a default route, or outside Linux.
 pub fn own() -> Option<IpAddr> {
     let read = |file: &str| std::fs::read_to_string(file).ok();
     on_default_route(&read("/proc/net/route")?, &read("/proc/net/fib_trie")?).map(IpAddr::V4)

@@ -1,4 +1,4 @@
-//! The text of the documents that the program writes for people: Site, Peer and ReplicationRule. Pure.
+//! YAML templates for the Site, Peer and ReplicationRule manifests that isthmus generates.
 use serde_json::json;
 
 const HEAD: &str = "apiVersion: replication.isthmus.dev/v1alpha1\nkind: ";
@@ -13,8 +13,8 @@ pub fn scalar(name: &str) -> String {
     if is_plain { name.into() } else { json!(name).to_string() }
 }
 
-/// The trust domain of a site with a CA of its own. It is a DNS name in its certificate too: so peers recognise the site
-/// at whatever address they reach it by.
+/// The trust domain of a site that has its own CA. It is also a DNS name in the site's certificate, so peers can verify
+/// the site at any address.
 pub fn trust_domain(site: &str) -> String {
     format!("{site}.isthmus.internal")
 }
@@ -24,19 +24,19 @@ pub fn endpoint(host: &str, port: u16) -> String {
     if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") }
 }
 
-/// The Site document of a site whose store is in the same process.
+/// The Site manifest of a site whose store runs in the same process.
 pub fn site(name: &str, trust_domain: &str, endpoint: &str) -> String {
     format!(
         "{HEAD}Site
 metadata: {{name: {name}}}
 spec:
-  siteID: {name}   # in every version that is written here; never changes
+  siteID: {name}   # recorded in every version written here; must never change
   trustDomain: {trust_domain}
   listener:
     advertisedEndpoint: {endpoint}   # where other sites reach this one
     tlsSecretRef: {{name: own-tls}}
   store:
-    apiEndpoint: https://127.0.0.1:9001   # used only where the store is a process of its own
+    apiEndpoint: https://127.0.0.1:9001   # used only if the store runs as a separate process
     apiTlsSecretRef: {{name: own-tls}}
 ",
         name = scalar(name),
@@ -45,21 +45,21 @@ spec:
     )
 }
 
-/// A site that is to become a peer.
+/// The details of a site that a Peer manifest needs.
 pub struct Peer<'a> {
-    /// Its siteID, which names the document too.
+    /// The peer's site ID, which is also the name of the resource.
     pub site: &'a str,
-    /// `host:port` of its peer listener.
+    /// The `host:port` of the peer's listener.
     pub endpoint: &'a str,
-    /// A name in its certificate.
+    /// A DNS name or IP address in the peer's certificate.
     pub server_name: &'a str,
-    /// The URI in its certificate.
+    /// The URI SAN in the peer's certificate.
     pub identity: &'a str,
-    /// Name of the Secret with its CA.
+    /// The name of the Secret that holds the peer's CA.
     pub secret: &'a str,
 }
 
-/// The Peer document of a site that joined: it may offer buckets, and write into none yet.
+/// The Peer manifest of a site that has just joined. It may create new buckets here, but has no grants yet.
 pub fn peer(peer: &Peer<'_>) -> String {
     let Peer { site, endpoint, server_name, identity, secret } = peer;
     format!(
@@ -84,7 +84,7 @@ spec:
     )
 }
 
-/// A rule that sends a bucket to a peer; `both`: the peer writes into it too.
+/// The manifest of a rule that sends a bucket to a peer. `both` selects the mode `ActiveActive`.
 pub fn rule(name: &str, site: &str, bucket: &str, peer: &str, both: bool) -> String {
     let mode = if both { "ActiveActive" } else { "OneWay" };
     format!(

@@ -1,28 +1,28 @@
-//! Paths of many drives in a few characters: `/mnt/disk{0...7}` as MinIO has it, or `{0..7}` as shells have it. Pure.
+//! Expands ranges in drive paths, in MinIO's syntax (`/mnt/disk{0...7}`) or the shell's (`{0..7}`).
 
-/// More than a store can have.
+/// A bound on the expansion. The configuration enforces the lower limit on the number of drives.
 const MOST: usize = 255;
 
-/// The paths that a pattern stands for, in order; a text without braces stands for itself.
+/// Expands a pattern into its paths, in order. A pattern without braces is a single path.
 ///
 /// # Errors
-/// What is wrong with the braces.
+/// A range is malformed or too large.
 pub fn expand(pattern: &str) -> Result<Vec<String>, String> {
     let Some((before, rest)) = pattern.split_once('{') else { return Ok(vec![pattern.into()]) };
-    let wrong = || format!("`{pattern}` is no range of paths; write it like /mnt/disk{{0...7}}");
+    let wrong = || format!("invalid path range `{pattern}`: expected a form such as /mnt/disk{{0...7}}");
     let (range, after) = rest.split_once('}').ok_or_else(wrong)?;
     let (first, last) = range.split_once("...").or_else(|| range.split_once("..")).ok_or_else(wrong)?;
     let number = |text: &str| text.parse::<usize>().map_err(|_| wrong());
     let (from, to) = (number(first)?, number(last)?);
     if from > to || to - from >= MOST {
-        return Err(format!("`{pattern}` has {first} to {last}; write the lower one first, {MOST} paths at most"));
+        return Err(format!("invalid path range `{pattern}`: it must ascend and cover at most {MOST} paths"));
     }
     // {00...15} keeps its zeros, as shells do.
     let width = if first.starts_with('0') { first.len() } else { 0 };
     let tails = expand(after)?;
     let of = |n: usize| tails.iter().map(move |tail| format!("{before}{n:0width$}{tail}"));
     let paths: Vec<String> = (from..=to).flat_map(of).collect();
-    if paths.len() > MOST { Err(format!("`{pattern}` stands for more than {MOST} paths")) } else { Ok(paths) }
+    if paths.len() > MOST { Err(format!("`{pattern}` expands to more than {MOST} paths")) } else { Ok(paths) }
 }
 
 #[cfg(test)]

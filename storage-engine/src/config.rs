@@ -1,4 +1,4 @@
-//! Settings of a store node: values only, checked before anything is bound or opened.
+//! The settings of a store node. They are plain values, validated before any port is bound or drive is opened.
 mod services;
 
 pub use services::{Broker, EventReceiverSettings, ReceiverKind, SaslMechanism, TierSettings, Webhook};
@@ -10,54 +10,55 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// What a store node needs to run.
+/// The settings of a store node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
-    /// Directories, one per drive; their count and order belong to the store.
+    /// One directory per drive. Their number and order are fixed when the store is created.
     pub drives: Vec<PathBuf>,
-    /// Parity shards; absent: half of the drives up to 8 drives, else 4.
+    /// The number of parity shards. Default: half of the drives, at most 4.
     #[serde(default)]
     pub parity: Option<u8>,
-    /// Address of the S3 listener; port 0: any free port.
+    /// The address of the S3 listener. Port 0 picks a free port.
     pub s3_listen: SocketAddr,
-    /// Folder with `tls.crt` and `tls.key`, which makes the S3 listener accept TLS only; absent: plain HTTP.
+    /// The directory with `tls.crt` and `tls.key`. If set, the S3 listener accepts only TLS.
     #[serde(default)]
     pub s3_tls_dir: Option<PathBuf>,
-    /// Folder of the audit log; absent: there is none.
+    /// The directory of the audit log. `None` disables the log.
     #[serde(default)]
     pub audit_dir: Option<PathBuf>,
-    /// File with the master keys of server-side encryption; absent: nothing can be encrypted.
+    /// The file with the master keys for server-side encryption. Without it, SSE-S3 and SSE-KMS are unavailable.
     #[serde(default)]
     pub encryption_keys_file: Option<PathBuf>,
-    /// Where Vault's Transit engine decrypts the keys of that file.
+    /// The Vault Transit endpoint that decrypts the keys in `encryption_keys_file`.
     #[serde(default)]
     pub encryption_vault: Option<Webhook>,
-    /// Where finished files of the audit log go; absent: they stay in their folder.
+    /// The bucket that completed audit log files are moved to. Without it, they stay in `audit_dir`.
     #[serde(default)]
     pub audit_bucket: Option<AuditBucket>,
-    /// Where the lines of the audit log are sent as they come; absent: nowhere.
+    /// The webhook that receives audit log entries as they are written.
     #[serde(default)]
     pub audit_webhook: Option<Webhook>,
-    /// Who can be told of events; buckets choose among them.
+    /// The notification targets that buckets can select.
     #[serde(default)]
     pub event_receivers: Vec<EventReceiverSettings>,
-    /// Where lifecycles may move the bytes of old versions.
+    /// The remote tiers that lifecycle rules can transition object data to.
     #[serde(default)]
     pub tiers: Vec<TierSettings>,
-    /// Whether clients may send encryption keys of their own over plain HTTP.
+    /// Whether SSE-C keys are accepted over plain HTTP.
     #[serde(default)]
     pub customer_keys_over_http: bool,
-    /// Domains below which host names begin with a bucket, without ports.
+    /// The domains for virtual-hosted-style requests, without ports.
     #[serde(default)]
     pub s3_domains: Vec<String>,
-    /// In how many days everything on the drives is read once to find damage; 0: never.
+    /// The number of days in which the scrubber reads all data once. 0 disables scrubbing.
     #[serde(default = "scrub_days")]
     pub scrub_days: u32,
-    /// After how many days replicated buckets with object lock free what was deleted for good; absent: never.
+    /// The number of days after which replicated buckets with Object Lock free the data of permanently deleted
+    /// versions. `None` keeps it.
     #[serde(default)]
     pub free_locked_after_days: Option<u32>,
-    /// There was a store on these drives: if all are empty, their disks are most likely not mounted.
+    /// Whether these drives held a store before. If so and all are empty, their disks are probably not mounted.
     #[serde(default)]
     pub had_store: bool,
     /// Region in request signatures.
@@ -72,13 +73,13 @@ pub struct Settings {
     /// Groups of users.
     #[serde(default)]
     pub groups: Vec<Group>,
-    /// Issuers whose tokens begin sessions.
+    /// The OIDC issuers whose tokens can be exchanged for temporary credentials.
     #[serde(default)]
     pub web_identities: Vec<WebIdentity>,
     /// Buckets created at start. Removing one here does not delete it.
     #[serde(default)]
     pub buckets: Vec<BucketSettings>,
-    /// Who owns objects, and whether access control lists count, in buckets whose creator does not say it.
+    /// The Object Ownership setting of buckets that are created without one. It decides whether ACLs apply.
     #[serde(default)]
     pub object_ownership: Ownership,
     /// Limits for clients.
@@ -86,13 +87,13 @@ pub struct Settings {
     pub limits: Limits,
 }
 
-/// Where the audit log is kept.
+/// The bucket that stores the audit log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuditBucket {
-    /// The bucket, made with object lock.
+    /// The name of the bucket, which is created with Object Lock.
     pub name: String,
-    /// Nobody can delete a file for so many days after it came.
+    /// The retention period of each audit log file, in days.
     pub keep_days: u32,
 }
 
@@ -121,23 +122,22 @@ impl Default for Limits {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct User {
-    /// Name in policies.
+    /// The user's name, as used in policies.
     pub name: String,
-    /// Its access keys. Several let one be changed without a gap.
+    /// The user's access keys. Having several allows rotation without downtime.
     pub keys: Vec<AccessKey>,
-    /// Whether the user may shorten and lift governance retention, and delete versions under it, if a request asks for
-    /// it.
+    /// Whether the user may bypass governance retention in requests that ask to.
     pub bypass_governance: bool,
-    /// Names of its policies; absent: it may do everything, unless it is in a group.
+    /// The names of the user's policies. A user with `None` and no groups may do everything.
     pub policies: Option<Vec<String>>,
-    /// Names of its groups, whose policies it has as well.
+    /// The names of the groups whose policies also apply to the user.
     pub groups: Vec<String>,
-    /// Whether all its keys are refused.
+    /// Whether all of the user's keys are rejected.
     pub disabled: bool,
 }
 
 impl User {
-    /// A user with one key, named after it, who may do everything.
+    /// Creates an unrestricted user with one access key, which is also the user's name.
     pub fn with_key(access_key: &str, secret_key_file: PathBuf) -> User {
         let key = AccessKey { access_key: access_key.into(), secret_key_file, expires_millis: None };
         User { name: access_key.into(), keys: vec![key], ..User::default() }
@@ -154,59 +154,59 @@ impl User {
     }
 }
 
-/// A key that signs requests.
+/// An access key of a user.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AccessKey {
-    /// Its public part.
+    /// The access key ID.
     pub access_key: String,
-    /// File that holds the secret key; its trailing white space is ignored.
+    /// The file that contains the secret key. Trailing whitespace is ignored.
     pub secret_key_file: PathBuf,
-    /// Unix milliseconds from which on it is refused; absent: it never is.
+    /// When the key expires, in Unix milliseconds. `None` means never.
     #[serde(default)]
     pub expires_millis: Option<u64>,
 }
 
-/// A policy with a name.
+/// A named IAM policy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PolicySettings {
-    /// Name by which users and groups have it.
+    /// The name that users and groups use to refer to the policy.
     pub name: String,
     /// The policy as JSON.
     pub document: serde_json::Value,
 }
 
-/// Users with the same policies.
+/// A group of users that share policies.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Group {
-    /// Name by which users are in it.
+    /// The name that users use to refer to the group.
     pub name: String,
-    /// Names of its policies.
+    /// The names of the group's policies.
     pub policies: Vec<String>,
 }
 
-/// An issuer of tokens that say who somebody is, such as the API server of a Kubernetes cluster.
+/// An OIDC issuer whose tokens the store accepts, such as a Kubernetes API server.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WebIdentity {
-    /// Its name here; the names of those whom it names begin with it.
+    /// The issuer's local name. Its subjects are named `NAME:SUBJECT`.
     pub name: String,
-    /// As its tokens name it (`iss`).
+    /// The required `iss` claim.
     pub issuer: String,
-    /// For whom its tokens must be (`aud`); one of them is enough.
+    /// The accepted audiences. A token's `aud` claim must contain at least one.
     pub audiences: Vec<String>,
-    /// Where the keys are that sign its tokens.
+    /// The location of the issuer's signing keys.
     pub keys: KeyPlace,
-    /// The claim that names policies; absent: none does.
+    /// The token claim that lists the policies to attach, if any.
     pub policies_claim: Option<String>,
-    /// Policies by subject.
+    /// The policies to attach, by the token's subject.
     pub subjects: Vec<SubjectPolicies>,
 }
 
 impl WebIdentity {
-    /// The policies that a subject has by its name.
+    /// Returns the policy names of every `subjects` entry that matches this subject.
     pub fn policies_of(&self, subject: &str) -> impl Iterator<Item = &String> {
         self.subjects.iter().filter(|rule| rule.is_about(subject)).flat_map(|rule| &rule.policies)
     }
@@ -219,18 +219,18 @@ pub enum KeyPlace {
     File(PathBuf),
     Url {
         url: String,
-        /// PEM: the CAs of its server; absent: those of the system.
+        /// The PEM file with the CAs to trust for the URL. Default: the system's CAs.
         ca_file: Option<PathBuf>,
-        /// File with the token to ask with; absent: it asks without one.
+        /// The file with a bearer token to send when fetching the keys, if any.
         token_file: Option<PathBuf>,
     },
 }
 
-/// The policies of some subjects.
+/// The policies of the tokens whose subject matches a pattern.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SubjectPolicies {
-    /// As tokens name it (`sub`); a `*` at its end stands for any characters.
+    /// The `sub` claim to match. A trailing `*` matches any suffix.
     pub subject: String,
     pub policies: Vec<String>,
 }
@@ -248,35 +248,35 @@ impl SubjectPolicies {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BucketSettings {
-    /// Name, as S3 allows it.
+    /// The bucket's name, following the S3 naming rules.
     pub name: String,
     /// Whether versioning is on.
     #[serde(default)]
     pub versioning: bool,
-    /// Whether object lock is on; it needs versioning and is never turned off again.
+    /// Whether Object Lock is enabled. It requires versioning and cannot be disabled later.
     #[serde(default)]
     pub object_lock: bool,
-    /// Most bytes that its versions may have together.
+    /// The maximum total size of the bucket's versions, in bytes.
     #[serde(default)]
     pub quota_bytes: Option<u64>,
-    /// Most versions it may have, without delete markers.
+    /// The maximum number of versions in the bucket, not counting delete markers.
     #[serde(default)]
     pub quota_objects: Option<u64>,
 }
 
-/// Shorter secrets can be guessed.
+/// The minimum length of a secret key, because shorter ones can be guessed.
 pub const SECRET_BYTES_MIN: usize = 8;
 
 /// Well-known default access keys; a store that accepts one is open to everybody.
 const DEFAULT_ACCESS_KEYS: [&str; 2] = ["minioadmin", "rustfsadmin"];
 
-/// All problems of the settings.
+/// The error for invalid settings, with one message per problem.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("settings of the store: {}", .0.join("; "))]
+#[error("invalid store settings: {}", .0.join("; "))]
 pub struct Invalid(pub Vec<String>);
 
 impl Settings {
-    /// Settings with nothing but drives and an address, which lets nobody in.
+    /// Creates minimal settings: these drives and this address, and no users.
     pub fn new(drives: Vec<PathBuf>, s3_listen: SocketAddr) -> Settings {
         Settings {
             drives,
@@ -306,10 +306,10 @@ impl Settings {
         }
     }
 
-    /// The users with their policies.
+    /// Resolves the configured users with their groups and policies.
     ///
     /// # Errors
-    /// One sentence per problem.
+    /// One message per problem.
     pub fn access(&self) -> Result<Users, Vec<String>> {
         users_of(&self.users, &self.groups, &self.policies)
     }
@@ -319,50 +319,49 @@ impl Settings {
         self.users.iter().flat_map(|user| &user.keys)
     }
 
-    /// Checks the settings alone. Problems with drives and files show when they are opened.
+    /// Validates the settings without any I/O. Problems with drives and files appear when they are opened.
     ///
     /// # Errors
-    /// [`Invalid`] with one sentence per problem.
+    /// [`Invalid`], with one message per problem.
     pub fn check(&self) -> Result<(), Invalid> {
         let mut problems = Vec::new();
         if self.drives.is_empty() {
-            problems.push("drives is empty".to_owned());
+            problems.push("drives is empty; list at least one directory".to_owned());
         }
         problems.extend(twice("the drive", self.drives.iter().map(|d| d.display().to_string())));
         if let Some(parity) = self.parity
             && usize::from(parity) * 2 > self.drives.len()
         {
-            problems.push(format!("parity {parity} is more than half of {} drives", self.drives.len()));
+            problems.push(format!("parity {parity} must not exceed half of the {} drives", self.drives.len()));
         }
         if let Some(AuditBucket { name, keep_days }) = &self.audit_bucket {
             if self.audit_dir.is_none() {
-                problems.push("audit_bucket needs audit_dir, where the lines are written first".into());
+                problems.push("audit_bucket requires audit_dir, where entries are written first".into());
             }
             if !(1..=36_500).contains(keep_days) {
-                problems.push(format!("audit_bucket keeps files for {keep_days} days; write 1 to 36500"));
+                problems.push(format!("audit_bucket.keep_days is {keep_days}, must be between 1 and 36500"));
             }
             if self.buckets.iter().any(|bucket| bucket.name == *name) {
-                problems.push(format!("the bucket {name} of the audit log stands in buckets too; leave it out there"));
+                problems.push(format!("the bucket {name} is the audit bucket; remove it from `buckets`"));
             }
         }
         if let Some(Webhook { url, .. }) = &self.audit_webhook {
             if self.audit_dir.is_none() {
-                problems.push("audit_webhook needs audit_dir, where lines wait until they are taken".into());
+                problems.push("audit_webhook requires audit_dir, where entries wait for delivery".into());
             }
             if !is_address(url) {
                 problems.push(format!(
-                    "audit_webhook.url {url:?} is no address; write it like https://logs.example.org/audit"
+                    "invalid audit_webhook.url {url:?}: expected a URL such as https://logs.example.org/audit"
                 ));
             }
         }
         if let Some(Webhook { url, .. }) = &self.encryption_vault {
             if self.encryption_keys_file.is_none() {
-                problems
-                    .push("encryption_vault needs encryption_keys_file, which has the keys that it decrypts".into());
+                problems.push("encryption_vault requires encryption_keys_file, which holds the wrapped keys".into());
             }
             if !is_address(url) {
                 let like = "https://vault:8200/v1/transit/decrypt/KEY";
-                problems.push(format!("encryption_vault.url {url:?} is no address; write it like {like}"));
+                problems.push(format!("invalid encryption_vault.url {url:?}: expected a URL such as {like}"));
             }
         }
         problems.extend(self.event_receivers.iter().flat_map(EventReceiverSettings::problems));
@@ -373,12 +372,12 @@ impl Settings {
                 |label: &str| !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
             if !domain.split('.').all(is_name) {
                 problems.push(format!(
-                    "the domain {domain:?} is no host name; write it like s3.example.org, without a port"
+                    "the domain {domain:?} is invalid: expected a host name without a port, such as s3.example.org"
                 ));
             }
         }
         if self.region.is_empty() || !self.region.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
-            problems.push(format!("region {:?} is no name of letters, digits and hyphens", self.region));
+            problems.push(format!("region {:?} is invalid: use only letters, digits and hyphens", self.region));
         }
         for key in self.keys().map(|key| &key.access_key) {
             problems.extend(check_access_key(key).err());
@@ -390,7 +389,7 @@ impl Settings {
             ("failed_logins_per_minute_max", failed_logins_per_minute_max),
         ] {
             if value == 0 {
-                problems.push(format!("limits.{name} is 0, which lets nobody in"));
+                problems.push(format!("limits.{name} is 0, must be at least 1"));
             }
         }
         problems.extend(twice("the access key", self.keys().map(|key| key.access_key.clone())));
@@ -401,47 +400,50 @@ impl Settings {
             Err(more) => problems.extend(more),
         }
         problems.extend(twice("the web identity", self.web_identities.iter().map(|issuer| issuer.name.clone())));
-        problems.extend(twice("the web identity of", self.web_identities.iter().map(|issuer| issuer.issuer.clone())));
+        problems
+            .extend(twice("the web identity issuer", self.web_identities.iter().map(|issuer| issuer.issuer.clone())));
         problems.extend(twice("the receiver", self.event_receivers.iter().map(|receiver| receiver.name.clone())));
         problems.extend(twice("the bucket", self.buckets.iter().map(|b| b.name.clone())));
         for bucket in self.buckets.iter().filter(|b| b.object_lock && !b.versioning) {
-            problems.push(format!("the bucket {} has object_lock, which needs versioning: true", bucket.name));
+            problems.push(format!("the bucket {} has object_lock, which requires versioning: true", bucket.name));
         }
         if problems.is_empty() { Ok(()) } else { Err(Invalid(problems)) }
     }
 
-    /// A sentence for each subject of a web identity with a policy that does not exist.
+    /// Returns a message for each web identity subject that refers to an undefined policy.
     fn lacking_policies(&self, users: &Users) -> Vec<String> {
         let rules =
             self.web_identities.iter().flat_map(|issuer| issuer.subjects.iter().map(move |rule| (issuer, rule)));
         let lacks = rules.filter(|(_, rule)| users.policies(&rule.policies).is_none());
         let said = |(issuer, rule): (&WebIdentity, &SubjectPolicies)| {
             let (name, subject, policies) = (&issuer.name, &rule.subject, rule.policies.join(", "));
-            format!("the web identity {name} gives {subject} the policies {policies}, and not all are under policies")
+            format!("the web identity {name} refers to an undefined policy for {subject}; check {policies}")
         };
         lacks.map(said).collect()
     }
 }
 
-/// Checks whether an access key can stand in a signature and is no default that everybody knows.
+/// Checks that an access key can be used in a signature and is not a well-known default.
 ///
 /// # Errors
-/// One sentence.
+/// A message that says which requirement the key violates.
 pub fn check_access_key(key: &str) -> Result<(), String> {
     let is_visible = |b: u8| b.is_ascii_graphic() && b != b'/' && b != b',' && b != b'=';
     if !(3..=128).contains(&key.len()) || !key.bytes().all(is_visible) {
-        return Err(format!("the access key {key:?} is not 3 to 128 visible characters without / , ="));
+        return Err(format!(
+            "the access key {key:?} is invalid: expected 3 to 128 visible ASCII characters other than / , ="
+        ));
     }
     match DEFAULT_ACCESS_KEYS.contains(&key) {
-        true => Err(format!("the access key {key} is a default everybody knows")),
+        true => Err(format!("the access key {key} is a well-known default; choose another")),
         false => Ok(()),
     }
 }
 
-/// Finds the policies of these users.
+/// Resolves each user's groups and policies.
 ///
 /// # Errors
-/// One sentence per problem.
+/// One message per problem.
 pub fn users_of(users: &[User], groups: &[Group], policies: &[PolicySettings]) -> Result<Users, Vec<String>> {
     Users::new(&Declared {
         policies: policies.iter().map(|policy| (policy.name.as_str(), &policy.document)).collect(),
@@ -452,10 +454,10 @@ pub fn users_of(users: &[User], groups: &[Group], policies: &[PolicySettings]) -
 
 fn twice(what: &str, names: impl Iterator<Item = String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
-    names.filter(|name| !seen.insert(name.clone())).map(|name| format!("{what} {name} stands twice")).collect()
+    names.filter(|name| !seen.insert(name.clone())).map(|name| format!("{what} {name} is listed twice")).collect()
 }
 
-/// How often everything is read, unless the configuration says otherwise.
+/// The default scrub interval, in days.
 pub fn scrub_days() -> u32 {
     30
 }

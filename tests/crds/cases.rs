@@ -127,31 +127,31 @@ fn of_site() -> Vec<Case> {
     let bad = |change: Json, message| new("Site", with(site(), change), message);
     vec![
         update("Site", site(), json!({"siteID": "ams"}), "siteID is immutable"),
-        bad(json!({"store": {"apiEndpoint": "http://store:9001"}}), "apiEndpoint is an https URL"),
-        bad(json!({"store": {"s3": {"endpoint": "ftp://s3"}}}), "endpoint is an http or https URL"),
-        bad(json!({"store": {"s3": {"endpoint": "http://s3:9000"}}}), "caRef needs an https endpoint"),
-        bad(json!({"listener": {"advertisedEndpoint": "fra.example.org"}}), "advertisedEndpoint is an https URL"),
+        bad(json!({"store": {"apiEndpoint": "http://store:9001"}}), "apiEndpoint must be an https URL"),
+        bad(json!({"store": {"s3": {"endpoint": "ftp://s3"}}}), "endpoint must be an http or https URL"),
+        bad(json!({"store": {"s3": {"endpoint": "http://s3:9000"}}}), "caRef requires an https endpoint"),
+        bad(json!({"listener": {"advertisedEndpoint": "fra.example.org"}}), "advertisedEndpoint must be an https URL"),
     ]
 }
 
 fn of_peer() -> Vec<Case> {
     let bad = |document: Json, change: Json, message| new("Peer", with(document, change), message);
     let s3_of = || s3()["spec"]["s3"].clone();
-    let exactly = "replicator is set exactly when type is Replicator";
+    let exactly = "replicator must be set if and only if type is Replicator";
     vec![
-        bad(replicator(), json!({"replicator": {"endpoint": "http://ams:8443"}}), "endpoint is an https URL"),
-        bad(replicator(), json!({"replicator": {"tls": {"identities": ["ams"]}}}), "identities are spiffe:// URIs"),
+        bad(replicator(), json!({"replicator": {"endpoint": "http://ams:8443"}}), "endpoint must be an https URL"),
+        bad(replicator(), json!({"replicator": {"tls": {"identities": ["ams"]}}}), "identities must be spiffe:// URIs"),
         bad(replicator(), json!({"replicator": null}), exactly),
-        bad(replicator(), json!({"s3": s3_of()}), "s3 is set exactly when type is S3"),
-        bad(s3(), json!({"s3": null}), "s3 is set exactly when type is S3"),
+        bad(replicator(), json!({"s3": s3_of()}), "s3 must be set if and only if type is S3"),
+        bad(s3(), json!({"s3": null}), "s3 must be set if and only if type is S3"),
         bad(s3(), json!({"replicator": replicator()["spec"]["replicator"]}), exactly),
-        bad(s3(), json!({"s3": {"endpoint": "s3.example.org"}}), "endpoint is an http or https URL"),
+        bad(s3(), json!({"s3": {"endpoint": "s3.example.org"}}), "endpoint must be an http or https URL"),
         bad(
             s3(),
             json!({"s3": {"endpoint": "http://s3", "caRef": {"kind": "Secret", "name": "ca"}}}),
-            "caRef needs an https endpoint",
+            "caRef requires an https endpoint",
         ),
-        bad(s3(), json!({"s3": {"probe": {"timeout": "10s"}}}), "timeout is shorter than interval"),
+        bad(s3(), json!({"s3": {"probe": {"timeout": "10s"}}}), "timeout must be shorter than interval"),
         update("Peer", replicator(), json!({"type": "S3", "replicator": null, "s3": s3_of()}), "type is immutable"),
         update("Peer", replicator(), json!({"replicator": {"siteID": "waw"}}), "siteID is immutable"),
     ]
@@ -160,20 +160,20 @@ fn of_peer() -> Vec<Case> {
 fn of_rule() -> Vec<Case> {
     let kind = "ReplicationRule";
     let bad = |change: Json, message| new(kind, with(rule(), change), message);
-    let objective = "recoveryPointObjective is between 1s and 24h";
+    let objective = "recoveryPointObjective must be between 1s and 24h";
     vec![
         update(kind, rule(), json!({"bucket": "other"}), "bucket is immutable"),
-        update(kind, rule(), json!({"brakeRelease": 0}), "brakeRelease only rises"),
-        bad(json!({"bucket": "lo..gs"}), "a bucket name has no two dots in a row"),
+        update(kind, rule(), json!({"brakeRelease": 0}), "brakeRelease cannot decrease"),
+        bad(json!({"bucket": "lo..gs"}), "a bucket name must not contain two dots in a row"),
         bad(
             json!({"filter": {"tags": {"keep": "yes"}}}),
-            "a delete marker has no tags: with filter.tags, replicate.deleteMarkers is Disabled",
+            "filter.tags requires replicate.deleteMarkers: Disabled, because a delete marker has no tags",
         ),
         bad(
             json!({"replicate": {"versionDeletes": "Enabled", "deleteMarkers": "Disabled"}}),
-            "versionDeletes needs deleteMarkers",
+            "versionDeletes requires deleteMarkers to be Enabled",
         ),
-        bad(json!({"brake": {"window": "500ms"}}), "window is between 1s and 24h"),
+        bad(json!({"brake": {"window": "500ms"}}), "window must be between 1s and 24h"),
         bad(json!({"recoveryPointObjective": "25h"}), objective),
         bad(json!({"recoveryPointObjective": "10ms"}), objective),
     ]
@@ -194,25 +194,25 @@ fn of_job() -> Vec<Case> {
 fn of_drill() -> Vec<Case> {
     let kind = "FailoverDrill";
     let bad = |change: Json, message| new(kind, with(partition(), change), message);
-    let live = "a Live drill needs spec.confirm equal to metadata.name";
+    let live = "a Live drill requires spec.confirm to equal metadata.name";
     let aborted = with(partition(), json!({"abort": true}));
     vec![
         bad(json!({"scope": "Live"}), live),
         bad(json!({"scope": "Live", "confirm": "monday"}), live),
-        bad(json!({"partition": null}), "partition is set exactly when type is Partition"),
-        bad(json!({"siteLoss": {"duration": "1m"}}), "siteLoss is set exactly when type is SiteLoss"),
+        bad(json!({"partition": null}), "partition must be set if and only if type is Partition"),
+        bad(json!({"siteLoss": {"duration": "1m"}}), "siteLoss must be set if and only if type is SiteLoss"),
         bad(
             json!({"plannedSwitchover": {"drainTimeout": "1m"}}),
-            "plannedSwitchover is set exactly when type is PlannedSwitchover",
+            "plannedSwitchover must be set if and only if type is PlannedSwitchover",
         ),
-        bad(json!({"partition": {"duration": "10m"}}), "duration is shorter than deadline"),
-        bad(json!({"deadline": "2h"}), "deadline is at most 1h"),
+        bad(json!({"partition": {"duration": "10m"}}), "duration must be shorter than deadline"),
+        bad(json!({"deadline": "2h"}), "deadline must be at most 1h"),
         update(
             kind,
             partition(),
             json!({"deadline": "11m"}),
-            "a drill is immutable but for abort and ttlAfterFinished",
+            "a drill is immutable except for abort and ttlAfterFinished",
         ),
-        update(kind, aborted, json!({"abort": false}), "an abort cannot be taken back"),
+        update(kind, aborted, json!({"abort": false}), "abort cannot be changed back to false"),
     ]
 }

@@ -213,9 +213,8 @@ fn documents_and_configurations_in_the_manifests_hold() {
             other => panic!("{other:?} is no role"),
         };
         // What a pod mounts is not here; everything else must hold.
-        let wrong = |p: &&isthmus::config::Problem| {
-            !p.message.contains("put it there") && !p.message.contains("there is no file")
-        };
+        let wrong =
+            |p: &&isthmus::config::Problem| !(p.message.starts_with("file ") && p.message.contains(" does not exist"));
         let wrong: Vec<_> = problems.iter().flatten().filter(wrong).map(ToString::to_string).collect();
         assert!(wrong.is_empty(), "{wrong:#?}");
     }

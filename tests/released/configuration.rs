@@ -63,7 +63,7 @@ impl File {
             facts.insert(format!("{called}*: any key"));
             return;
         }
-        let known = of(NOTHING).and_then(|said| said.split_once("known here: "));
+        let known = of(NOTHING).and_then(|said| said.split_once("valid fields: "));
         let (_, known) =
             known.unwrap_or_else(|| panic!("{path}: `isthmus check` does not say what is known: {said:?}"));
         for name in known.split(", ") {

@@ -1,48 +1,51 @@
-//! The keys of the section `store` that name services outside: webhooks, message brokers and tiers.
+//! The keys of the `store` section that configure external services: webhooks, message brokers and remote tiers.
 use super::{Problems, region};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 use storage_engine::config::{self as engine, ReceiverKind, SaslMechanism};
 
-/// Who can be told of events: exactly one of webhook, kafka, nats and amqp.
+/// A notification target. Exactly one of `webhook`, `kafka`, `nats` and `amqp` must be set.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EventReceiverFile {
-    /// Its name, which buckets say as `arn:isthmus:sqs::NAME:KIND` (or `arn:minio:...`).
+    /// Name of the target. Buckets refer to it as `arn:isthmus:sqs::NAME:KIND` or `arn:minio:sqs::NAME:KIND`. Set
+    /// exactly one of `webhook`, `kafka`, `nats` and `amqp` with it.
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[A-Za-z0-9_-]+$"))]
     name: String,
-    /// The address that each event is posted to, as JSON.
+    /// Posts each event to an HTTP endpoint as JSON.
     webhook: Option<WebhookFile>,
-    /// A topic of Kafka.
+    /// Publishes events to a Kafka topic.
     kafka: Option<KafkaFile>,
-    /// A subject of NATS that a stream of JetStream keeps.
+    /// Publishes events to a NATS subject, which a JetStream stream must capture.
     nats: Option<NatsFile>,
-    /// An exchange of RabbitMQ, or of another broker of AMQP 0-9-1.
+    /// Publishes events to an AMQP 0-9-1 exchange, such as one in RabbitMQ.
     amqp: Option<AmqpFile>,
-    /// Whether it is also told of what came from other sites (false: each site tells of what was written there, so that there is
-    /// one event).
+    /// Also sends events for changes replicated from other sites. Otherwise only the site that accepted a write reports
+    /// it, so each write causes one event. Default: false.
     #[serde(default)]
     replicated: bool,
 }
 
-/// The section of a broker: its own keys, and those that all brokers have. Serde's `flatten` would accept unknown keys.
+/// Defines a broker's section from its own keys and those that all brokers share. Serde's `flatten` would accept
+/// unknown keys.
 macro_rules! broker_file {
     ($name:ident { $($own:tt)* }) => {
         #[derive(Deserialize, JsonSchema)]
         #[serde(deny_unknown_fields)]
         struct $name {
-            /// Its servers, each as host:port.
+            /// Broker addresses, each as `host:port`.
             #[schemars(length(min = 1))]
             servers: Vec<String>,
-            /// Whether they are spoken to over TLS (false).
+            /// Connects to the brokers over TLS. Default: false.
             #[serde(default)]
             tls: bool,
-            /// File with the CAs to trust (those of the system).
+            /// PEM file with the CAs to trust. Default: the system's CAs.
             ca_file: Option<PathBuf>,
-            /// Who logs in (nobody; with AMQP, guest).
+            /// User name for authentication. Default: none, or `guest` for AMQP.
             user: Option<String>,
-            /// File with the password; for NATS without a user, with a token. It is read for each connection.
+            /// File with the password, or with a token for NATS without `user`. It is read for each connection.
+            /// Default: none.
             password_file: Option<PathBuf>,
             $($own)*
         }
@@ -62,30 +65,31 @@ macro_rules! broker_file {
 }
 
 broker_file!(KafkaFile {
-    /// The topic, which must exist.
+    /// Kafka topic, which must exist.
     #[schemars(length(min = 1, max = 249), regex(pattern = r"^[A-Za-z0-9._-]+$"))]
     topic: String,
-    /// How the user logs in (PLAIN).
+    /// SASL mechanism used with `user`. Default: `PLAIN`.
     #[serde(default)]
     mechanism: MechanismFile,
 });
 
 broker_file!(NatsFile {
-    /// The subject.
+    /// NATS subject to publish to.
     subject: String,
 });
 
 broker_file!(AmqpFile {
-    /// The virtual host (/).
+    /// AMQP virtual host. Default: `/`.
     vhost: Option<String>,
-    /// The exchange, which must exist (the default one, which takes the routing key for the name of a queue).
+    /// AMQP exchange, which must exist. Default: the default exchange, which routes to the queue named by
+    /// `routing_key`.
     #[serde(default)]
     exchange: String,
     /// The routing key of every event.
     routing_key: String,
 });
 
-/// Mechanisms of SASL, by Kafka's names.
+/// SASL mechanisms, named as in Kafka.
 #[derive(Default, Deserialize, JsonSchema)]
 enum MechanismFile {
     #[default]
@@ -119,7 +123,7 @@ impl EventReceiverFile {
                 routing_key: amqp.routing_key,
             },
             _ => {
-                let message = format!("the receiver {name} needs exactly one of webhook, kafka, nats and amqp");
+                let message = format!("the receiver {name} must set exactly one of webhook, kafka, nats and amqp");
                 problems.add("store.event_receivers", message);
                 return None;
             }
@@ -128,15 +132,15 @@ impl EventReceiverFile {
     }
 }
 
-/// An address outside that something is posted to.
+/// An external HTTP endpoint that the store posts to.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookFile {
-    /// The address; http or https. What it answers with 2xx was taken, everything else comes again.
+    /// HTTP or HTTPS URL to post to. A request is retried unless the response status is 2xx.
     url: String,
-    /// File with a token that is sent as `Authorization: Bearer` (none). It is read for each request.
+    /// File with a token to send as `Authorization: Bearer`. It is read for each request. Default: none.
     token_file: Option<PathBuf>,
-    /// File with the CAs to trust (those of the system).
+    /// PEM file with the CAs to trust. Default: the system's CAs.
     ca_file: Option<PathBuf>,
 }
 
@@ -147,32 +151,32 @@ impl WebhookFile {
     }
 }
 
-/// A bucket at an S3 endpoint that takes the bytes of old objects.
+/// A remote tier: a bucket at another S3 endpoint that stores the data of transitioned objects.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TierFile {
-    /// The storage class by which lifecycle rules name it, such as COLD. It never changes.
+    /// Storage class that lifecycle rules use to name this tier, such as `COLD`. It must never change.
     class: String,
-    /// The address of the endpoint; http or https.
+    /// HTTP or HTTPS URL of the S3 endpoint.
     endpoint: String,
-    /// Its region (us-east-1).
+    /// Region used to sign requests to the endpoint. Default: `us-east-1`.
     #[serde(default = "region")]
     region: String,
-    /// Whether the bucket stands in the path instead of the host name (true).
+    /// Uses path-style requests instead of virtual-hosted style. Default: `true`.
     path_style: Option<bool>,
-    /// The bucket, which must exist and should have no versioning.
+    /// Remote bucket. It must exist and should not be versioned.
     #[schemars(length(min = 1))]
     bucket: String,
-    /// What the keys there begin with, such as fra/ (nothing). It never changes.
+    /// Key prefix in the remote bucket, such as `fra/`. It must never change. Default: none.
     #[serde(default)]
     prefix: String,
-    /// The storage class that objects get there, such as STANDARD_IA (the default of the endpoint).
+    /// Storage class to request at the endpoint, such as `STANDARD_IA`. Default: the endpoint's default.
     storage_class: Option<String>,
-    /// Access key (the credentials that the AWS SDK finds in the environment).
+    /// Access key ID for the endpoint. Default: the AWS SDK's default credential chain.
     access_key: Option<String>,
-    /// File that holds the secret key.
+    /// File that contains the secret key for `access_key`. Default: none.
     secret_key_file: Option<PathBuf>,
-    /// File with the CAs to trust (those of the system).
+    /// PEM file with the CAs to trust. Default: the system's CAs.
     ca_file: Option<PathBuf>,
 }
 
@@ -193,13 +197,13 @@ impl TierFile {
     }
 }
 
-/// The files that these services need and that do not exist, each with its key.
+/// Returns the files that the external services need but that do not exist, each with its configuration key.
 pub fn missing_files(settings: &engine::Settings) -> Vec<(&'static str, String)> {
     let mut missing = Vec::new();
     let mut check = |key, what: &str, secret: &Option<PathBuf>, ca: &Option<PathBuf>| {
-        for (file, what) in [(secret, what), (ca, "the CAs (PEM)")] {
+        for (file, what) in [(secret, what), (ca, "the CA certificates (PEM)")] {
             if let Some(file) = file.as_ref().filter(|file| !file.is_file()) {
-                missing.push((key, format!("there is no file {}; write {what} into it", file.display())));
+                missing.push((key, format!("file {} does not exist; create it with {what}", file.display())));
             }
         }
     };

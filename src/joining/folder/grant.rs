@@ -1,16 +1,16 @@
-//! Adds a bucket to `inbound` in the text of a Peer document, and changes nothing else: neither comments nor order. Pure.
+//! Adds a grant to `inbound` by editing the text of a Peer manifest, which preserves its comments and field order.
 use crate::document::{self, Node, Value};
 use crate::setup::documents::scalar;
 use serde_json::Value as Json;
 
-/// The entry of a bucket, as it is written.
+/// The YAML list item that grants access to a bucket.
 pub fn entry(bucket: &str, version_deletes: bool) -> String {
     let deletes = if version_deletes { ", versionDeletes: Enabled" } else { "" };
     format!("- {{bucket: {}{deletes}}}", scalar(bucket))
 }
 
-/// The text with the entry, which replaces a generated one for the same bucket; `None`: the text is written in a way that
-/// cannot be edited safely.
+/// Returns the manifest with the grant added, replacing a generated grant for the same bucket. Returns `None` if the
+/// text cannot be edited safely.
 pub fn put(text: &str, peer: &str, bucket: &str, version_deletes: bool) -> Option<String> {
     let before = document::parse(text).ok()?;
     let index = before.iter().position(|node| is_peer(node, peer))?;
@@ -47,7 +47,7 @@ pub fn put(text: &str, peer: &str, bucket: &str, version_deletes: bool) -> Optio
     let after = document::parse(&added).ok()?;
     let json = |nodes: &[Node]| nodes.iter().map(Node::to_json).collect::<Vec<Json>>();
     let (mut old, mut new) = (json(&before), json(&after));
-    // Without the entry it must be what it was.
+    // Apart from the new entry, the manifest must be unchanged.
     let taken = inbound(new.get_mut(index)?)?.extract_if(.., |item| item["bucket"] == bucket).count();
     inbound(old.get_mut(index)?)?.retain(|item| !is_generated(item));
     (taken == 1 && old == new).then_some(added)
@@ -57,7 +57,7 @@ fn is_peer(node: &Node, peer: &str) -> bool {
     node.text("kind") == Some("Peer") && node.get("metadata").and_then(|meta| meta.text("name")) == Some(peer)
 }
 
-/// The list `inbound` of a document; made where there is none.
+/// Returns a Peer's `inbound` list, creating it if it is missing.
 fn inbound(document: &mut Json) -> Option<&mut Vec<Json>> {
     let replicator = document["spec"]["replicator"].as_object_mut()?;
     replicator.entry("inbound").or_insert_with(|| Json::Array(Vec::new())).as_array_mut()

@@ -27,7 +27,7 @@ async fn what_is_written_is_in_force_and_goes_whole() {
     let folder = folder(dir.path());
     folder.check().unwrap();
     assert_eq!(folder.add_peer(&other()).unwrap().len(), 2);
-    assert!(folder.add_peer(&other()).unwrap_err().contains("there already"));
+    assert!(folder.add_peer(&other()).unwrap_err().contains("already defines this peer"));
     folder.add_grant("ams", "photos").await.unwrap();
     folder.add_grant("ams", "a.b").await.unwrap();
     folder.add_rule("fra", "photos", "ams", true).await.unwrap();

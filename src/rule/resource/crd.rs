@@ -1,11 +1,10 @@
-//! The custom resource definitions that an administrator installs, written by `isthmus crds` (`cli/crds.rs`).
-//!
-//! Pure. They are generated from the types in `rule/resource`; `tests/crds` fails if the files in `crds/` differ.
+//! Generates the CRDs from the types in `rule/resource`. `isthmus crds` writes them to `crds/`, and a test fails if
+//! those files are out of date.
 use super::{FailoverDrill, Peer, ReplicationJob, ReplicationRule, Site, StoreUser};
 use kube::CustomResourceExt;
 use serde_json::Value as Json;
 
-/// Every definition with the name of its file, in the order of the kinds.
+/// Returns every CRD with its file name.
 pub fn crds() -> Vec<(String, Json)> {
     vec![
         definition::<Site>(),
@@ -17,7 +16,7 @@ pub fn crds() -> Vec<(String, Json)> {
     ]
 }
 
-/// A definition as YAML, with a first line that says how it is generated.
+/// Formats a CRD as YAML, with a header comment that marks it as generated.
 pub fn yaml(definition: &Json) -> String {
     let body = serde_saphyr::to_string(definition).expect("a definition has string keys");
     format!("# Written by `isthmus crds`; change src/rule/resource instead.\n{body}")
@@ -30,8 +29,8 @@ fn definition<K: CustomResourceExt>() -> (String, Json) {
     (format!("{plural}.yaml"), crd)
 }
 
-/// Removes `nullable` everywhere: an optional field is left out. The derive would also allow null, which the API server
-/// would then store.
+/// Removes `nullable` throughout a schema, so that an optional field can only be omitted. The derive would also allow
+/// null, which the API server would then store.
 pub(super) fn without_nullable(json: &mut Json) {
     match json {
         Json::Object(map) => {

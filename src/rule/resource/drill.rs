@@ -1,83 +1,83 @@
-//! Kind FailoverDrill: inject one failure, once, and measure the recovery.
+//! The FailoverDrill resource, which injects one failure and measures the recovery.
 use super::shared::{Bytes, Duration, NameRef, conditions};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Which failure is exercised.
+/// The failure that a drill simulates.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 pub enum DrillType {
     Partition,
     SiteLoss,
     PlannedSwitchover,
 }
-/// What the drill may touch.
+/// Whether a drill uses a temporary bucket or real ones.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema, Default)]
 pub enum DrillScope {
     #[default]
     Canary,
     Live,
 }
-/// Which way a link is cut, seen from this site.
+/// The direction in which a link is cut, as seen from this site.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 pub enum Direction {
     Outbound,
     Inbound,
     Both,
 }
-/// The link to the peer is cut.
+/// Settings for type Partition, which cuts the links to the peer while both sites keep serving.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 pub struct PartitionDrill {
     /// How long the link stays cut.
     pub duration: Duration,
-    /// Which way it is cut.
+    /// Direction to cut, as seen from this site.
     pub direction: Direction,
 }
-/// The peer behaves as if the site were gone.
+/// Settings for type SiteLoss, which cuts the links and refuses requests here while the peer takes over.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 pub struct SiteLossDrill {
-    /// How long the site stays away.
+    /// How long the simulated outage lasts.
     pub duration: Duration,
 }
-/// Writes are fenced, the backlog drains, the peer takes over.
+/// Settings for type PlannedSwitchover, which refuses writes here, drains the backlog and lets the peer take over.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SwitchoverDrill {
-    /// Longest time the backlog may take to drain.
+    /// Maximum time to wait for the backlog to drain.
     pub drain_timeout: Duration,
-    /// Whether to switch back afterwards.
+    /// Switches back to this site afterwards. Default: false.
     #[serde(default)]
     pub fail_back: bool,
 }
-/// What the drill must keep.
+/// Objectives that the drill must meet to pass.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 pub struct Objectives {
-    /// Longest acceptable age of a lost write.
+    /// Recovery point objective: the maximum age of a lost write.
     pub rpo: Duration,
-    /// Longest acceptable time without service, as the drill's own client sees it.
+    /// Recovery time objective: the maximum downtime that the drill's client may observe.
     pub rto: Duration,
 }
-/// Writes made during the drill.
+/// The synthetic load that runs during a drill.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Workload {
     /// Writes per second. A Live drill slows down so that it makes at most 200 writes before its deadline.
     #[schemars(range(min = 1, max = 10000))]
     pub writes_per_second: i32,
-    /// Size of each object.
+    /// Size of each object, in bytes.
     pub object_size: Bytes,
-    /// Share of the writes that are deletes.
+    /// Percentage of the writes that are deletes.
     #[schemars(range(min = 0, max = 100))]
     pub delete_percent: i32,
 }
 
-/// Injects one failure, once, and measures the recovery.
+/// The failure to inject and the objectives to meet.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[kube(group = "replication.isthmus.dev", version = "v1alpha1", kind = "FailoverDrill", namespaced, cel, derive = "PartialEq",
-    doc = "FailoverDrill injects one failure once, measures the recovery, and reports in status.",
+    doc = "FailoverDrill injects one failure, measures the recovery, and reports the result in its status.",
     status = "FailoverDrillStatus", shortname = "drill", category = "isthmus",
-    validation = Rule::new("self.spec.scope != 'Live' || (has(self.spec.confirm) && self.spec.confirm == self.metadata.name)").message("a Live drill needs spec.confirm equal to metadata.name"),
+    validation = Rule::new("self.spec.scope != 'Live' || (has(self.spec.confirm) && self.spec.confirm == self.metadata.name)").message("a Live drill requires spec.confirm to equal metadata.name"),
     printcolumn(name = "Type", type_ = "string", json_path = ".spec.type"),
     printcolumn(name = "Scope", type_ = "string", json_path = ".spec.scope"),
     printcolumn(name = "Peer", type_ = "string", json_path = ".spec.peerRef.name"),
@@ -88,50 +88,51 @@ pub struct Workload {
     printcolumn(name = "Result", type_ = "string", json_path = ".status.report.result"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"))]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("(self.type == 'Partition') == has(self.partition)").message("partition is set exactly when type is Partition"))]
-#[x_kube(validation = Rule::new("(self.type == 'SiteLoss') == has(self.siteLoss)").message("siteLoss is set exactly when type is SiteLoss"))]
-#[x_kube(validation = Rule::new("(self.type == 'PlannedSwitchover') == has(self.plannedSwitchover)").message("plannedSwitchover is set exactly when type is PlannedSwitchover"))]
-#[x_kube(validation = Rule::new("self.type == oldSelf.type && self.scope == oldSelf.scope && has(self.confirm) == has(oldSelf.confirm) && (!has(self.confirm) || self.confirm == oldSelf.confirm) && self.peerRef == oldSelf.peerRef && self.ruleRefs == oldSelf.ruleRefs && self.objectives == oldSelf.objectives && self.deadline == oldSelf.deadline && (!has(self.partition) || !has(oldSelf.partition) || self.partition == oldSelf.partition) && (!has(self.siteLoss) || !has(oldSelf.siteLoss) || self.siteLoss == oldSelf.siteLoss) && (!has(self.plannedSwitchover) || !has(oldSelf.plannedSwitchover) || self.plannedSwitchover == oldSelf.plannedSwitchover) && has(self.workload) == has(oldSelf.workload) && (!has(self.workload) || self.workload == oldSelf.workload)").message("a drill is immutable but for abort and ttlAfterFinished"))]
-#[x_kube(validation = Rule::new("(!has(self.partition) || duration(self.partition.duration) < duration(self.deadline)) && (!has(self.siteLoss) || duration(self.siteLoss.duration) < duration(self.deadline))").message("duration is shorter than deadline"))]
-#[x_kube(validation = Rule::new("!oldSelf.abort || self.abort").message("an abort cannot be taken back"))]
+#[x_kube(validation = Rule::new("(self.type == 'Partition') == has(self.partition)").message("partition must be set if and only if type is Partition"))]
+#[x_kube(validation = Rule::new("(self.type == 'SiteLoss') == has(self.siteLoss)").message("siteLoss must be set if and only if type is SiteLoss"))]
+#[x_kube(validation = Rule::new("(self.type == 'PlannedSwitchover') == has(self.plannedSwitchover)").message("plannedSwitchover must be set if and only if type is PlannedSwitchover"))]
+#[x_kube(validation = Rule::new("self.type == oldSelf.type && self.scope == oldSelf.scope && has(self.confirm) == has(oldSelf.confirm) && (!has(self.confirm) || self.confirm == oldSelf.confirm) && self.peerRef == oldSelf.peerRef && self.ruleRefs == oldSelf.ruleRefs && self.objectives == oldSelf.objectives && self.deadline == oldSelf.deadline && (!has(self.partition) || !has(oldSelf.partition) || self.partition == oldSelf.partition) && (!has(self.siteLoss) || !has(oldSelf.siteLoss) || self.siteLoss == oldSelf.siteLoss) && (!has(self.plannedSwitchover) || !has(oldSelf.plannedSwitchover) || self.plannedSwitchover == oldSelf.plannedSwitchover) && has(self.workload) == has(oldSelf.workload) && (!has(self.workload) || self.workload == oldSelf.workload)").message("a drill is immutable except for abort and ttlAfterFinished"))]
+#[x_kube(validation = Rule::new("(!has(self.partition) || duration(self.partition.duration) < duration(self.deadline)) && (!has(self.siteLoss) || duration(self.siteLoss.duration) < duration(self.deadline))").message("duration must be shorter than deadline"))]
+#[x_kube(validation = Rule::new("!oldSelf.abort || self.abort").message("abort cannot be changed back to false"))]
 pub struct FailoverDrillSpec {
-    /// The Peer the failure concerns.
+    /// The Peer to run the drill with. It must allow drills from this site.
     pub peer_ref: NameRef,
     /// The rules whose links a Live drill acts on. A Canary drill only requires that they exist and send to the peer.
     #[schemars(length(min = 1, max = 32))]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub rule_refs: Vec<NameRef>,
-    /// Which failure; exactly the member of that name is set.
+    /// The failure to simulate. Set the matching field: partition, siteLoss or plannedSwitchover.
     #[serde(rename = "type")]
     pub type_: DrillType,
-    /// Canary acts only on links of a canary bucket made for the drill; Live touches what clients use.
+    /// Canary affects only a temporary bucket created for the drill. Live affects the buckets and links of ruleRefs,
+    /// and therefore real clients. Default: Canary.
     #[serde(default)]
     pub scope: DrillScope,
-    /// metadata.name once more, for a Live drill; immutable. No effect with scope Canary.
+    /// Must repeat metadata.name to confirm a Live drill. Immutable. No effect with scope Canary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub confirm: Option<String>,
-    /// The link to the peer is cut.
+    /// Settings for type Partition, which cuts the links to the peer while both sites keep serving.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<PartitionDrill>,
-    /// The peer behaves as if the site were gone.
+    /// Settings for type SiteLoss, which cuts the links and refuses requests here while the peer takes over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site_loss: Option<SiteLossDrill>,
-    /// Writes are fenced, the backlog drains, the peer takes over.
+    /// Settings for type PlannedSwitchover, which refuses writes here, drains the backlog and lets the peer take over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planned_switchover: Option<SwitchoverDrill>,
-    /// What the drill must keep to pass.
+    /// Objectives that the drill must meet to pass.
     pub objectives: Objectives,
-    /// Writes made during the drill; absent means none but the probe's.
+    /// Synthetic load to run during the drill. Default: ten one-byte objects per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workload: Option<Workload>,
-    /// The fault is lifted and the drill ends this long after its start, whatever happens; at most 1h.
-    #[x_kube(validation = Rule::new("duration(self) <= duration('1h')").message("deadline is at most 1h"))]
+    /// Time after the start at which the failure is lifted and the drill ends in any case. At most 1h.
+    #[x_kube(validation = Rule::new("duration(self) <= duration('1h')").message("deadline must be at most 1h"))]
     pub deadline: Duration,
-    /// The object is deleted this long after it finished; absent means never.
+    /// How long after it has finished this resource is deleted. Default: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_after_finished: Option<Duration>,
-    /// Lifts the fault and ends the drill; cannot be taken back.
+    /// Lifts the failure and ends the drill. It cannot be unset. Default: false.
     #[serde(default)]
     pub abort: bool,
 }
@@ -139,13 +140,13 @@ pub struct FailoverDrillSpec {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FailoverDrillStatus {
-    /// metadata.generation this status speaks of.
+    /// The metadata.generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions")]
     pub conditions: Vec<Condition>,
-    /// Pending, Preparing, Injecting, Measuring, Recovering, Verifying, Succeeded, Failed or Aborted.
+    /// Current phase: Pending, Preparing, Injecting, Measuring, Recovering, Verifying, Succeeded, Failed or Aborted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
     /// When the drill began.
@@ -154,12 +155,12 @@ pub struct FailoverDrillStatus {
     /// When the drill ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completion_time: Option<Time>,
-    /// What was done, in order.
+    /// The steps of the drill, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub steps: Vec<DrillStep>,
-    /// The verdict and its numbers.
+    /// The result and measurements of the drill.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<DrillReport>,
 }
@@ -167,10 +168,10 @@ pub struct FailoverDrillStatus {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrillStep {
-    /// Name of the step; the key of this list.
+    /// Name of the step, unique in this list.
     #[schemars(length(min = 1, max = 63))]
     pub name: String,
-    /// Pending, Running, Done or Failed.
+    /// State of the step: Pending, Running, Done or Failed.
     pub state: String,
     /// When the step began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -178,42 +179,42 @@ pub struct DrillStep {
     /// When the step ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_time: Option<Time>,
-    /// What happened.
+    /// Details of the step's outcome.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 }
-/// The verdict of a drill.
+/// The result and measurements of a drill.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrillReport {
-    /// Pass or Fail.
+    /// Whether the drill met its objectives: Pass or Fail.
     pub result: String,
-    /// Age of the oldest lost write; `0s` when none was lost.
+    /// Age of the oldest lost write, or `0s` if none was lost.
     pub rpo_observed: String,
-    /// Time without service, measured by the drill's own client.
+    /// Downtime measured by the drill's client.
     pub rto_observed: String,
-    /// Writes a client was told had succeeded.
+    /// Number of writes that were acknowledged to a client.
     pub writes_acknowledged: i64,
-    /// Of these, writes that are on no surviving site.
+    /// Number of acknowledged writes that no surviving site has.
     pub writes_lost: i64,
-    /// Pairs of concurrent versions; both are kept.
+    /// Number of pairs of concurrent writes to the same key. Both versions are kept.
     pub conflicts: i64,
-    /// Versions that differ between the sites after recovery.
+    /// Number of versions that differ between the sites after recovery.
     pub divergent: i64,
-    /// Versions of the drill's links, both ways, that came due from the fault until all had caught up; absent: not known of
-    /// both. Of a Canary they are the drill's own.
+    /// Number of versions that the drill's links had to replicate, in both directions, between the failure and catching
+    /// up. Unset if either direction is unknown. A Canary drill counts only its own versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub versions_due: Option<i64>,
-    /// Of these, versions that were not at the other site within 60 s: what a Live drill spent of the service level.
+    /// Number of versionsDue that took more than 60 s to replicate. In a Live drill they use up error budget.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub versions_late: Option<i64>,
-    /// The longest that a version waited for the other site.
+    /// Longest time that a version took to replicate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub longest_wait: Option<String>,
-    /// This drill beside those before it of the same type, peer and scope.
+    /// Comparison with earlier drills of the same type, peer and scope.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trend: Option<String>,
-    /// At most 20 examples of what was lost or differs.
+    /// Examples of versions that were lost or differ.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 20))]
     pub samples: Vec<String>,

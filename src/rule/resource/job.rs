@@ -1,11 +1,11 @@
-//! Kind ReplicationJob: verify, repair or backfill one rule, once.
+//! The ReplicationJob resource, which verifies, repairs or backfills one rule once.
 use super::shared::{Bytes, Duration, NameRef, conditions};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a job does.
+/// The operation that a job performs.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 pub enum JobType {
     Verify,
@@ -21,7 +21,7 @@ pub enum Compare {
     Content,
 }
 
-/// Verifies, repairs or backfills one rule, once.
+/// The operation to run and the rule to run it on.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[kube(
     group = "replication.isthmus.dev",
@@ -30,7 +30,7 @@ pub enum Compare {
     namespaced,
     cel,
     derive = "PartialEq",
-    doc = "ReplicationJob verifies, repairs or backfills one rule once, and keeps the counts in status.",
+    doc = "ReplicationJob verifies, repairs or backfills one rule once, and reports the result in its status.",
     status = "ReplicationJobStatus",
     shortname = "rjob",
     category = "isthmus",
@@ -46,32 +46,33 @@ pub enum Compare {
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("self.ruleRef == oldSelf.ruleRef && self.type == oldSelf.type && self.compare == oldSelf.compare && has(self.peer) == has(oldSelf.peer) && (!has(self.peer) || self.peer == oldSelf.peer) && has(self.prefix) == has(oldSelf.prefix) && (!has(self.prefix) || self.prefix == oldSelf.prefix)").message("only suspend, bandwidthLimit and ttlAfterFinished can change"))]
 pub struct ReplicationJobSpec {
-    /// The rule concerned.
+    /// The ReplicationRule to verify, repair or backfill.
     pub rule_ref: NameRef,
-    /// One destination of the rule; absent means all of them.
+    /// Limits the job to the rule's destination with this Peer name. Default: all destinations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub peer: Option<String>,
-    /// Verify reports; Repair sends what differs; Backfill sends the versions older than the rule, and confirms a bucket
-    /// that was deleted and made again.
+    /// Verify reports differences. Repair also sends the versions that are missing or different. Backfill sends the
+    /// versions that are older than the rule, and those found in a bucket that was deleted and recreated.
     #[serde(rename = "type")]
     pub type_: JobType,
-    /// Checksum compares stored checksums, metadata, tags and Object Lock; Metadata is a synonym for it. Content also reads
-    /// the bytes at both sides; not for a Peer of type S3.
+    /// Checksum compares stored checksums, metadata, tags and Object Lock settings; Metadata is a synonym. Content also
+    /// reads the data at both sites, and is not supported for a Peer of type S3. Default: Checksum.
     #[serde(default)]
     pub compare: Compare,
-    /// Only keys that begin with this.
+    /// Limits the job to keys with this prefix. Default: all keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub prefix: Option<String>,
-    /// Bytes a second of this job, sent or, with compare: Content, read at each side; absent means the rule's. No effect
-    /// on a Verify job unless compare is Content.
+    /// Maximum bytes per second that the job sends or, with compare: Content, reads at each site. No effect on a Verify
+    /// job unless compare is Content. Default: the rule's limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth_limit: Option<Bytes>,
-    /// The object is deleted this long after it finished; absent means never.
+    /// How long after it has finished this resource is deleted. Default: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_after_finished: Option<Duration>,
-    /// Pauses the job; it resumes where it stood, or from the beginning on a link that has moved to another process.
+    /// Pauses the job. It later resumes where it stopped, or restarts if the link has moved to another replicator.
+    /// Default: false.
     #[serde(default)]
     pub suspend: bool,
 }
@@ -79,16 +80,16 @@ pub struct ReplicationJobSpec {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicationJobStatus {
-    /// metadata.generation this status speaks of.
+    /// The metadata.generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions")]
     pub conditions: Vec<Condition>,
-    /// Pending, Running, Suspended, Complete or Failed.
+    /// Current phase: Pending, Running, Suspended, Complete or Failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
-    /// Consistent, Divergent, Repaired or Backfilled.
+    /// Outcome of the job: Consistent, Divergent, Repaired or Backfilled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
     /// When the job began to run.
@@ -97,25 +98,25 @@ pub struct ReplicationJobStatus {
     /// When the job finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completion_time: Option<Time>,
-    /// Versions compared.
+    /// Number of versions compared.
     #[serde(default)]
     pub scanned: i64,
-    /// Versions here that the peer lacks.
+    /// Number of local versions that are missing at the peer.
     #[serde(default)]
     pub missing: i64,
-    /// Versions on both sides that differ.
+    /// Number of versions that exist at both sites but differ.
     #[serde(default)]
     pub different: i64,
-    /// Versions at the peer that are not here.
+    /// Number of versions that exist only at the peer.
     #[serde(default)]
     pub extra: i64,
-    /// Versions sent with success, by Repair or Backfill.
+    /// Number of versions that Repair or Backfill sent successfully.
     #[serde(default)]
     pub repaired: i64,
-    /// Versions that could not be compared or sent.
+    /// Number of versions that could not be compared or sent.
     #[serde(default)]
     pub failed: i64,
-    /// At most 20 examples of what was found.
+    /// Examples of the differences found.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 20))]
     pub samples: Vec<String>,

@@ -1,51 +1,52 @@
-//! Kind Peer: another site's replicator and what it may write here, or a bare S3 endpoint.
+//! The Peer resource: another isthmus site and what it may write here, or an external S3 target.
 use super::shared::{Bytes, CaRef, CrlRef, Duration, NameRef, Switch, conditions, off, on, region, yes};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What stands at the far end.
+/// The kind of system that a Peer refers to.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 pub enum PeerType {
     Replicator,
     S3,
 }
 
-/// Who the far end must prove to be, and what it is shown.
+/// The mutual TLS settings for a peer.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct PeerTls {
-    /// Client certificate shown to the peer; absent means the Site's own.
+    /// TLS Secret with the client certificate to present to the peer. Default: the Site's listener certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_secret_ref: Option<NameRef>,
-    /// CA bundle the peer's certificate must chain to. The system's roots are never used.
+    /// CA bundle that the peer's certificate must chain to. The system's CAs are never used.
     pub ca_ref: CaRef,
-    /// Revocation lists; when set, a list that is missing or past its nextUpdate refuses the peer.
+    /// Certificate revocation lists. If set, the peer is rejected while a list is missing or past its nextUpdate time.
+    /// Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crl_ref: Option<CrlRef>,
-    /// Name sent as SNI and required in the peer's certificate; absent means the host of the endpoint.
+    /// Name to send as SNI and to require in the peer's certificate. Default: the endpoint's host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub server_name: Option<String>,
-    /// URI SANs; the peer's certificate carries exactly one URI SAN and it is one of these.
+    /// Accepted SPIFFE IDs. The peer's certificate must have exactly one URI SAN, which must be in this list.
     #[schemars(length(min = 1, max = 4), inner(length(max = 2048)))]
-    #[x_kube(validation = Rule::new("self.all(i, i.startsWith('spiffe://'))").message("identities are spiffe:// URIs"))]
+    #[x_kube(validation = Rule::new("self.all(i, i.startsWith('spiffe://'))").message("identities must be spiffe:// URIs"))]
     pub identities: Vec<String>,
 }
-/// What the peer may write here. A bucket not named is refused.
+/// A grant that lets the peer write to one local bucket. Writes to buckets without a grant are refused.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct Inbound {
-    /// Bucket of this site; the key of this list.
+    /// Local bucket that the peer may write to, unique in this list.
     #[schemars(length(min = 3, max = 63), regex(pattern = r"^[a-z0-9][a-z0-9.-]*[a-z0-9]$"))]
     pub bucket: String,
-    /// Keys must begin with this; absent means every key.
+    /// Limits the grant to keys with this prefix. Default: all keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub prefix: Option<String>,
-    /// Sites whose versions the peer may bring, or `*`; absent or empty means its own siteID. Relay and
-    /// reconciliation need the others.
+    /// IDs of the sites whose versions the peer may send, or `*` for all. List other sites if the peer relays their
+    /// versions or resends them in a comparison. Default: only the peer's own siteID.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 64),
@@ -53,51 +54,54 @@ pub struct Inbound {
     )]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]
     pub origins: Vec<String>,
-    /// Whether delete markers are applied.
+    /// Accepts delete markers and their removal. Default: Enabled.
     #[serde(default = "on")]
     pub deletes: Switch,
-    /// Whether permanent deletes of one version are applied; object lock is obeyed all the same.
+    /// Accepts permanent deletes of versions. Object Lock still applies. Default: Disabled.
     #[serde(default = "off")]
     pub version_deletes: Switch,
-    /// Whether bucket documents (lifecycle, tags, CORS) are applied; policies never are.
+    /// Accepts the bucket's lifecycle, tag and CORS configuration. Bucket policies are never replicated. Default:
+    /// Disabled.
     #[serde(default = "off")]
     pub documents: Switch,
 }
-/// Another site's replicator: traffic both ways over mutual TLS.
+/// The connection to another site's replicator, which carries traffic in both directions over mutual TLS.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicatorPeer {
-    /// siteID of the other site; a peer that announces another one is refused.
+    /// Site ID of the peer. A peer that announces a different ID is rejected. Immutable.
     #[serde(rename = "siteID")]
     #[schemars(length(min = 1, max = 32), regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     #[x_kube(validation = Rule::new("self == oldSelf").message("siteID is immutable"))]
     pub site_id: String,
-    /// advertisedEndpoint of the other site: https only.
+    /// HTTPS URL of the peer's listener, usually its Site's advertisedEndpoint.
     #[schemars(length(max = 2048))]
-    #[x_kube(validation = Rule::new("isURL(self) && url(self).getScheme() == 'https'").message("endpoint is an https URL"))]
+    #[x_kube(validation = Rule::new("isURL(self) && url(self).getScheme() == 'https'").message("endpoint must be an https URL"))]
     pub endpoint: String,
-    /// Who the other site must prove to be.
+    /// Mutual TLS settings that authenticate the peer.
     pub tls: PeerTls,
-    /// What the other site may write here; absent or empty means nothing.
+    /// Grants that let the peer write to local buckets. Default: none; the peer may write nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1024))]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["bucket"]))]
     pub inbound: Vec<Inbound>,
-    /// Whether the other site may inject a drill's fault here.
+    /// Allows the peer to run failover drills that involve this site. Default: Disabled.
     #[serde(default = "off")]
     pub drills: Switch,
-    /// Whether `isthmus replicate` at the other site may create new buckets here, with their inbound entries. An existing
-    /// bucket is shared only by a command or resource at this site.
+    /// Allows `isthmus replicate` at the peer to create new buckets here, with their inbound grants. An existing bucket
+    /// is shared only by a command or resource at this site. Default: Disabled.
     #[serde(default = "off")]
     pub offers: Switch,
-    /// Whether the other site may fetch the users, groups and policies that verbs made here, with their secret keys.
+    /// Allows the peer to fetch the users, groups and policies that were created here with the CLI, including secret
+    /// keys. Default: Disabled.
     #[serde(default = "off")]
     pub give_users: Switch,
-    /// Whether those of the other site count here; whoever administers it can then do everything here.
+    /// Accepts the users, groups and policies that were created at the peer with the CLI. This gives the peer's
+    /// administrators full access to this site. Default: Disabled.
     #[serde(default = "off")]
     pub take_users: Switch,
 }
-/// Which extensions to S3 the far end speaks.
+/// The S3 implementation of an external target, which decides the API extensions that are used.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema, Default)]
 pub enum Dialect {
     #[default]
@@ -108,48 +112,50 @@ pub enum Dialect {
     RustFS,
     Ceph,
 }
-/// A bare S3 endpoint: a destination only, which never writes here.
+/// An external S3 target. It only receives data and never writes to this site.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("!has(self.caRef) || self.endpoint.startsWith('https:')").message("caRef needs an https endpoint"))]
+#[x_kube(validation = Rule::new("!has(self.caRef) || self.endpoint.startsWith('https:')").message("caRef requires an https endpoint"))]
 pub struct S3Peer {
-    /// S3 endpoint, an http or https URL.
+    /// HTTP or HTTPS URL of the S3 endpoint.
     #[schemars(length(max = 2048))]
-    #[x_kube(validation = Rule::new("isURL(self) && url(self).getScheme() in ['http','https']").message("endpoint is an http or https URL"))]
+    #[x_kube(validation = Rule::new("isURL(self) && url(self).getScheme() in ['http','https']").message("endpoint must be an http or https URL"))]
     pub endpoint: String,
-    /// Region used in request signatures.
+    /// Region used to sign requests. Default: us-east-1.
     #[serde(default = "region")]
     #[schemars(length(min = 1, max = 63))]
     pub region: String,
-    /// Bucket in the path (true) or in the host name (false). False has no effect if the endpoint is an IP address.
+    /// Uses path-style requests instead of virtual-hosted style. An endpoint with an IP address always uses path style.
+    /// Default: true.
     #[serde(default = "yes")]
     pub path_style: bool,
-    /// Secret with the keys accessKeyId and secretAccessKey; absent means the AWS default credential chain
-    /// (environment, web identity such as IRSA, instance profile).
+    /// Secret with the keys accessKeyId and secretAccessKey. Default: the AWS default credential chain (environment,
+    /// web identity such as IRSA, instance profile).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_secret_ref: Option<NameRef>,
-    /// CA bundle for an https endpoint; absent means the system's roots.
+    /// CA bundle to trust for an HTTPS endpoint. Default: the system's CAs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_ref: Option<CaRef>,
-    /// Auto probes the endpoint and keeps to plain S3 when in doubt; status.dialect says what was found.
+    /// The S3 implementation at the endpoint, which decides the API extensions that are used. Auto detects it and falls
+    /// back to plain S3; status.dialect shows the result. Default: Auto.
     #[serde(default)]
     pub dialect: Dialect,
-    /// How the endpoint is probed; a Replicator is pinged every 2 s and down after 4 s.
+    /// Health check of the endpoint.
     #[serde(default)]
     pub probe: Probe,
 }
-/// How an S3 endpoint is probed.
+/// The health check of an external S3 target.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("duration(self.timeout) < duration(self.interval)").message("timeout is shorter than interval"))]
+#[x_kube(validation = Rule::new("duration(self.timeout) < duration(self.interval)").message("timeout must be shorter than interval"))]
 pub struct Probe {
-    /// Time between two probes.
+    /// Time between probes. Default: 10s.
     #[serde(default = "probe_interval")]
     pub interval: Duration,
-    /// Time after which one probe has failed; shorter than interval.
+    /// Time after which a probe fails. It must be shorter than interval. Default: 3s.
     #[serde(default = "probe_timeout")]
     pub timeout: Duration,
-    /// Failed probes in a row that make Connected False.
+    /// Number of consecutive failed probes after which the Connected condition becomes False. Default: 3.
     #[serde(default = "probe_failures")]
     #[schemars(range(min = 1, max = 20))]
     pub failure_threshold: i32,
@@ -169,7 +175,7 @@ impl Default for Probe {
     }
 }
 
-/// Another site's replicator, or a bare S3 endpoint.
+/// How to reach the peer, and what it may do at this site.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[kube(
     group = "replication.isthmus.dev",
@@ -178,7 +184,7 @@ impl Default for Probe {
     namespaced,
     cel,
     derive = "PartialEq",
-    doc = "Peer is where versions are sent: another site's replicator (and what it may write here) or a bare S3 endpoint.",
+    doc = "Peer is a replication partner: another isthmus site, with what it may write here, or an external S3 target.",
     status = "PeerStatus",
     category = "isthmus",
     printcolumn(name = "Type", type_ = "string", json_path = ".spec.type"),
@@ -203,22 +209,23 @@ impl Default for Probe {
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("self.type == oldSelf.type").message("type is immutable"))]
-#[x_kube(validation = Rule::new("(self.type == 'Replicator') == has(self.replicator)").message("replicator is set exactly when type is Replicator"))]
-#[x_kube(validation = Rule::new("(self.type == 'S3') == has(self.s3)").message("s3 is set exactly when type is S3"))]
+#[x_kube(validation = Rule::new("(self.type == 'Replicator') == has(self.replicator)").message("replicator must be set if and only if type is Replicator"))]
+#[x_kube(validation = Rule::new("(self.type == 'S3') == has(self.s3)").message("s3 must be set if and only if type is S3"))]
 pub struct PeerSpec {
-    /// What stands at the far end; exactly the member of that name is set.
+    /// Replicator for another isthmus site, or S3 for an external S3 target. Set the matching field, replicator or s3.
+    /// Immutable.
     #[serde(rename = "type")]
     pub type_: PeerType,
-    /// Another site's replicator.
+    /// Settings for type Replicator. Such a peer is pinged every 2 s and counts as down after 4 s without a reply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicator: Option<ReplicatorPeer>,
-    /// A bare S3 endpoint.
+    /// Settings for type S3. Such a peer only receives data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3Peer>,
-    /// Bytes a second sent to this peer by all rules together; absent means no limit.
+    /// Maximum bytes per second sent to this peer by all rules together. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth_limit: Option<Bytes>,
-    /// Stops all sending to and receiving from this peer; the cursors wait in the store's feed.
+    /// Pauses sending to and receiving from this peer. Changes wait in the change feed. Default: false.
     #[serde(default)]
     pub suspend: bool,
 }
@@ -226,7 +233,7 @@ pub struct PeerSpec {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PeerStatus {
-    /// metadata.generation this status speaks of.
+    /// The metadata.generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -235,25 +242,25 @@ pub struct PeerStatus {
     /// When the last ping or probe succeeded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_seen_time: Option<Time>,
-    /// Round trip of the last ping or probe, such as `23ms`.
+    /// Round-trip time of the last ping or probe, such as `23ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round_trip: Option<String>,
-    /// The peer's clock less ours, such as `-120ms`.
+    /// The peer's clock minus this site's clock, such as `-120ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_skew: Option<String>,
-    /// Wire version agreed with a Replicator.
+    /// Protocol version negotiated with a peer of type Replicator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol_version: Option<String>,
-    /// Dialect in use with an S3 endpoint.
+    /// Dialect in use with a peer of type S3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dialect: Option<String>,
-    /// URI SAN the peer's certificate carried.
+    /// URI SAN of the certificate that the peer presented.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub presented_identity: Option<String>,
     /// When the peer's certificate expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_not_after: Option<Time>,
-    /// Accepted rules that name this peer.
+    /// Number of accepted rules that send to this peer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attached_rules: Option<i32>,
 }

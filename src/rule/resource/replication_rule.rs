@@ -1,4 +1,4 @@
-//! Kind ReplicationRule: one bucket of this site to one or more peers.
+//! The ReplicationRule resource, which replicates one local bucket to one or more peers.
 use super::shared::{Bytes, Duration, NameRef, Switch, conditions, off, on};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
@@ -6,28 +6,28 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// One way, or both sites accept writes.
+/// Whether only this site or the peers too accept writes to the bucket.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema, Default)]
 pub enum Mode {
     #[default]
     OneWay,
     ActiveActive,
 }
-/// Whose versions are sent.
+/// Whether a rule sends only locally written versions or also relays those of other sites.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema, Default)]
 pub enum Forward {
     #[default]
     Own,
     All,
 }
-/// What gives way when the link is full.
+/// The priority of a rule's transfers when bandwidth is limited.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema, Default)]
 pub enum TransferClass {
     #[default]
     Interactive,
     Bulk,
 }
-/// In which order versions become readable at the peer.
+/// The order in which versions become readable at the peer.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema, Default)]
 pub enum Ordering {
     #[default]
@@ -35,40 +35,44 @@ pub enum Ordering {
     CommitOrder,
 }
 
-/// Which objects of the bucket the rule covers; every member that is set must match.
+/// Selects the objects that a rule replicates. An object must match every field that is set.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Filter {
-    /// Keys begin with this.
+    /// Replicates only keys with this prefix. Default: all keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub prefix: Option<String>,
-    /// Objects carry all of these tags.
+    /// Replicates only objects that have all of these tags (at most 10). Requires replicate.deleteMarkers: Disabled.
+    /// Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 10, "additionalProperties" = {"type": "string", "maxLength": 256}))]
     pub tags: BTreeMap<String, String>,
 }
-/// What of an object is replicated.
+/// The kinds of changes to replicate.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("self.versionDeletes == 'Disabled' || self.deleteMarkers == 'Enabled'").message("versionDeletes needs deleteMarkers"))]
+#[x_kube(validation = Rule::new("self.versionDeletes == 'Disabled' || self.deleteMarkers == 'Enabled'").message("versionDeletes requires deleteMarkers to be Enabled"))]
 pub struct Replicate {
-    /// Delete markers.
+    /// Replicates delete markers and their removal. Default: Enabled.
     #[serde(default = "on")]
     pub delete_markers: Switch,
-    /// Permanent deletes of one version.
+    /// Replicates permanent deletes of versions. The peer's inbound grant must accept them too. Default: Disabled.
     #[serde(default = "off")]
     pub version_deletes: Switch,
-    /// Object tags and their changes.
+    /// Replicates object tags and changes to them. Enabling it later also sends the tags of existing versions. Default:
+    /// Enabled.
     #[serde(default = "on")]
     pub tags: Switch,
-    /// Retention and legal hold.
+    /// Replicates retention and legal holds. If Disabled, the two buckets may differ in whether Object Lock is enabled.
+    /// Default: Enabled.
     #[serde(default = "on")]
     pub object_lock: Switch,
-    /// Versions older than the rule.
+    /// Also replicates versions that were written before the rule was created. Default: Enabled.
     #[serde(default = "on")]
     pub existing_objects: Switch,
-    /// The bucket's lifecycle, tags and CORS; policies never travel. No effect for a Peer of type S3.
+    /// Replicates the bucket's lifecycle, tag and CORS configuration; the last write wins. Bucket policies are never
+    /// replicated. No effect for a Peer of type S3. Default: Disabled.
     #[serde(default = "off")]
     pub bucket_documents: Switch,
 }
@@ -84,32 +88,33 @@ impl Default for Replicate {
         }
     }
 }
-/// Holds back deletes that come in a mass, until a person releases them. Delete markers and purges count,
-/// lifecycle does not.
+/// The thresholds at which deletes are held back until an operator releases them. Delete markers and permanent deletes
+/// count, but lifecycle expirations do not.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct Brake {
-    /// Share of the bucket's versions whose deletion within the window engages the brake.
+    /// Percentage of the bucket's versions that must be deleted within the window to engage the brake. Default: 50.
     #[serde(default = "brake_percent")]
     #[schemars(range(min = 1, max = 100))]
     pub percent: i32,
-    /// Length of the window, 1s to 24h.
+    /// Period over which deletes are counted, from 1s to 24h. Default: 10m.
     #[serde(default = "brake_window")]
-    #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('24h')").message("window is between 1s and 24h"))]
+    #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('24h')").message("window must be between 1s and 24h"))]
     pub window: Duration,
-    /// Fewer deletes than this never engage it.
+    /// Minimum number of deletes within the window to engage the brake. Default: 10000.
     #[serde(default = "brake_min")]
     #[schemars(range(min = 1))]
     pub min_versions: i64,
 }
-/// Half of a bucket gone within minutes looks like an accident; a clean-up of old objects rarely takes as much.
+/// Deleting half of a bucket within minutes looks like an accident, while a routine cleanup rarely deletes that much.
 fn brake_percent() -> i32 {
     50
 }
 fn brake_window() -> Duration {
     Duration("10m".into())
 }
-/// In a bucket with fewer objects a clean-up easily takes half of them, and a person undoes it in a minute.
+/// In a small bucket a routine cleanup can easily delete half of the objects, and an operator can quickly undo a
+/// mistake.
 fn brake_min() -> i64 {
     10_000
 }
@@ -118,26 +123,26 @@ impl Default for Brake {
         Self { percent: brake_percent(), window: brake_window(), min_versions: brake_min() }
     }
 }
-/// One peer a rule sends to.
+/// A peer that a rule sends to.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Destination {
-    /// Name of a Peer in the same namespace; the key of this list.
+    /// Name of a Peer in the same namespace, unique in this list.
     #[schemars(length(min = 1, max = 253))]
     pub peer: String,
-    /// Bucket at the peer; absent means the same name.
+    /// Name of the bucket at the peer. Default: the local bucket's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 3, max = 63), regex(pattern = r"^[a-z0-9][a-z0-9.-]*[a-z0-9]$"))]
     pub bucket: Option<String>,
-    /// Bytes a second for this rule and peer; absent means no limit.
+    /// Maximum bytes per second that this rule sends to this peer. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth_limit: Option<Bytes>,
-    /// Stops sending to this peer; the cursor waits in the store's feed.
+    /// Pauses sending to this peer. Changes wait in the change feed. Default: false.
     #[serde(default)]
     pub suspend: bool,
 }
 
-/// Replicates one bucket of this site to one or more peers.
+/// The bucket to replicate, its destinations, and what to send.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[kube(
     group = "replication.isthmus.dev",
@@ -157,14 +162,14 @@ pub struct Destination {
         name = "Peers",
         type_ = "string",
         json_path = ".status.peersReady",
-        description = "destinations within the objective / all"
+        description = "Destinations within the recovery point objective, out of all destinations"
     ),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
     printcolumn(
         name = "Lag",
         type_ = "date",
         json_path = ".status.oldestPendingTime",
-        description = "age of the oldest change not yet on every peer; empty when there is none"
+        description = "Age of the oldest change that has not reached every peer; empty if there is none"
     ),
     printcolumn(name = "Backlog", type_ = "integer", json_path = ".status.backlogVersions"),
     printcolumn(name = "Bytes", type_ = "string", json_path = ".status.backlogBytes"),
@@ -179,63 +184,69 @@ pub struct Destination {
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("!has(self.filter) || !has(self.filter.tags) || self.filter.tags.size() == 0 || self.replicate.deleteMarkers == 'Disabled'").message("a delete marker has no tags: with filter.tags, replicate.deleteMarkers is Disabled"))]
+#[x_kube(validation = Rule::new("!has(self.filter) || !has(self.filter.tags) || self.filter.tags.size() == 0 || self.replicate.deleteMarkers == 'Disabled'").message("filter.tags requires replicate.deleteMarkers: Disabled, because a delete marker has no tags"))]
 pub struct ReplicationRuleSpec {
-    /// The Site whose bucket this is.
+    /// The local Site that holds the bucket.
     pub site_ref: NameRef,
-    /// Bucket of this site.
+    /// Local bucket to replicate. It must have versioning enabled. Immutable.
     #[schemars(length(min = 3, max = 63), regex(pattern = r"^[a-z0-9][a-z0-9.-]*[a-z0-9]$"))]
     #[x_kube(validation = Rule::new("self == oldSelf").message("bucket is immutable"))]
-    #[x_kube(validation = Rule::new("!self.contains('..')").message("a bucket name has no two dots in a row"))]
+    #[x_kube(validation = Rule::new("!self.contains('..')").message("a bucket name must not contain two dots in a row"))]
     pub bucket: String,
-    /// Declares whether the peers write to the same bucket (ActiveActive) or not (OneWay). It does not change what is sent
-    /// or accepted: the other direction needs a rule at the peer and an inbound entry in its Peer resource here.
-    /// ActiveActive is refused if a destination is a Peer of type S3.
+    /// Declares whether the peers also write to this bucket (ActiveActive) or not (OneWay). It does not change what is
+    /// sent or accepted: the reverse direction needs a rule at the peer and an inbound grant here. ActiveActive is
+    /// rejected if a destination is a Peer of type S3. Default: OneWay.
     #[serde(default)]
     pub mode: Mode,
-    /// Of the rules of a bucket that match an object for one peer, the highest applies; it does not rank transfers.
+    /// If several rules match an object for the same peer, the one with the highest priority applies. Overlapping rules
+    /// with equal priority are rejected (OverlapsRule). It does not affect transfer order. Default: 0.
     #[serde(default)]
     #[schemars(range(min = 0, max = 1000))]
     pub priority: i32,
-    /// Which objects; absent means all.
+    /// Selects the objects to replicate. An object must match every field that is set. Default: all objects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<Filter>,
-    /// Where to.
+    /// The peers to replicate to.
     #[schemars(length(min = 1, max = 8))]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["peer"]))]
     pub destinations: Vec<Destination>,
-    /// What of an object is replicated.
+    /// The kinds of changes to replicate.
     #[serde(default)]
     pub replicate: Replicate,
-    /// Own sends what was written at this site; All relays what other sites wrote too, except what the peer itself wrote.
+    /// Own sends only versions written at this site. All also relays versions written at other sites, except the
+    /// destination's own. Default: Own.
     #[serde(default)]
     pub forward: Forward,
-    /// Whether a GET of a key not here yet may be answered from a peer of this rule. No effect for a Peer of type S3.
+    /// Proxies a GET to this rule's peers if the object has not arrived here yet. No effect for a Peer of type S3.
+    /// Default: Disabled.
     #[serde(default = "off")]
     pub read_from_peers: Switch,
-    /// Interactive goes before Bulk when the link is full.
+    /// Priority of this rule's transfers. Bulk gets one turn in eight at a bandwidth limit, and a quarter of the send
+    /// window. Default: Interactive.
     #[serde(default)]
     pub transfer_class: TransferClass,
-    /// CommitOrder applies the versions of this rule at the peer in commit order, so that WAL and "backup complete"
-    /// markers follow their data; None orders per key only.
+    /// None preserves order only within each key. CommitOrder sends one version at a time in commit order, so that, for
+    /// example, a "backup complete" marker arrives after its data. Default: None.
     #[serde(default)]
     pub ordering: Ordering,
-    /// When mass deletes are held back. No effect if replicate.deleteMarkers is Disabled.
+    /// Thresholds at which mass deletes are held back until an operator releases them. Lifecycle expirations do not
+    /// count. No effect if replicate.deleteMarkers is Disabled.
     #[serde(default)]
     pub brake: Brake,
-    /// Raise it to release what the brake holds now; it never falls.
+    /// Increase this counter to replicate the deletes that the brake currently holds. It cannot decrease. Default: 0.
     #[serde(default)]
     #[schemars(range(min = 0))]
-    #[x_kube(validation = Rule::new("self >= oldSelf").message("brakeRelease only rises"))]
+    #[x_kube(validation = Rule::new("self >= oldSelf").message("brakeRelease cannot decrease"))]
     pub brake_release: i64,
-    /// Bytes a second for this rule over all peers; absent means no limit.
+    /// Maximum bytes per second that this rule sends to all peers together. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth_limit: Option<Bytes>,
-    /// Longest lag that is in order, 1s to 24h; absent means none is promised and LagWithinObjective stays Unknown.
+    /// Maximum acceptable replication lag, from 1s to 24h. Without it, the LagWithinObjective condition stays Unknown.
+    /// Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('24h')").message("recoveryPointObjective is between 1s and 24h"))]
+    #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('24h')").message("recoveryPointObjective must be between 1s and 24h"))]
     pub recovery_point_objective: Option<Duration>,
-    /// Stops sending; the cursors wait in the store's feed.
+    /// Pauses sending to all destinations. Changes wait in the change feed. Default: false.
     #[serde(default)]
     pub suspend: bool,
 }
@@ -243,34 +254,34 @@ pub struct ReplicationRuleSpec {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicationRuleStatus {
-    /// metadata.generation this status speaks of.
+    /// The metadata.generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions")]
     pub conditions: Vec<Condition>,
-    /// Destinations within the objective / all, such as `1/2`.
+    /// Destinations within the recovery point objective out of all destinations, such as `1/2`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peers_ready: Option<String>,
-    /// Commit time of the oldest change not yet on every peer; absent when there is none.
+    /// Commit time of the oldest change that has not reached every peer. Unset if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest_pending_time: Option<Time>,
-    /// Versions not yet on every peer.
+    /// Number of versions that have not reached every peer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog_versions: Option<i64>,
-    /// Bytes not yet on every peer.
+    /// Size in bytes of the versions that have not reached every peer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog_bytes: Option<Bytes>,
-    /// Versions parked after a failure that retrying does not cure; they wait for a person.
+    /// Number of versions that failed repeatedly and are no longer retried. Fix the cause, then run `isthmus retry`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parked_versions: Option<i64>,
-    /// spec.brakeRelease last carried out.
+    /// The last value of spec.brakeRelease that was applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub brake_released: Option<i64>,
-    /// When the numbers above were taken.
+    /// When the lag and backlog were measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured_time: Option<Time>,
-    /// One entry a destination.
+    /// Status of each destination.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["peer"]))]
@@ -280,42 +291,42 @@ pub struct ReplicationRuleStatus {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DestinationStatus {
-    /// Name of the Peer; the key of this list.
+    /// Name of the Peer, unique in this list.
     #[schemars(length(min = 1, max = 253))]
     pub peer: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions")]
     pub conditions: Vec<Condition>,
-    /// Commit time of the oldest change not yet on this peer; absent when there is none.
+    /// Commit time of the oldest change that has not reached this peer. Unset if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest_pending_time: Option<Time>,
-    /// Versions not yet on this peer.
+    /// Number of versions that have not reached this peer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog_versions: Option<i64>,
-    /// Bytes not yet on this peer.
+    /// Size in bytes of the versions that have not reached this peer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog_bytes: Option<Bytes>,
-    /// Versions parked for this peer.
+    /// Number of versions that failed repeatedly for this peer and are no longer retried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parked_versions: Option<i64>,
-    /// When this peer last confirmed a version.
+    /// When this peer last acknowledged a version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_replicated_time: Option<Time>,
-    /// Progress of the versions older than the rule.
+    /// Progress of copying the versions that were written before the rule was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub existing_objects: Option<Progress>,
 }
-/// Progress of a listing.
+/// The progress of copying a bucket's existing versions.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Progress {
-    /// Versions listed so far.
+    /// Number of existing versions found so far.
     #[serde(default)]
     pub listed: i64,
-    /// Of these, versions now at the peer.
+    /// Number of listed versions that have reached the peer.
     #[serde(default)]
     pub copied: i64,
-    /// When the last one arrived.
+    /// When the last existing version reached the peer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completion_time: Option<Time>,
 }

@@ -1,4 +1,4 @@
-//! Shapes that several kinds share: references, sizes, durations, switches, conditions.
+//! Field types that several resources share: references, quantities, durations, switches and conditions.
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -7,11 +7,11 @@ pub(super) fn schema(v: serde_json::Value) -> Schema {
     v.try_into().expect("a schema object")
 }
 
-/// metav1.Condition as Kubernetes itself validates it; a list map keyed by type.
+/// The schema of a list of `metav1.Condition`, keyed by type, with the validation that Kubernetes itself applies.
 pub(super) fn conditions(_: &mut SchemaGenerator) -> Schema {
     schema(json!({
         "type": "array", "maxItems": 16,
-        "description": "What holds now, one entry a type; Ready is the summary.",
+        "description": "Current conditions, one per type.",
         "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"],
         "items": {"type": "object", "required": ["type", "status", "lastTransitionTime", "reason", "message"],
             "properties": {
@@ -25,7 +25,7 @@ pub(super) fn conditions(_: &mut SchemaGenerator) -> Schema {
     }))
 }
 
-/// Bytes, or bytes a second, as a Kubernetes quantity string such as `100Mi`.
+/// A size in bytes or a rate in bytes per second, as a Kubernetes quantity string such as `100Mi`.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Bytes(pub String);
 impl JsonSchema for Bytes {
@@ -57,7 +57,7 @@ impl JsonSchema for Duration {
 /// The name of an object in the same namespace.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 pub struct NameRef {
-    /// Name of the object; its namespace is that of the object that refers to it.
+    /// Name of the object, in the same namespace.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 }
@@ -67,15 +67,15 @@ pub enum CaKind {
     Secret,
     ConfigMap,
 }
-/// Where a PEM bundle of CA certificates stands. There is no namespace field on purpose.
+/// A reference to a PEM bundle of CA certificates. It deliberately cannot name another namespace.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 pub struct CaRef {
-    /// Secret or ConfigMap.
+    /// Kind of the object that holds the PEM data.
     pub kind: CaKind,
     /// Name of the object in the same namespace.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// Key within the object; the bundle may hold two CAs during a roll-over.
+    /// Key that holds the CA bundle, which may contain two CAs during a rotation. Default: ca.crt.
     #[serde(default = "ca_key")]
     #[schemars(length(min = 1, max = 253))]
     pub key: String,
@@ -83,15 +83,15 @@ pub struct CaRef {
 fn ca_key() -> String {
     "ca.crt".into()
 }
-/// Where a PEM bundle of certificate revocation lists stands.
+/// A reference to a PEM bundle of certificate revocation lists.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 pub struct CrlRef {
-    /// Secret or ConfigMap.
+    /// Kind of the object that holds the PEM data.
     pub kind: CaKind,
     /// Name of the object in the same namespace.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// Key within the object; one list for each CA of the bundle.
+    /// Key that holds the revocation lists, one for each CA in the bundle. Default: ca.crl.
     #[serde(default = "crl_key")]
     #[schemars(length(min = 1, max = 253))]
     pub key: String,
@@ -100,7 +100,7 @@ fn crl_key() -> String {
     "ca.crl".into()
 }
 
-/// On or off, as a word that can gain a third value later.
+/// An on/off setting. It is an enum instead of a boolean so that a third value can be added later.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 pub enum Switch {
     Enabled,

@@ -1,64 +1,64 @@
-//! Kind Site: this cluster's store, and the identity it has towards its peers.
+//! The Site resource: the local object store and the identity that this site presents to its peers.
 use super::shared::{Bytes, CaRef, NameRef, conditions, region, yes};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The object store of this site, as the replicator reaches it.
+/// How the replicator connects to the local store.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct Store {
-    /// Private API of the store: https only, mutual TLS. Read when the replicator starts. No effect in role site, where
-    /// the store runs in the same process.
+    /// HTTPS URL of the store's private API, read when the replicator starts. No effect with `isthmus site`, which runs
+    /// the store in the same process.
     #[schemars(length(max = 2048))]
-    #[x_kube(validation = Rule::new("isURL(self) && url(self).getScheme() == 'https'").message("apiEndpoint is an https URL"))]
+    #[x_kube(validation = Rule::new("isURL(self) && url(self).getScheme() == 'https'").message("apiEndpoint must be an https URL"))]
     pub api_endpoint: String,
-    /// kubernetes.io/tls Secret: the certificate shown to the store, and in ca.crt the CA the store must chain to. No
-    /// effect in role site.
+    /// TLS Secret with the client certificate to present to the store and, in ca.crt, the CA of the store's
+    /// certificate. No effect with `isthmus site`.
     pub api_tls_secret_ref: NameRef,
     /// No effect, including all fields inside: the replicator reaches its store only through the private API. Accepted so
     /// that existing resources stay valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3: Option<StoreS3>,
 }
-/// The S3 front door of this site's store.
+/// The S3 endpoint of the local store. It is unused, and accepted only for compatibility.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("!has(self.caRef) || self.endpoint.startsWith('https:')").message("caRef needs an https endpoint"))]
+#[x_kube(validation = Rule::new("!has(self.caRef) || self.endpoint.startsWith('https:')").message("caRef requires an https endpoint"))]
 pub struct StoreS3 {
-    /// S3 endpoint, an http or https URL.
+    /// HTTP or HTTPS URL of the S3 endpoint.
     #[schemars(length(max = 2048))]
-    #[x_kube(validation = Rule::new("isURL(self) && url(self).getScheme() in ['http','https']").message("endpoint is an http or https URL"))]
+    #[x_kube(validation = Rule::new("isURL(self) && url(self).getScheme() in ['http','https']").message("endpoint must be an http or https URL"))]
     pub endpoint: String,
-    /// Region used in request signatures.
+    /// Region used to sign requests. Default: us-east-1.
     #[serde(default = "region")]
     #[schemars(length(min = 1, max = 63))]
     pub region: String,
-    /// Bucket in the path (true) or in the host name (false).
+    /// Uses path-style requests instead of virtual-hosted style. Default: true.
     #[serde(default = "yes")]
     pub path_style: bool,
     /// Secret with the keys accessKeyId and secretAccessKey.
     pub credentials_secret_ref: NameRef,
-    /// CA bundle for an https endpoint; absent means the system's roots.
+    /// CA bundle to trust for an HTTPS endpoint. Default: the system's CAs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_ref: Option<CaRef>,
 }
 
-/// Where peers reach this site, and the certificate they are shown.
+/// The address and certificate of the listener that peers connect to.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct Listener {
-    /// Address that this site gives to other sites when they join: https only. Existing peers dial the endpoint in their
+    /// HTTPS URL that this site gives to other sites when they join. Existing peers keep using the endpoint in their
     /// own Peer resource.
     #[schemars(length(max = 2048))]
-    #[x_kube(validation = Rule::new("isURL(self) && url(self).getScheme() == 'https'").message("advertisedEndpoint is an https URL"))]
+    #[x_kube(validation = Rule::new("isURL(self) && url(self).getScheme() == 'https'").message("advertisedEndpoint must be an https URL"))]
     pub advertised_endpoint: String,
-    /// kubernetes.io/tls Secret (cert-manager shape: tls.crt, tls.key, ca.crt).
+    /// TLS Secret with this site's certificate, in cert-manager's format: tls.crt, tls.key and ca.crt.
     pub tls_secret_ref: NameRef,
 }
 
-/// The object store of this cluster and the identity this cluster has towards its peers.
+/// The identity, store and peer listener of this site.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[kube(
     group = "replication.isthmus.dev",
@@ -67,7 +67,7 @@ pub struct Listener {
     namespaced,
     cel,
     derive = "PartialEq",
-    doc = "Site is the object store of this cluster and its identity towards peers.",
+    doc = "Site describes the local object store and the identity that it presents to peers.",
     status = "SiteStatus",
     category = "isthmus",
     printcolumn(name = "Site", type_ = "string", json_path = ".spec.siteID"),
@@ -84,26 +84,27 @@ pub struct Listener {
 )]
 #[serde(rename_all = "camelCase")]
 pub struct SiteSpec {
-    /// Stands in every replicated version; unique in the fleet and never reused.
+    /// ID of this site, recorded in every version written here. It must be unique among all sites and never be reused.
+    /// Immutable.
     #[serde(rename = "siteID")]
     #[schemars(length(min = 1, max = 32), regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     #[x_kube(validation = Rule::new("self == oldSelf").message("siteID is immutable"))]
     pub site_id: String,
-    /// The object store of this site.
+    /// How the replicator connects to the local store.
     pub store: Store,
-    /// Where peers reach this site.
+    /// Address and certificate of the listener that peers connect to.
     pub listener: Listener,
     /// SPIFFE trust domain of this site's own identity.
     #[schemars(length(min = 1, max = 255), regex(pattern = r"^[a-z0-9._-]+$"))]
     pub trust_domain: String,
-    /// Bytes a second sent to all peers together; absent means no limit.
+    /// Maximum bytes per second sent to all peers together. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth_limit: Option<Bytes>,
-    /// Transfers in flight to all peers together; absent means that only the limit of 4096 per link applies.
+    /// Maximum number of versions in flight to all peers together. Default: no limit other than 4096 per link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1024))]
     pub max_concurrent_transfers: Option<i32>,
-    /// Stops all sending and receiving of this site; the cursors wait in the store's feed.
+    /// Pauses all sending and receiving at this site. Changes wait in the change feed. Default: false.
     #[serde(default)]
     pub suspend: bool,
 }
@@ -111,16 +112,16 @@ pub struct SiteSpec {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SiteStatus {
-    /// metadata.generation this status speaks of.
+    /// The metadata.generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions")]
     pub conditions: Vec<Condition>,
-    /// Holder of the Lease: who writes status and starts jobs and drills.
+    /// The replicator that holds the Lease. It writes status and starts jobs and drills.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// leaseTransitions of the Lease; every link has an epoch of its own, in the journal.
+    /// The Lease's leaseTransitions count. It is unrelated to the epochs of links in the journal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_epoch: Option<i64>,
     /// Version of the leader's binary.
@@ -132,7 +133,7 @@ pub struct SiteStatus {
     /// When the certificate in use expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_not_after: Option<Time>,
-    /// What the store can do, such as Changefeed, Versioning or ObjectLock.
+    /// Features that the store supports, such as Changefeed, Versioning or ObjectLock.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub store_features: Vec<String>,

@@ -1,4 +1,4 @@
-//! Kind StoreUser: somebody who may sign S3 requests at the store of this site.
+//! The StoreUser resource: an S3 user of the local store, with access keys and policies.
 use super::shared::NameRef;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, KubeSchema};
@@ -8,21 +8,22 @@ use serde::{Deserialize, Serialize};
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct UserKey {
-    /// Secret with the keys accessKeyId and secretAccessKey. The same Secret at two sites lets clients go to either.
+    /// Secret with the keys accessKeyId and secretAccessKey. Use the same Secret at two sites to let clients use either
+    /// site.
     pub secret_ref: NameRef,
-    /// When the key ends; absent means never.
+    /// When the access key expires. Default: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<Time>,
 }
 
 impl UserKey {
-    /// Unix milliseconds from which on it is refused; `None`: it never is.
+    /// When the key expires, in Unix milliseconds, or `None` if it never does.
     pub fn ends_millis(&self) -> Option<u64> {
         self.expires.as_ref().map(|time| u64::try_from(time.0.as_millisecond()).unwrap_or_default())
     }
 }
 
-/// Somebody who may sign S3 requests at the store of this site.
+/// The access keys and permissions of the user.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[kube(
     group = "replication.isthmus.dev",
@@ -31,7 +32,7 @@ impl UserKey {
     namespaced,
     cel,
     derive = "PartialEq",
-    doc = "StoreUser is somebody who may sign S3 requests at the store of this site.",
+    doc = "StoreUser is an S3 user of the local store, with access keys and policies.",
     category = "isthmus",
     printcolumn(name = "Policies", type_ = "string", json_path = ".spec.policies"),
     printcolumn(name = "Groups", type_ = "string", json_path = ".spec.groups"),
@@ -40,23 +41,24 @@ impl UserKey {
 )]
 #[serde(rename_all = "camelCase")]
 pub struct StoreUserSpec {
-    /// Its access keys; several let one be changed without a gap.
+    /// The user's access keys. Add a second one to rotate a key without downtime. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub keys: Vec<UserKey>,
-    /// Names of its policies, such as readonly. Without policies and groups it may do nothing.
+    /// Names of the policies to attach, such as readonly. A user with no policy and no group is denied by default.
+    /// Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 128)))]
     pub policies: Vec<String>,
-    /// Names of its groups, whose policies it has as well.
+    /// Names of the groups whose policies also apply to this user. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 128)))]
     pub groups: Vec<String>,
-    /// A policy of its own as JSON, in the language of IAM.
+    /// Inline IAM policy document, as JSON. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 20480))]
     pub policy: Option<String>,
-    /// Shuts it out, with all its keys and sessions.
+    /// Rejects all of this user's access keys and temporary credentials. Default: false.
     #[serde(default)]
     pub disabled: bool,
 }
