@@ -14,6 +14,10 @@ test:
 offer:
     ADD_OFFERED=1 cargo test --locked --test released what_was_released -- --nocapture
 
+# Regenerate the reference pages, docs/metrics.md and crds/ from the code.
+docs:
+    UPDATE_DOCS=1 cargo test --workspace --locked --test released manual::reference -- --nocapture
+
 # The figures on this machine, beside the minio, garage and rclone on the path: `just bench --only put4k --ceph /srv/ceph`.
 bench *ARGS:
     cargo bench --locked -p isthmus --bench figures -- {{ARGS}}

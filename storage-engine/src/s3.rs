@@ -48,6 +48,8 @@ mod tag;
 mod text;
 mod write;
 
+#[doc(hidden)]
+pub mod catalogue;
 #[cfg(test)]
 mod malformed;
 
@@ -133,6 +135,8 @@ fn builder(door: FrontDoor, domains: &Domains) -> S3ServiceBuilder {
 /// Forwards each operation to its file.
 macro_rules! operations {
     ($($name:ident($input:ident) -> $output:ident = $road:path;)*) => {
+        const HANDLED_INPUTS: &[&str] = &[$(stringify!($input)),*];
+
         #[async_trait::async_trait]
         impl S3 for FrontDoor {
             $(async fn $name(&self, request: S3Request<$input>) -> S3Result<S3Response<$output>> {

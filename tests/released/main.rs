@@ -10,6 +10,7 @@ mod admin;
 mod configuration;
 mod fields;
 mod generated_files;
+mod manual;
 #[path = "../process/mod.rs"]
 mod process;
 mod source_code;

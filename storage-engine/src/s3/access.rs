@@ -3,7 +3,7 @@
 //! The codec calls [`Guard`] once it knows the operation and who signed. What only the body says, such as the keys to
 //! delete, the operation asks for itself with the [`Sender`] that the guard leaves with the request.
 mod facts;
-mod needs;
+pub(super) mod needs;
 
 use super::auth::{self, RequestLabels, SessionToken};
 use super::door::version_id;
