@@ -4,7 +4,7 @@
 //! `html_form.rs`). An operation that needs further decisions, such as one per key to delete, asks the [`Sender`] that is left in the
 //! request's extensions.
 mod facts;
-mod needs;
+pub(super) mod needs;
 mod options;
 pub mod ongoing;
 
