@@ -291,6 +291,7 @@ pub async fn policy(verb: &PolicyVerb) -> u8 {
             let document = read(file).and_then(|text| {
                 serde_json::from_str(&text).map_err(|e| format!("{}: it is no JSON: {e}", file.display()))
             });
+            document.iter().for_each(super::explain_access::print_policy_warnings);
             let (policy, replace) = (name.clone(), *replace);
             let change = document.map(|document| AccountRequest::AddPolicy { policy, document, replace });
             change_to(request, change, &format!("policy {name} kept")).await

@@ -1,5 +1,6 @@
-//! `isthmus store explain-access`: whether a user may do something, and which statement of which policy decides. It asks a running
-//! store for its users, or reads a configuration and needs no process.
+//! `isthmus store explain-access`: reports whether a user may perform an action, and which policy statement decides.
+//!
+//! The users come from a running store, or from a configuration file without a running process.
 use super::output::{self, Format};
 use super::socket;
 use crate::{config, exit};
@@ -10,47 +11,46 @@ use std::sync::Arc;
 use storage_engine::access::acl::{Grant, Grantee};
 use storage_engine::access::{
     AccessRequest, Acl, BUCKET_ARN, CONDITION_KEYS, Lists, Owner, Permission, Policy, Terms, USER_ARN, User, action,
-    decide, is_condition_key,
+    decide, is_condition_key, user_policy_warnings,
 };
 use storage_engine::account::{AccountAnswer, AccountRequest};
 
 /// The word for requests without a signature.
 const NOBODY: &str = "anonymous";
 
-/// What to explain.
+/// Arguments of `isthmus store explain-access`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Configuration file of the site or the store: its users count, and no process is asked.
+    /// Read the users from this site or store configuration instead of asking a running process.
     #[arg(long, value_name = "FILE", conflicts_with = "socket")]
     config: Option<PathBuf>,
-    /// Local socket of the running process, or the folder of its site, whose users count, also those that verbs and documents made;
-    /// left out, like --config: the site in this folder or just below it.
+    /// Ask the process at this admin socket or site directory, which also knows StoreUsers and users created with the CLI.
+    /// Default: the site in the current directory or directly below it.
     #[arg(long, value_name = "PATH", value_parser = socket::find)]
     socket: Option<PathBuf>,
-    /// The policy of the bucket, as `aws s3api get-bucket-policy --query Policy --output text` prints it; left out: it has
-    /// none.
+    /// Apply this bucket policy, as printed by `aws s3api get-bucket-policy --query Policy --output text`. Default: none.
     #[arg(long, value_name = "FILE")]
     bucket_policy: Option<PathBuf>,
-    /// The user who made the bucket; left out: nobody noted it.
+    /// Assume that this user owns the bucket. Default: no recorded owner.
     #[arg(long, value_name = "USER")]
     bucket_owner: Option<String>,
-    /// The ACL of the bucket, by its name, such as `public-read`, or a file with what `aws s3api get-bucket-acl` prints. Only for
-    /// buckets where ACLs count.
+    /// Apply this bucket ACL: a canned ACL such as `public-read`, or a file with the output of `aws s3api get-bucket-acl`.
+    /// Use it only for buckets that have ACLs enabled.
     #[arg(long, value_name = "NAME|FILE")]
     bucket_acl: Option<String>,
-    /// The same of the object.
+    /// Apply this object ACL: a canned ACL, or a file with the output of `aws s3api get-object-acl`.
     #[arg(long, value_name = "NAME|FILE")]
     object_acl: Option<String>,
-    /// What conditions may ask of the request, such as `aws:SourceIp=10.1.2.3`. Can be repeated.
+    /// Set a condition key of the request, such as `aws:SourceIp=10.1.2.3`. Can be repeated.
     #[arg(long = "with", value_name = "KEY=VALUE")]
     facts: Vec<String>,
-    /// Name of the user, or `anonymous`.
+    /// User name, or `anonymous`.
     user: String,
-    /// The action, such as `s3:GetObject`.
+    /// Action, such as `s3:GetObject`.
     action: String,
-    /// Bucket, or bucket and key: `photos/cat.jpg`. An ARN is fine too.
+    /// Bucket, bucket and key (`photos/cat.jpg`), or ARN.
     resource: String,
-    /// How to print it.
+    /// Set the output format.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
 }
@@ -97,14 +97,14 @@ fn explain(args: &Args, known: &Known) -> Result<Explained, String> {
     let user = match args.user.as_str() {
         NOBODY => None,
         name => Some(known.user.as_deref().ok_or_else(|| {
-            format!("there is no user {name} in {}; write {NOBODY} for requests without a signature", known.place)
+            format!("user {name:?} not found in {}; use {NOBODY} for unsigned requests", known.place)
         })?),
     };
     if known.is_disabled {
         return Ok(Explained { allowed: false, why: format!("{} is disabled and may do nothing", args.user) });
     }
     let [name] = action::named(&args.action)[..] else {
-        return Err(format!("{} is no single action of S3; write it like s3:GetObject", args.action));
+        return Err(format!("invalid action {:?}: expected one S3 action, such as s3:GetObject", args.action));
     };
     let at = args.resource.strip_prefix(BUCKET_ARN).unwrap_or(&args.resource);
     let bucket = at.split_once('/').map_or(at, |(bucket, _)| bucket);
@@ -142,7 +142,7 @@ fn declared(file: &Path, name: &str) -> Result<Known, String> {
             is_disabled: store.users.iter().any(|user| user.name == name && user.disabled),
             place,
         }),
-        None if inspection.problems.is_empty() => Err(format!("{place} has no store, so no users")),
+        None if inspection.problems.is_empty() => Err(format!("{place} has no store section, so it defines no users")),
         None => Err(problems()),
     }
 }
@@ -157,15 +157,29 @@ async fn running(socket: Option<PathBuf>, name: &str) -> Result<Result<Known, St
     let AccountAnswer { accounts, .. } = answer.map_err(|e| e.report())?;
     let accounts = accounts.unwrap_or_default();
     let is_disabled = accounts.users.iter().find(|user| user.name == name).is_some_and(|user| user.disabled);
-    let known = |user| Known { user, is_disabled, place: format!("the store behind {}", socket.display()) };
+    let known = |user| Known { user, is_disabled, place: format!("the store at {}", socket.display()) };
     Ok(accounts.access_of(name).map(known).map_err(|problems| problems.join("\n")))
 }
 
 fn policy(file: &Path, bucket: &str) -> Result<Policy, String> {
     let said = |why: String| format!("{}: {why}", file.display());
     let text = std::fs::read_to_string(file).map_err(|e| said(e.to_string()))?;
-    let document = serde_json::from_str(&text).map_err(|e| said(format!("it is no JSON: {e}")))?;
-    Policy::parse(&document, Owner::Bucket(bucket)).map_err(said)
+    let document = serde_json::from_str(&text).map_err(|e| said(format!("invalid JSON: {e}")))?;
+    let policy = Policy::parse(&document, Owner::Bucket(bucket)).map_err(said)?;
+    print_warnings(&policy.warnings());
+    Ok(policy)
+}
+
+/// Prints the warnings of a user policy.
+pub(super) fn print_policy_warnings(document: &serde_json::Value) {
+    print_warnings(&user_policy_warnings(document));
+}
+
+/// Prints to standard error, so that standard output stays readable by programs.
+fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("WARNING  {warning}");
+    }
 }
 
 /// An ACL by its name in S3, or as the AWS CLI prints it.
@@ -192,13 +206,15 @@ fn acl(given: &str) -> Result<Acl, String> {
     if let Some(canned) = Acl::canned(given) {
         return Ok(canned);
     }
-    let said = |why: String| format!("{given} is neither an ACL like public-read nor a file with one: {why}");
+    let said = |why: String| {
+        format!("invalid ACL {given:?}: expected a canned ACL such as public-read, or a file with an ACL: {why}")
+    };
     let text = std::fs::read_to_string(given).map_err(|e| said(e.to_string()))?;
     let printed: Printed = serde_json::from_str(&text).map_err(|e| said(e.to_string()))?;
     let grant = |PrintedGrant { grantee, permission }| {
         let to = match (grantee.id, grantee.uri) {
             (Some(user), _) => Grantee::User(user),
-            (None, Some(group)) => Grantee::group(&group).ok_or_else(|| said(format!("there is no group {group}")))?,
+            (None, Some(group)) => Grantee::group(&group).ok_or_else(|| said(format!("unknown group {group:?}")))?,
             (None, None) => return Err(said("a grant has no grantee".into())),
         };
         Ok(Grant { to, permission })
@@ -209,12 +225,13 @@ fn acl(given: &str) -> Result<Acl, String> {
 fn facts(given: &[String]) -> Result<BTreeMap<String, Vec<String>>, String> {
     let mut facts: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for fact in given {
-        let (key, value) =
-            fact.split_once('=').ok_or_else(|| format!("{fact} has no `=`; write it like aws:SourceIp=10.1.2.3"))?;
+        let (key, value) = fact
+            .split_once('=')
+            .ok_or_else(|| format!("invalid --with {fact:?}: expected KEY=VALUE, such as aws:SourceIp=10.1.2.3"))?;
         let key = key.to_ascii_lowercase();
         if !is_condition_key(&key) {
             return Err(format!(
-                "no condition can ask for {key}; there are {}, and tags such as s3:ExistingObjectTag/team",
+                "unsupported condition key {key:?}; supported are {}, and tag keys such as s3:ExistingObjectTag/team",
                 CONDITION_KEYS.join(", ")
             ));
         }

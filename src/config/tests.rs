@@ -205,7 +205,7 @@ fn users_have_keys_groups_and_policies_and_mistakes_in_them_are_named() {
     assert_eq!((airflow.name.as_str(), airflow.policies[0].name.as_str()), ("airflow", "own-folder"));
     assert!(std::sync::Arc::ptr_eq(airflow, users.by_key("new").unwrap()) && !airflow.is_unrestricted);
     for (right, wrong, key, said) in [
-        ("groups: [logs]", "groups: [log]", "store.users", "log, which is not under groups"),
+        ("groups: [logs]", "groups: [log]", "store.users", "log, which is not defined under groups"),
         ("policies: [readonly]", "policies: [readnoly]", "store.users", "readnoly"),
         ("s3:GetObject", "s3:GetObjekt", "store.policies", "s3:GetObjekt"),
         ("2027-01-31T00:00:00Z", "next year", "store.users[0].expires", "2027-01-31T00:00:00Z"),

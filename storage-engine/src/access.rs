@@ -1,13 +1,13 @@
-//! Who may do what. Pure.
+//! Authorization: IAM policies, ownership and ACLs. Pure.
 //!
-//! [`decide`] is the one function that every request passes, whatever way it came in: nothing is allowed unless a policy
-//! of the user or of the bucket allows it, the bucket or object belongs to the user, or an access control list grants it;
-//! and a Deny wins over all of that. `s3/access.rs` says which actions a request needs; `users` knows the policies of each
-//! user.
+//! Every request passes [`decide`]. A request is denied unless a user policy or the bucket policy allows it, the user owns the
+//! bucket or object, or an ACL grants it. An explicit Deny overrides all of these. `s3/access.rs` determines which actions a
+//! request needs, and `users` holds the policies of each user.
 //!
 //! Source: IAM User Guide, "Policy evaluation logic".
 pub mod acl;
 pub mod action;
+mod applicability;
 mod condition;
 mod pattern;
 mod policy;
@@ -60,6 +60,11 @@ pub fn resource(bucket: &str, key: Option<&str>) -> String {
         Some(key) => format!("{BUCKET_ARN}{bucket}/{key}"),
         None => format!("{BUCKET_ARN}{bucket}"),
     }
+}
+
+/// The [warnings](Policy::warnings) of a user policy. An invalid policy has none, because it is refused.
+pub fn user_policy_warnings(document: &serde_json::Value) -> Vec<String> {
+    Policy::parse(document, Owner::Users).map(|policy| policy.warnings()).unwrap_or_default()
 }
 
 /// What is known of the bucket and the object of a request.
@@ -120,7 +125,7 @@ impl fmt::Display for Verdict<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Verdict::Allowed { policy, statement } => write!(f, "allowed by {statement} of {policy}"),
-            Verdict::Unrestricted => write!(f, "allowed: the user has no policies, so everything is"),
+            Verdict::Unrestricted => write!(f, "allowed: a user without policies is an administrator"),
             Verdict::Denied { policy, statement } => write!(f, "denied by {statement} of {policy}"),
             Verdict::Owned(ListKind::Bucket) => write!(f, "allowed: the bucket belongs to the user"),
             Verdict::Owned(ListKind::Object) => write!(f, "allowed: the object belongs to the user"),
@@ -197,5 +202,7 @@ fn by_owners<'a>(request: &AccessRequest<'_>, terms: Terms<'_>) -> Verdict<'a> {
     }
 }
 
+#[cfg(test)]
+mod iam_tests;
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@ mod issuer;
 mod jwt;
 mod list;
 mod made;
+mod policy_warnings;
 mod roster;
 mod session;
 mod verbs;
@@ -70,7 +71,9 @@ impl Accounts {
     /// The accounts that the configuration declares. What verbs made is not there before [`Accounts::read_made`].
     pub fn new(objects: Objects, declared: Declaration) -> Accounts {
         // Settings with problems are refused before; without users nobody is let in.
-        let now = RwLock::new(Arc::new(Roster::new(&declared, &Made::default()).unwrap_or_default()));
+        let roster = Roster::new(&declared, &Made::default()).unwrap_or_default();
+        policy_warnings::log(&Default::default(), &roster.users);
+        let now = RwLock::new(Arc::new(roster));
         let parts = Mutex::new(Parts { declared, made: None, refused: None });
         Accounts {
             objects,
@@ -211,6 +214,7 @@ impl Accounts {
     }
 
     fn enter(&self, roster: Roster) {
+        policy_warnings::log(&self.now().users, &roster.users);
         *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(roster);
     }
 

@@ -10,6 +10,7 @@ use crate::rule::resource::job::{Compare, JobType, ReplicationJobSpec};
 use crate::rule::resource::replication_rule::Brake;
 use crate::rule::{Rule, RuleSet, SiteDoc};
 use std::net::IpAddr;
+use storage_engine::access::user_policy_warnings;
 
 /// Reason code of these warnings.
 pub const REASON: &str = "NoEffect";
@@ -39,7 +40,10 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet) -> Vec<Warn
             "a bucket name cannot be prepended to an IP address; use a host name in endpoint, or remove the field",
         )]),
         Doc::Rule(rule) => in_rule(rule, rules),
-        Doc::Peer(_) | Doc::User(_) => Vec::new(),
+        Doc::User(user) => {
+            user.policy.iter().flat_map(user_policy_warnings).map(|text| ("spec.policy", text)).collect()
+        }
+        Doc::Peer(_) => Vec::new(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Access control lists: what the owner of a bucket or of an object grants others, beside policies. Pure.
+//! Access control lists (ACLs): the permissions that the owner of a bucket or object grants in addition to policies. Pure.
 //!
 //! Source: Amazon S3 User Guide, "Access control list (ACL) overview".
 use serde::{Deserialize, Serialize};

@@ -21,6 +21,24 @@ pub fn is_of_object(action: &str) -> bool {
     action.starts_with("s3:GetObject") || CHANGES.contains(&action)
 }
 
+/// Whether policies evaluate an action, given without `s3:`, on the ARN of an object: `bucket/key`.
+pub(super) fn takes_object_arn(name: &str) -> bool {
+    const PREFIXES: [&str; 4] = ["GetObject", "PutObject", "DeleteObject", "Replicate"];
+    const OTHERS: [&str; 5] = [
+        "AbortMultipartUpload",
+        "BypassGovernanceRetention",
+        "ListMultipartUploadParts",
+        "ObjectOwnerOverrideToBucketOwner",
+        "RestoreObject",
+    ];
+    PREFIXES.iter().any(|prefix| name.starts_with(prefix)) || OTHERS.contains(&name)
+}
+
+/// Whether policies evaluate an action, given without `s3:`, on the ARN of a bucket.
+pub(super) fn takes_bucket_arn(name: &str) -> bool {
+    !takes_object_arn(name) && name != "ListAllMyBuckets"
+}
+
 /// Every action on buckets and objects that S3 has, without `s3:`; also those that no request here needs, so that
 /// policies written for other stores can be used.
 const ALL: [&str; 82] = [

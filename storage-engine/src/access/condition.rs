@@ -1,9 +1,9 @@
-//! Conditions of policy statements. Pure.
+//! Parses and evaluates the conditions of policy statements. Pure.
 //!
-//! Only what is known of each request can be asked for; a policy that asks for more is refused when it is set.
+//! A policy with an unsupported condition key or operator is refused when it is set.
 //!
-//! Source: IAM User Guide, "IAM JSON policy elements: Condition operators"; Service Authorization Reference, "Condition
-//! keys for Amazon S3".
+//! Source: IAM User Guide, "IAM JSON policy elements: Condition operators" and "Creating a condition with multiple keys or
+//! values"; Service Authorization Reference, "Condition keys for Amazon S3".
 use super::Facts;
 use super::pattern::Pattern;
 use ipnet::IpNet;
@@ -51,11 +51,15 @@ pub fn is_known(name: &str) -> bool {
     KNOWN.contains(&name) || is_of_tag(EXISTING_TAG) || is_of_tag(REQUESTED_TAG)
 }
 
+/// The shortest prefixes of networks that do not make a policy public, as in S3.
+const NARROW_IPV4_BITS: u8 = 8;
+const NARROW_IPV6_BITS: u8 = 32;
+
 /// How a value is compared.
 #[derive(Clone, Debug, PartialEq)]
 enum Test {
     Text(Pattern),
-    TextAnyCase(String),
+    TextAnyCase(Pattern),
     Number(Comparison, f64),
     Date(Comparison, Timestamp),
     Bool(bool),
@@ -102,7 +106,7 @@ impl Condition {
     pub fn parse(operator: &str, name: &str, values: &[String], has_variables: bool) -> Result<Condition, String> {
         let name = name.to_ascii_lowercase();
         if !is_known(&name) {
-            return Err(format!("the condition key {name} is not known here"));
+            return Err(format!("unsupported condition key {name:?}"));
         }
         let (quantifier, plain) = match operator.split_once(':') {
             None => (Quantifier::Only, operator),
@@ -111,7 +115,7 @@ impl Condition {
             Some(_) => return Err(unknown(operator)),
         };
         if plain == "Null" {
-            let [value] = values else { return Err("Null takes one value".into()) };
+            let [value] = values else { return Err("the Null operator takes exactly one value".into()) };
             let is_absent = Some(boolean(value)?);
             let (tests, is_negated, if_exists) = (Vec::new(), false, false);
             return Ok(Condition { name, is_absent, tests, is_negated, if_exists, quantifier });
@@ -131,33 +135,76 @@ impl Condition {
         self.name.starts_with(EXISTING_TAG)
     }
 
-    /// Whether it lets in only senders or addresses that it names.
+    /// The condition key, in lower case.
+    pub fn key(&self) -> &str {
+        &self.name
+    }
+
+    /// Whether the operator begins with `ForAllValues` or `ForAnyValue`.
+    pub fn has_set_operator(&self) -> bool {
+        self.quantifier != Quantifier::Only
+    }
+
+    /// Whether the operator is `Null`, which tests only the presence of the key.
+    pub fn is_null_check(&self) -> bool {
+        self.is_absent.is_some()
+    }
+
+    /// Whether the operator is meant to be skipped in requests that lack the key.
+    pub fn is_optional(&self) -> bool {
+        self.if_exists || self.quantifier == Quantifier::Every
+    }
+
+    /// The first variable in the values that is compared as plain text instead of being replaced.
+    pub fn literal_variable(&self) -> Option<&str> {
+        self.tests.iter().find_map(|test| match test {
+            Test::Text(pattern) | Test::TextAnyCase(pattern) => pattern.literal_variable(),
+            _ => None,
+        })
+    }
+
+    /// Whether only a fixed set of users or networks can meet the condition, so that its statement is not public.
+    ///
+    /// Source: Amazon S3 User Guide, "The meaning of 'public'".
     pub fn names_senders(&self) -> bool {
-        let is_named =
+        let is_identity =
             matches!(self.name.as_str(), "aws:sourceip" | "aws:principalarn" | "aws:userid" | "aws:username");
-        is_named && !self.is_negated && !self.if_exists && self.is_absent.is_none()
+        is_identity
+            && !self.is_negated
+            && !self.is_optional()
+            && !self.is_null_check()
+            && self.tests.iter().all(Test::is_narrow)
     }
 
     /// Whether a request meets it.
     pub fn holds(&self, facts: &dyn Facts) -> bool {
-        let found = facts.all(&self.name);
-        if let Some(is_absent) = self.is_absent {
-            return found.is_none() == is_absent;
-        }
-        let Some(values) = found else {
-            // What is not said differs from everything.
-            return self.if_exists || self.is_negated || self.quantifier == Quantifier::Every;
+        let Some(values) = facts.all(&self.name).filter(|values| !values.is_empty()) else {
+            return self.holds_without_key();
         };
+        if let Some(is_absent) = self.is_absent {
+            return !is_absent;
+        }
         let is_met = |value: &String| self.tests.iter().any(|test| test.holds(value, facts)) != self.is_negated;
         match self.quantifier {
             Quantifier::Some => values.iter().any(is_met),
             Quantifier::Only | Quantifier::Every => values.iter().all(is_met),
         }
     }
+
+    /// Whether a request that lacks the key meets the condition.
+    pub fn holds_without_key(&self) -> bool {
+        match self.quantifier {
+            _ if self.if_exists => true,
+            Quantifier::Every => true,
+            Quantifier::Some => false,
+            // An absent key equals no value, so the negated operators hold.
+            Quantifier::Only => self.is_absent.unwrap_or(self.is_negated),
+        }
+    }
 }
 
 fn unknown(operator: &str) -> String {
-    format!("the condition operator {operator} is not known here")
+    format!("unsupported condition operator {operator:?}")
 }
 
 /// The operator of which this one is the opposite, and whether it is one.
@@ -179,20 +226,28 @@ fn test(kind: &str, value: &str, has_variables: bool) -> Option<Result<Test, Str
     };
     if let Some(comparison) = comparison("Numeric") {
         let number = value.parse::<f64>().ok().filter(|number| number.is_finite());
-        return Some(number.map(|n| Test::Number(comparison, n)).ok_or_else(|| format!("{value:?} is no number")));
+        return Some(number.map(|n| Test::Number(comparison, n)).ok_or_else(|| format!("{value:?} is not a number")));
     }
     if let Some(comparison) = comparison("Date") {
-        return Some(date(value).map(|d| Test::Date(comparison, d)).ok_or_else(|| format!("{value:?} is no date")));
+        return Some(
+            date(value)
+                .map(|d| Test::Date(comparison, d))
+                .ok_or_else(|| format!("{value:?} is not an ISO 8601 date or a Unix time")),
+        );
     }
     Some(match kind {
         "StringEquals" if !has_variables || !value.contains("${") => Ok(Test::Text(Pattern::exact(value))),
         "StringEquals" => Pattern::parse(&literal(value), true).map(Test::Text),
-        "StringEqualsIgnoreCase" => Ok(Test::TextAnyCase(value.to_lowercase())),
+        "StringEqualsIgnoreCase" => {
+            // Stored policies may have an unsupported variable here, and must still load. It stays text and gets a warning.
+            let pattern = has_variables.then(|| Pattern::parse(&literal(value), true).ok()).flatten();
+            Ok(Test::TextAnyCase(pattern.unwrap_or_else(|| Pattern::exact(value))))
+        }
         "StringLike" | "ArnLike" | "ArnEquals" => Pattern::parse(value, has_variables).map(Test::Text),
         "Bool" => boolean(value).map(Test::Bool),
         "IpAddress" => {
             let network = value.parse().or_else(|_| value.parse::<IpAddr>().map(IpNet::from));
-            network.map(Test::Address).map_err(|_| format!("{value:?} is no address or network"))
+            network.map(Test::Address).map_err(|_| format!("{value:?} is not an IP address or a CIDR range"))
         }
         _ => return None,
     })
@@ -223,10 +278,23 @@ fn date(value: &str) -> Option<Timestamp> {
 }
 
 impl Test {
+    /// Whether the test accepts only one fixed value, or a network that S3 does not consider public.
+    fn is_narrow(&self) -> bool {
+        match self {
+            Test::Text(pattern) | Test::TextAnyCase(pattern) => pattern.is_fixed(),
+            Test::Address(IpNet::V4(network)) => network.prefix_len() >= NARROW_IPV4_BITS,
+            Test::Address(IpNet::V6(network)) => {
+                network.prefix_len() >= NARROW_IPV6_BITS
+                    || network.network().is_unique_local() && network.broadcast().is_unique_local()
+            }
+            Test::Number(..) | Test::Date(..) | Test::Bool(_) => false,
+        }
+    }
+
     fn holds(&self, value: &str, facts: &dyn Facts) -> bool {
         match self {
             Test::Text(pattern) => pattern.matches(value, facts),
-            Test::TextAnyCase(wanted) => value.to_lowercase() == *wanted,
+            Test::TextAnyCase(pattern) => pattern.matches_ignoring_case(value, facts),
             Test::Number(comparison, wanted) => {
                 value.parse::<f64>().is_ok_and(|value| comparison.holds(value.partial_cmp(wanted)))
             }

@@ -1,10 +1,11 @@
-//! Texts with wildcards and variables, as policies write them. Pure.
+//! Strings with wildcards and policy variables. Pure.
 //!
-//! `*` stands for any characters and `?` for one. `${aws:username}` is replaced by what the request has, and never read as
-//! a wildcard; `${*}`, `${?}` and `${$}` are these characters themselves.
+//! `*` matches any characters and `?` matches one. A variable such as `${aws:username}` is replaced by its value in the request,
+//! which is never treated as a wildcard. `${*}`, `${?}` and `${$}` are escapes for these characters.
 //!
 //! Source: IAM User Guide, "IAM policy elements: Variables and tags".
 use super::Facts;
+use std::fmt;
 
 /// One part of a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +61,37 @@ impl Pattern {
         if !self.0.iter().any(|piece| matches!(piece, Piece::Variable(..))) {
             return fits(&self.0, text);
         }
+        self.resolve(facts).is_some_and(|pieces| fits(&pieces, text))
+    }
+
+    /// Like [`Pattern::matches`], but ignores case, also in the values of variables.
+    pub fn matches_ignoring_case(&self, text: &str, facts: &dyn Facts) -> bool {
+        // By character, because `str::to_lowercase` depends on where a word ends, and a piece may end anywhere.
+        let lower = |text: &str| text.chars().flat_map(char::to_lowercase).collect::<String>();
+        let lower_piece = |piece| match piece {
+            Piece::Text(text) => Piece::Text(lower(&text)),
+            other => other,
+        };
+        self.resolve(facts)
+            .is_some_and(|pieces| fits(&pieces.into_iter().map(lower_piece).collect::<Vec<_>>(), &lower(text)))
+    }
+
+    /// Whether the pattern has neither wildcards nor variables.
+    pub fn is_fixed(&self) -> bool {
+        self.0.iter().all(|piece| matches!(piece, Piece::Text(_)))
+    }
+
+    /// The first `${...}` that is compared as plain text.
+    pub fn literal_variable(&self) -> Option<&str> {
+        self.0.iter().find_map(|piece| {
+            let Piece::Text(text) = piece else { return None };
+            let rest = &text[text.find("${")?..];
+            Some(&rest[..=rest.find('}')?])
+        })
+    }
+
+    /// The pieces with their variables replaced; `None` if a variable has neither a value nor a default.
+    fn resolve(&self, facts: &dyn Facts) -> Option<Vec<Piece>> {
         let known = |piece: &Piece| match piece {
             Piece::Variable(name, otherwise) => match facts.all(name).as_deref() {
                 Some([only]) => Some(Piece::Text(only.clone())),
@@ -67,8 +99,19 @@ impl Pattern {
             },
             other => Some(other.clone()),
         };
-        let known: Option<Vec<Piece>> = self.0.iter().map(known).collect();
-        known.is_some_and(|pieces| fits(&pieces, text))
+        self.0.iter().map(known).collect()
+    }
+}
+
+/// Writes the pattern as in a policy, but without the defaults of variables and without escapes.
+impl fmt::Display for Pattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|piece| match piece {
+            Piece::Text(text) => f.write_str(text),
+            Piece::Any => f.write_str("*"),
+            Piece::One => f.write_str("?"),
+            Piece::Variable(name, _) => write!(f, "${{{name}}}"),
+        })
     }
 }
 
@@ -80,13 +123,18 @@ fn variable(name: &str) -> Result<Piece, String> {
         None => (name, None),
         Some((name, text)) => {
             let text = text.trim().strip_prefix('\'').and_then(|text| text.strip_suffix('\''));
-            (name, Some(text.ok_or_else(|| format!("the default of ${{{name}}} does not stand in single quotes"))?))
+            (
+                name,
+                Some(
+                    text.ok_or_else(|| format!("the default value of the variable {name:?} must be in single quotes"))?,
+                ),
+            )
         }
     };
     let name = name.trim().to_ascii_lowercase();
     match super::condition::KNOWN.contains(&name.as_str()) {
         true => Ok(Piece::Variable(name, otherwise.map(str::to_owned))),
-        false => Err(format!("the variable ${{{name}}} is not known here")),
+        false => Err(format!("unsupported policy variable {name:?}")),
     }
 }
 

@@ -1,7 +1,8 @@
-//! Policy documents: read and checked once, so that a policy that cannot be carried out in full is refused when it is
-//! set. Pure.
+//! Parses and validates policy documents. A policy that cannot be enforced completely is refused when it is set. Pure.
 //!
 //! Source: IAM User Guide, "Grammar of the IAM JSON policy language"; Amazon S3 User Guide, "Bucket policies".
+mod warnings;
+
 use super::condition::Condition;
 use super::pattern::Pattern;
 use super::{AccessRequest, Facts, Nothing, action};
@@ -51,6 +52,8 @@ pub struct Statement {
     principals: Option<Except<Principals>>,
     /// Names without `s3:`.
     actions: BTreeSet<&'static str>,
+    /// Those of `actions` that the author wrote out, without a wildcard.
+    listed_actions: BTreeSet<&'static str>,
     resources: Except<Vec<Pattern>>,
     conditions: Vec<Condition>,
 }
@@ -76,7 +79,7 @@ impl Policy {
     /// # Errors
     /// A sentence about what is wrong, or cannot be carried out here.
     pub fn parse(document: &Value, owner: Owner<'_>) -> Result<Policy, String> {
-        let document = document.as_object().ok_or("A policy is a JSON object.")?;
+        let document = document.as_object().ok_or("A policy must be a JSON object.")?;
         only_fields(document, &["Version", "Id", "Statement"])?;
         let has_variables = match document.get("Version").map(Value::as_str) {
             None => false,
@@ -90,10 +93,10 @@ impl Policy {
             _ => return Err("Missing required field Statement".into()),
         };
         if statements.len() > STATEMENTS_MAX {
-            return Err(format!("A policy has at most {STATEMENTS_MAX} statements."));
+            return Err(format!("A policy can have at most {STATEMENTS_MAX} statements."));
         }
         let read = |(index, statement): (usize, &Value)| {
-            let statement = statement.as_object().ok_or("A statement is a JSON object.")?;
+            let statement = statement.as_object().ok_or("A statement must be a JSON object.")?;
             Statement::parse(statement, index, owner, has_variables)
         };
         let statements = statements.into_iter().enumerate().map(read).collect::<Result<Vec<_>, String>>()?;
@@ -111,7 +114,7 @@ impl Policy {
         self.reads_tags
     }
 
-    /// Whether it lets strangers in, from wherever they come.
+    /// Whether S3 considers the policy public: it allows something to everybody, not only to fixed users or networks.
     pub fn is_public(&self) -> bool {
         let is_open = |statement: &Statement| match &statement.principals {
             Some(Except { named: Principals::Everybody, is_negated }) => !is_negated,
@@ -155,12 +158,12 @@ impl Statement {
             None => format!("statement {}", index + 1),
             Some(Value::String(sid)) if sid.is_empty() => format!("statement {}", index + 1),
             Some(Value::String(sid)) => sid.clone(),
-            Some(_) => return Err("Sid is a text.".into()),
+            Some(_) => return Err("Sid must be a string.".into()),
         };
         let effect = match fields.get("Effect").and_then(Value::as_str) {
             Some("Allow") => Effect::Allow,
             Some("Deny") => Effect::Deny,
-            _ => return Err("Effect is Allow or Deny.".into()),
+            _ => return Err("Effect must be Allow or Deny.".into()),
         };
         let principals = match owner {
             Owner::Bucket(_) => {
@@ -168,16 +171,22 @@ impl Statement {
                 Some(Except { named: principals(named)?, is_negated })
             }
             Owner::Users if fields.contains_key("Principal") || fields.contains_key("NotPrincipal") => {
-                return Err("A policy of users names no Principal: it is about those it is attached to.".into());
+                return Err(
+                    "A user policy must not have a Principal: it applies to the users it is attached to.".into()
+                );
             }
             Owner::Users => None,
         };
         let Except { named, is_negated } = one_of(fields, "Action", "NotAction")?;
         let mut actions = BTreeSet::new();
+        let mut listed_actions = BTreeSet::new();
         for text in words(named).ok_or("Policy has invalid action")? {
             let meant = action::named(text);
             if meant.is_empty() {
-                return Err(format!("Policy has invalid action: S3 has no {text:?}"));
+                return Err(format!("Policy has invalid action: {text:?} is not an S3 action"));
+            }
+            if !is_negated && !text.contains(['*', '?']) {
+                listed_actions.extend(&meant);
             }
             actions.extend(meant);
         }
@@ -189,7 +198,7 @@ impl Statement {
         let named = named.into_iter().map(|text| resource(text, owner, has_variables)).collect::<Result<_, _>>()?;
         let resources = Except { named, is_negated };
         let conditions = fields.get("Condition").map_or(Ok(Vec::new()), |block| conditions(block, has_variables))?;
-        Ok(Statement { name, effect, principals, actions, resources, conditions })
+        Ok(Statement { name, effect, principals, actions, listed_actions, resources, conditions })
     }
 
     fn is_about(&self, request: &AccessRequest<'_>) -> bool {
@@ -212,7 +221,7 @@ impl Statement {
 
 fn only_fields(given: &Map<String, Value>, known: &[&str]) -> Result<(), String> {
     match given.keys().find(|name| !known.contains(&name.as_str())) {
-        Some(unknown) => Err(format!("Unknown field {unknown}")),
+        Some(unknown) => Err(format!("Unknown field {}", unknown.escape_debug())),
         None => Ok(()),
     }
 }
@@ -223,7 +232,7 @@ fn one_of<'v>(fields: &'v Map<String, Value>, name: &str, negated: &str) -> Resu
         (Some(named), None) => Ok(Except { named, is_negated: false }),
         (None, Some(named)) => Ok(Except { named, is_negated: true }),
         (None, None) => Err(format!("Missing required field {name}")),
-        (Some(_), Some(_)) => Err(format!("A statement has {name} or {negated}, not both.")),
+        (Some(_), Some(_)) => Err(format!("A statement must not have both {name} and {negated}.")),
     }
 }
 
@@ -246,11 +255,11 @@ fn principals(value: &Value) -> Result<Principals, String> {
         _ => None,
     };
     let mut users = BTreeSet::new();
-    for principal in named.ok_or_else(|| invalid("it names no users"))? {
+    for principal in named.ok_or_else(|| invalid("no user is named"))? {
         match principal.strip_prefix(USER_ARN) {
             Some(name) if !name.is_empty() && !name.contains(['*', '?']) => users.insert(name.to_owned()),
             _ if principal == "*" => return Ok(Principals::Everybody),
-            _ => return Err(invalid(&format!("{principal:?} is no user of this store"))),
+            _ => return Err(invalid(&format!("{principal:?} is not the ARN of a user"))),
         };
     }
     Ok(Principals::Users(users))
@@ -265,24 +274,27 @@ fn resource(text: &str, owner: Owner<'_>, has_variables: bool) -> Result<Pattern
             let of = named.map(|named| named.split('/').next().unwrap_or_default());
             let covers = |of: &str| Pattern::parse(of, false).is_ok_and(|of| of.matches(bucket, &Nothing));
             if text != "*" && !of.is_some_and(covers) {
-                return Err(invalid("is not of this bucket"));
+                return Err(invalid("is outside this bucket"));
             }
         }
         _ => {}
     }
-    Pattern::parse(text, has_variables).map_err(|why| invalid(&format!("cannot be read: {why}")))
+    Pattern::parse(text, has_variables).map_err(|why| invalid(&format!("cannot be parsed: {why}")))
 }
 
 fn conditions(block: &Value, has_variables: bool) -> Result<Vec<Condition>, String> {
     let invalid = |why: &str| format!("Policy has invalid condition: {why}");
     let mut conditions = Vec::new();
-    for (operator, lines) in block.as_object().ok_or_else(|| invalid("it is no JSON object"))? {
-        for (name, values) in lines.as_object().ok_or_else(|| invalid(&format!("{operator} has no keys")))? {
+    for (operator, lines) in block.as_object().ok_or_else(|| invalid("Condition must be a JSON object"))? {
+        for (name, values) in lines
+            .as_object()
+            .ok_or_else(|| invalid(&format!("{operator:?} must be a JSON object of condition keys")))?
+        {
             let values: Option<Vec<String>> = match values {
                 Value::Array(all) if !all.is_empty() => all.iter().map(scalar).collect(),
                 one => scalar(one).map(|one| vec![one]),
             };
-            let values = values.ok_or_else(|| invalid(&format!("{name} has no values")))?;
+            let values = values.ok_or_else(|| invalid(&format!("{name:?} needs a value or a list of values")))?;
             conditions.push(Condition::parse(operator, name, &values, has_variables).map_err(|why| invalid(&why))?);
         }
     }

@@ -50,11 +50,11 @@ fn a_deny_wins_and_what_nobody_allows_is_denied() {
         (Some(&ann), "s3:ListBucket", "logs", "denied: no statement of any policy allows it"),
         (None, "s3:GetObject", "logs/public/x", "allowed by statement 1 of the policy of the bucket"),
         (None, "s3:GetObject", "logs/ann/x", "denied: no statement of any policy allows it"),
-        (Some(&root), "s3:DeleteBucket", "logs", "allowed: the user has no policies, so everything is"),
+        (Some(&root), "s3:DeleteBucket", "logs", "allowed: a user without policies is an administrator"),
         (Some(&root), action::BYPASS, "logs/x", "denied: no statement of any policy allows it"),
         (Some(&bob), "s3:GetObject", "logs/public/x", "denied by NoBob of the policy of the bucket"),
-        (Some(&bob), "s3:ListBucket", "logs", "allowed: the user has no policies, so everything is"),
-        (Some(&bob), "s3:DeleteBucketPolicy", "logs", "allowed: the user has no policies, so everything is"),
+        (Some(&bob), "s3:ListBucket", "logs", "allowed: a user without policies is an administrator"),
+        (Some(&bob), "s3:DeleteBucketPolicy", "logs", "allowed: a user without policies is an administrator"),
     ] {
         let name = user.map_or("nobody", |user| &user.name);
         assert_eq!(said(user, action, at, Some(&on_logs)), verdict, "{name} {action} {at}");
@@ -131,14 +131,14 @@ fn a_policy_that_cannot_be_carried_out_in_full_is_refused() {
     for (refused, word) in [
         (of_users(allow(json!({"Action": "s3:GetObjekt"}))), "s3:GetObjekt"),
         (of_users(allow(json!({"Resource": "logs/*"}))), "arn:aws:s3:::"),
-        (of_users(allow(json!({"Principal": "*"}))), "no Principal"),
+        (of_users(allow(json!({"Principal": "*"}))), "must not have a Principal"),
         (of_users(allow(json!({"NotAction": "s3:PutObject"}))), "not both"),
         (of_users(allow(json!({"Condition": {"StringEquals": {"aws:ResourceTag/a": "b"}}}))), "aws:resourcetag"),
         (of_users(allow(json!({"Conditions": {}}))), "Conditions"),
         (of_users(json!([])), "Statement"),
         (on_logs(allow(json!({}))), "Principal"),
-        (on_logs(allow(json!({"Principal": {"AWS": "arn:aws:iam::123456789012:user/ann"}}))), "no user of this store"),
-        (on_logs(allow(json!({"Principal": "*", "Resource": "arn:aws:s3:::logs2/*"}))), "not of this bucket"),
+        (on_logs(allow(json!({"Principal": {"AWS": "arn:aws:iam::123456789012:user/ann"}}))), "not the ARN of a user"),
+        (on_logs(allow(json!({"Principal": "*", "Resource": "arn:aws:s3:::logs2/*"}))), "outside this bucket"),
     ] {
         assert!(refused.contains(word), "{refused}");
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 const CANNED: [(&str, &[&str]); 5] = [
     // It reads metrics and the like at MinIO, and nothing of S3.
     ("diagnostics", &[]),
-    ("readonly", &["s3:GetBucketLocation", "s3:GetObject"]),
+    ("readonly", &["s3:GetBucketLocation", "s3:GetObject", "s3:GetObjectVersion"]),
     ("writeonly", &["s3:PutObject"]),
     ("readwrite", &["s3:*"]),
     ("consoleAdmin", &["s3:*"]),
@@ -89,7 +89,7 @@ impl Users {
         let mut find = |of: &str, names: &[String]| -> Vec<Arc<NamedPolicy>> {
             let unknown = names.iter().filter(|name| !policies.contains_key(name.as_str()));
             problems.extend(unknown.map(|name| {
-                format!("{of} has the policy {name}, which is neither under policies nor one of {}", canned())
+                format!("{of} has the unknown policy {name}; define it under policies, or use one of {}", canned())
             }));
             names.iter().filter_map(|name| policies.get(name.as_str()).cloned()).collect()
         };
@@ -112,10 +112,9 @@ impl Users {
         }
         for user in &declared.users {
             let unknown = user.groups.iter().filter(|group| !groups.contains_key(group.as_str()));
-            problems.extend(
-                unknown
-                    .map(|group| format!("the user {} is in the group {group}, which is not under groups", user.name)),
-            );
+            problems.extend(unknown.map(|group| {
+                format!("the user {} is in the group {group}, which is not defined under groups", user.name)
+            }));
         }
         users.policies = policies;
         if problems.is_empty() { Ok(users) } else { Err(problems) }
@@ -128,6 +127,11 @@ impl Users {
     /// The policies of these names; `None`: one of them does not exist.
     pub fn policies(&self, names: &[String]) -> Option<Vec<Arc<NamedPolicy>>> {
         names.iter().map(|name| self.policies.get(name).cloned()).collect()
+    }
+    /// The warnings of the policies that are new or changed since `before`, each with the name of its policy.
+    pub fn warnings_since<'a>(&'a self, before: &'a Users) -> impl Iterator<Item = (&'a str, String)> {
+        let changed = self.policies.iter().filter(|(name, policy)| before.policies.get(*name) != Some(policy));
+        changed.flat_map(|(name, named)| named.policy.warnings().into_iter().map(|warning| (name.as_str(), warning)))
     }
     /// The user with this name.
     pub fn by_name(&self, name: &str) -> Option<&Arc<User>> {
@@ -157,7 +161,7 @@ fn named_policies(written: &[(&str, &Value)], problems: &mut Vec<String>) -> BTr
     for (name, document) in ours.iter().map(|(name, document)| (*name, document)).chain(written.iter().copied()) {
         match Policy::parse(document, Owner::Users) {
             Ok(_) if all.contains_key(name) => {
-                problems.push(format!("the policy {name} stands twice; {} are there without being written", canned()));
+                problems.push(format!("the policy {name} is defined twice; these names are built in: {}", canned()));
             }
             Ok(policy) => {
                 all.insert(name.to_owned(), Arc::new(NamedPolicy { name: name.to_owned(), policy }));

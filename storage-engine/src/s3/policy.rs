@@ -1,4 +1,4 @@
-//! The policy of a bucket: set, get and delete. `rules.rs` keeps what it says for the guard.
+//! The bucket policy operations: get, put, delete and status. `rules.rs` caches the parsed policy for authorization.
 //!
 //! Source: Amazon S3 API Reference, PutBucketPolicy.
 use super::door::FrontDoor;
@@ -44,6 +44,8 @@ pub async fn set(
         ));
     }
     door.set_rule(&input.bucket, DocumentKind::Policy, Some(input.policy)).await?;
+    // Reading the policy logs its warnings. If that fails, the next request to the bucket reads it.
+    let _ = door.rules(&input.bucket).await;
     Ok(S3Response::new(PutBucketPolicyOutput::default()))
 }
 
@@ -55,7 +57,7 @@ pub async fn clear(
     Ok(S3Response::new(DeleteBucketPolicyOutput::default()))
 }
 
-/// Checks a policy. Returns whether it lets strangers in.
+/// Checks a policy. Returns whether it is public.
 pub(super) fn check(text: &str, bucket: &str, users: &Users) -> S3Result<bool> {
     if text.len() > POLICY_BYTES_MAX {
         return Err(malformed("Policies must not be larger than 20 KiB."));
@@ -63,7 +65,9 @@ pub(super) fn check(text: &str, bucket: &str, users: &Users) -> S3Result<bool> {
     let policy = read_policy(text, bucket).map_err(|why| malformed(&why))?;
     // A misspelt name in a Deny would let everybody in.
     match policy.users().find(|name| users.by_name(name).is_none()) {
-        Some(unknown) => Err(malformed(&format!("Invalid principal in policy: there is no user {unknown}"))),
+        Some(unknown) => {
+            Err(malformed(&format!("Invalid principal in policy: there is no user {}", unknown.escape_debug())))
+        }
         None => Ok(policy.is_public()),
     }
 }

@@ -1,5 +1,5 @@
-//! The public access block of a bucket: whether a policy or a list may let strangers in, and whether one that does still
-//! counts.
+//! The public access block operations. The block decides whether a bucket accepts public policies and ACLs, and whether
+//! existing ones apply.
 //!
 //! Source: Amazon S3 User Guide, "Blocking public access to your Amazon S3 storage".
 use super::door::FrontDoor;

@@ -1,5 +1,5 @@
-//! All that a bucket says about access: its policy, its owner, whether lists count there, its own list and its public access
-//! block. The guard asks for it with every request, so it is read once.
+//! The access settings of a bucket: policy, owner, object ownership, ACL and public access block. Every request needs them for
+//! authorization, so they are cached.
 use super::named;
 use super::text::from_xml;
 use crate::access::{Acl, Lists, Owner, Ownership, Policy, Terms, User, acl};
@@ -53,10 +53,13 @@ impl BucketRules {
     pub fn terms<'a>(&'a self, user: Option<&User>, object: Option<&'a Acl>) -> S3Result<Terms<'a>> {
         let is_restricted = self.block.restrict_public_buckets == Some(true);
         let policy = match &self.policy {
-            HeldPolicy::Policy(policy) if user.is_none() && is_restricted && policy.is_public() => None,
+            // The ACLs must not count either: without the policy's Deny statements they could grant more than with them.
+            HeldPolicy::Policy(policy) if user.is_none() && is_restricted && policy.is_public() => {
+                return Ok(Terms::default());
+            }
             HeldPolicy::Policy(policy) => Some(policy),
             HeldPolicy::Unusable(why) if user.is_none_or(|user| !user.is_unrestricted) => {
-                return Err(s3_error!(AccessDenied, "The policy of the bucket has to be set again. {why}"));
+                return Err(s3_error!(AccessDenied, "The stored bucket policy is invalid and must be replaced. {why}"));
             }
             HeldPolicy::None | HeldPolicy::Unusable(_) => None,
         };
@@ -80,6 +83,8 @@ struct Known {
     rules: BTreeMap<BucketId, Arc<BucketRules>>,
     /// Buckets with a change that failed. It may still take effect, so nothing is kept until the next one succeeds.
     doubtful: BTreeSet<BucketId>,
+    /// The policy warnings that were logged last, so that reading the same policy again does not repeat them.
+    warned: BTreeMap<BucketId, Vec<String>>,
 }
 
 impl KnownRules {
@@ -102,10 +107,11 @@ impl KnownRules {
             None => HeldPolicy::None,
             Some(Ok(policy)) => HeldPolicy::Policy(policy),
             Some(Err(why)) => {
-                tracing::warn!(bucket = name, why, "The policy of a bucket cannot be carried out. Set it again.");
+                tracing::warn!(bucket = name, why, "The stored bucket policy is invalid. Replace it.");
                 HeldPolicy::Unusable(why)
             }
         };
+        self.log_warnings(bucket.id, name, &policy);
         let rules = Arc::new(BucketRules {
             policy,
             owner: bucket.owner,
@@ -143,6 +149,28 @@ impl KnownRules {
         objects.edit_bucket_document(name, kind, edit).await?;
         self.lock().forget(id, false);
         Ok(())
+    }
+
+    /// Logs the warnings of a bucket's policy, unless they are the ones that were logged last.
+    fn log_warnings(&self, id: BucketId, bucket: &str, policy: &HeldPolicy) {
+        let warnings = match policy {
+            HeldPolicy::Policy(policy) => policy.warnings(),
+            HeldPolicy::None | HeldPolicy::Unusable(_) => Vec::new(),
+        };
+        let mut known = self.lock();
+        let before = known.warned.remove(&id);
+        if !warnings.is_empty() {
+            if known.warned.len() >= CACHED_BUCKETS_MAX {
+                known.warned.pop_first();
+            }
+            known.warned.insert(id, warnings.clone());
+        }
+        drop(known);
+        if before.as_ref() != Some(&warnings) {
+            for warning in warnings {
+                tracing::warn!(bucket, warning, "A bucket policy may not work as intended.");
+            }
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {

@@ -14,6 +14,7 @@ mod lists;
 mod locks;
 mod objects;
 mod patience;
+mod policies;
 mod reports;
 mod teams;
 #[path = "../tier/mod.rs"]

@@ -66,7 +66,7 @@ async fn every_request_leaves_a_line_in_the_audit_log() {
     let store = Store::with(|settings| {
         settings.audit_dir = Some(folder.path().join("audit"));
         let secret = settings.users[0].keys[0].secret_key_file.clone();
-        settings.users.push(User { policies: Some(vec!["readonly".into()]), ..User::with_key("reader", secret) });
+        settings.users.push(User { policies: Some(vec!["writeonly".into()]), ..User::with_key("reader", secret) });
     })
     .await;
     store.put("/box/a%20b", b"x").await;
