@@ -1,11 +1,12 @@
-//! Events: what buckets tell receivers outside of the changes of their objects, in S3's own form.
+//! Event notifications: delivers object changes to notification targets, in S3's event format.
 //!
-//! `name`, `rules`, `news` and `message` are pure: which events there are, which of them a bucket sends to whom, what
-//! happened to a version, and how it is told. `sender` reads the change feed of one bucket for one receiver, `senders` starts
-//! and ends senders as buckets are configured, `listen` tells a client for as long as it asks. The process that runs the
-//! store knows how to reach a receiver ([`EventReceiver`]).
+//! The pure modules are `name` (event types), `rules` (a bucket's notification configuration), `allowed` (which buckets may use
+//! a target), `news` (the events of a version) and `message` (their JSON). `sender` follows the change feed of one bucket for one
+//! target, `senders` starts and stops senders as configurations change, and `listen` streams events to a connected client. The
+//! process that runs the store provides the connection to each target ([`EventReceiver`]).
 //!
 //! Source: Amazon S3 User Guide, "Event message structure" and "Event notification types and destinations".
+mod allowed;
 mod book;
 mod listen;
 mod message;

@@ -45,7 +45,8 @@ fn settings(dir: &TempDir) -> Settings {
     drives.iter().for_each(|d| std::fs::create_dir(d).expect("the directory was just made"));
     let writer = User { bypass_governance: true, ..User::with_key("writer", secret) };
     let (web_identities, kind) = (vec![issuer(dir)], ReceiverKind::Webhook(Webhook::to("http://127.0.0.1:1")));
-    let event_receivers = vec![EventReceiverSettings { name: "pipeline".into(), kind, replicated: false }];
+    let event_receivers =
+        vec![EventReceiverSettings { name: "pipeline".into(), kind, replicated: false, allowed_buckets: None }];
     Settings {
         users: vec![writer],
         web_identities,

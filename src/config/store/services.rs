@@ -24,6 +24,10 @@ pub struct EventReceiverFile {
     /// one event).
     #[serde(default)]
     replicated: bool,
+    /// The buckets that may send events to this target. A trailing `*` matches any characters, as in `team-*`. Changes
+    /// apply within 10 s, also to existing notification configurations. Default: every bucket.
+    #[schemars(inner(regex(pattern = r"^([a-z0-9][a-z0-9.-]*\*?|\*)$")))]
+    allowed_buckets: Option<Vec<String>>,
 }
 
 /// The section of a broker: its own keys, and those that all brokers have. Serde's `flatten` would accept unknown keys.
@@ -99,7 +103,7 @@ enum MechanismFile {
 
 impl EventReceiverFile {
     pub fn resolve(self, base: &Path, problems: &mut Problems<'_>) -> Option<engine::EventReceiverSettings> {
-        let EventReceiverFile { name, webhook, kafka, nats, amqp, replicated } = self;
+        let EventReceiverFile { name, webhook, kafka, nats, amqp, replicated, allowed_buckets } = self;
         let kind = match (webhook, kafka, nats, amqp) {
             (Some(webhook), None, None, None) => ReceiverKind::Webhook(webhook.resolve(base)),
             (None, Some(kafka), None, None) => ReceiverKind::Kafka {
@@ -124,7 +128,7 @@ impl EventReceiverFile {
                 return None;
             }
         };
-        Some(engine::EventReceiverSettings { name, kind, replicated })
+        Some(engine::EventReceiverSettings { name, kind, replicated, allowed_buckets })
     }
 }
 

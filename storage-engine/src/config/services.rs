@@ -13,6 +13,9 @@ pub struct EventReceiverSettings {
     /// Whether it is also told of what came from other sites.
     #[serde(default)]
     pub replicated: bool,
+    /// The buckets that may use it, where a trailing `*` matches any characters; absent: every bucket.
+    #[serde(default)]
+    pub allowed_buckets: Option<Vec<String>>,
 }
 
 /// How a receiver of events is reached.

@@ -1,11 +1,13 @@
-//! What the front door and the senders share: the receivers there are, and the buckets whose rules have changed.
+//! State shared by the S3 API and the event senders: the notification targets, the buckets that may use them, and the buckets
+//! whose notification configuration has changed.
+use super::allowed::AllowedBuckets;
 use super::news::Told;
 use super::{Notifications, consumer_of};
 use crate::config::EventReceiverSettings;
 use crate::object::{DocumentKind, Error, Objects};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 /// The receivers of a store, and whose rules have to be looked at.
@@ -13,6 +15,8 @@ use tokio_util::sync::CancellationToken;
 pub struct EventBook {
     /// The kind of each receiver, by name.
     pub receivers: BTreeMap<String, String>,
+    /// Which buckets may use which target. The senders watch it.
+    pub(super) allowed: watch::Sender<AllowedBuckets>,
     changed: Mutex<BTreeSet<String>>,
     notify: Notify,
     /// Cancelled when the store stops, so that nobody listens any longer.
@@ -24,7 +28,24 @@ pub struct EventBook {
 impl EventBook {
     pub fn new(settings: &[EventReceiverSettings]) -> EventBook {
         let receivers = settings.iter().map(|receiver| (receiver.name.clone(), receiver.kind.name().to_owned()));
-        EventBook { receivers: receivers.collect(), ..EventBook::default() }
+        let book = EventBook { receivers: receivers.collect(), ..EventBook::default() };
+        book.set_allowed_buckets(settings);
+        book
+    }
+
+    /// Applies the `allowed_buckets` of the targets. A bucket that loses access loses its undelivered events too.
+    pub fn set_allowed_buckets(&self, settings: &[EventReceiverSettings]) {
+        self.allowed.send_if_modified(|allowed| {
+            let updated = allowed.clone().updated(settings);
+            std::mem::replace(allowed, updated) != *allowed
+        });
+    }
+
+    /// The kind of each target that a bucket may use, by name.
+    pub fn targets_of(&self, bucket: &str) -> BTreeMap<String, String> {
+        let allowed = self.allowed.borrow();
+        let usable = self.receivers.iter().filter(|(name, _)| allowed.allows(name, bucket));
+        usable.map(|(name, kind)| (name.clone(), kind.clone())).collect()
     }
 
     /// The rules of a bucket.
@@ -35,7 +56,8 @@ impl EventBook {
         let Some(text) = objects.bucket_document(bucket, DocumentKind::Notifications).await? else {
             return Ok(Notifications::default());
         };
-        serde_json::from_str(&text).map_err(|err| Error::Corrupt(format!("the notifications of {bucket} ({err})")))
+        serde_json::from_str(&text)
+            .map_err(|err| Error::Corrupt(format!("the notification configuration of bucket {bucket} ({err})")))
     }
 
     /// Replaces the rules of a bucket, which were checked. On return the receivers get every event from now on.

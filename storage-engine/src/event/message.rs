@@ -1,6 +1,6 @@
-//! One event as receivers get it: S3's record, and beside it the two fields that MinIO adds. Pure.
+//! Builds the JSON of an event: S3's record, and the two top-level fields that MinIO adds. Pure.
 //!
-//! The change feed does not know who made a change, so the fields for that are there and empty.
+//! The change feed does not record who made a change, so the identity fields are present but empty.
 use super::news::News;
 use crate::version::{Version, VersionKind};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
-//! What happened to a version, as its record tells, and what of it a receiver was not told yet. Pure.
+//! Derives events from a version record, and filters out those that a target has already received. Pure.
 //!
-//! The feed shows the whole state of a version, not single changes. Each component has the clock reading under which it was
-//! set, so a receiver's memory of how far it was told separates what is new.
+//! The change feed shows the whole state of a version, not single changes. Each part of that state has the hybrid logical clock
+//! timestamp at which it was set, so comparing it with the target's delivery position separates the new events.
 use super::name::EventName;
 use crate::version::{Birth, Hlc, MadeBy, Origin, Version, VersionId, VersionKind};
 use std::collections::BTreeSet;

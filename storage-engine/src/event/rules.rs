@@ -1,4 +1,4 @@
-//! Which events of a bucket go to which receiver: the rules that S3 calls notification configuration. Pure.
+//! A bucket's notification configuration: validates it, and matches events to targets. Pure.
 use super::name::{EventName, meant_by};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +40,8 @@ pub enum Destination {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
     #[error(
-        "Unable to validate the following destination configurations: {arn} names no receiver of this store. {}",
+        "Unable to validate the following destination configurations: {arn} is not a notification target that this \
+         bucket may use. {}",
         remedy(.receivers)
     )]
     UnknownReceiver { arn: String, receivers: Vec<String> },
@@ -56,15 +57,16 @@ pub enum RuleError {
     SameId(String),
     #[error(
         "Configurations overlap. Configurations on the same bucket cannot share a common event type for the same \
-         receiver: {0} and {1}."
+         target: {0} and {1}."
     )]
     Overlap(String, String),
 }
 
 fn remedy(receivers: &[String]) -> String {
     match receivers {
-        [] => "It has none: declare one under store.event_receivers in its configuration.".into(),
-        some => format!("It has: {}.", some.join(", ")),
+        [] => "An administrator must add a target to store.event_receivers, or add the bucket to its allowed_buckets."
+            .into(),
+        some => format!("Available targets: {}.", some.join(", ")),
     }
 }
 
@@ -90,7 +92,7 @@ pub fn arn(name: &str, kind: &str) -> String {
 }
 
 impl Notifications {
-    /// Checks the rules. `receivers`: the kinds of those that the store has, by name.
+    /// Checks the rules. `receivers`: the kind of each target that the bucket may use, by name.
     ///
     /// # Errors
     /// The first thing that is wrong.
@@ -125,10 +127,37 @@ impl Notifications {
         self.rules.iter().filter_map(SendRule::receiver).collect()
     }
 
-    /// The rule by which an event of a key goes to this receiver. There is at most one.
+    /// The first rule by which an event of a key goes to this target. A prefix or suffix matches as it is written, as in
+    /// MinIO, or URL-decoded, as in S3.
     pub fn rule(&self, to: &str, event: EventName, key: &str) -> Option<&SendRule> {
-        self.rules.iter().find(|rule| rule.receiver() == Some(to) && rule.covers(event, key))
+        let matches = |filter: &str, is_end: &dyn Fn(&str) -> bool| {
+            is_end(filter) || form_decode(filter).is_some_and(|decoded| is_end(&decoded))
+        };
+        self.rules.iter().find(|rule| {
+            rule.receiver() == Some(to)
+                && rule.has_event(event)
+                && matches(&rule.prefix, &|prefix| key.starts_with(prefix))
+                && matches(&rule.suffix, &|suffix| key.ends_with(suffix))
+        })
     }
+}
+
+/// Decodes `+` and percent escapes. Returns `None` if there are none, or if the text is not validly encoded.
+fn form_decode(text: &str) -> Option<String> {
+    if !text.contains(['+', '%']) {
+        return None;
+    }
+    let mut decoded = Vec::with_capacity(text.len());
+    let mut bytes = text.bytes();
+    while let Some(byte) = bytes.next() {
+        let mut digit = || char::from(bytes.next()?).to_digit(16);
+        decoded.push(match byte {
+            b'+' => b' ',
+            b'%' => u8::try_from(digit()? * 16 + digit()?).ok()?,
+            other => other,
+        });
+    }
+    String::from_utf8(decoded).ok()
 }
 
 impl SendRule {
@@ -136,21 +165,21 @@ impl SendRule {
         receiver(&self.arn).map(|(name, _)| name)
     }
 
-    /// Whether it is about this event of this key.
-    pub fn covers(&self, event: EventName, key: &str) -> bool {
+    fn has_event(&self, event: EventName) -> bool {
         self.events.iter().any(|pattern| event.is_meant_by(pattern))
-            && key.starts_with(&self.prefix)
-            && key.ends_with(&self.suffix)
+    }
+
+    /// Whether the rule matches an event of a key, with its prefix and suffix taken literally. Listeners need that, because
+    /// they are authorized for the literal prefix.
+    pub fn covers(&self, event: EventName, key: &str) -> bool {
+        self.has_event(event) && key.starts_with(&self.prefix) && key.ends_with(&self.suffix)
     }
 
     /// Whether some event of some key could go to the same receiver by both.
     fn overlaps(&self, other: &SendRule) -> bool {
         let one_in_other = |a: &str, b: &str| a.starts_with(b) || b.starts_with(a);
         let ends_alike = self.suffix.ends_with(&other.suffix) || other.suffix.ends_with(&self.suffix);
-        let is_shared = |event: &EventName| {
-            let has = |rule: &SendRule| rule.events.iter().any(|pattern| event.is_meant_by(pattern));
-            has(self) && has(other)
-        };
+        let is_shared = |event: &EventName| self.has_event(*event) && other.has_event(*event);
         self.receiver() == other.receiver()
             && one_in_other(&self.prefix, &other.prefix)
             && ends_alike
@@ -158,7 +187,7 @@ impl SendRule {
     }
 
     fn in_words(&self) -> String {
-        let id = if self.id.is_empty() { "one without an ID" } else { &self.id };
+        let id = if self.id.is_empty() { "a configuration without an ID" } else { &self.id };
         format!("{id} ({} of '{}…{}')", self.events.join(", "), self.prefix, self.suffix)
     }
 }

@@ -1,8 +1,8 @@
-//! Tells one receiver of one bucket, from the change feed: each event at least once, and those of a key in order.
+//! Delivers the events of one bucket to one notification target, at least once and in order per key.
 //!
-//! Its place in the feed is that of a registered consumer, kept once a second. After a crash it goes on from there, and what
-//! was sent since is sent again. While a receiver refuses, its events wait in the store, and it is asked again after pauses
-//! that grow.
+//! The sender is a registered consumer of the change feed and commits its cursor once a second. After a crash it resumes from
+//! that cursor and repeats the later events. While the target fails, events stay in the store and are retried with exponential
+//! backoff.
 use super::message::{Context, EventMessage, message};
 use super::news::{News, Told};
 use super::{Notifications, consumer_of};
@@ -108,7 +108,7 @@ impl Sender {
                     tracing::warn!(
                         bucket,
                         receiver,
-                        "The drives of the store are others than before: events begin anew."
+                        "The change feed position is no longer valid because the drives were replaced. Event delivery resumes at the newest change."
                     );
                     place.cursor = self.objects.head(bucket).await.ok().or(place.cursor);
                 }

@@ -1,4 +1,4 @@
-//! Starts a sender for each receiver that a bucket names, and ends it when the bucket names it no more.
+//! Runs one sender for each pair of bucket and notification target that is configured and allowed.
 use super::sender::{Receiver, Sender};
 use super::{CONSUMERS, EventBook, EventReceiver, Notifications};
 use crate::config::EventReceiverSettings;
@@ -53,17 +53,22 @@ impl EventSenders {
     /// Runs the senders until `stop`. It may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
         let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::new());
+        let mut allowed = self.book.allowed.subscribe();
         let look = async {
-            while let Err(err) = self.look_at_all().await {
-                tracing::debug!(%err, "The buckets cannot be listed; their events wait.");
-                sleep(AGAIN).await;
-            }
+            self.look_at_all().await;
             loop {
-                for name in self.book.changed().await {
+                let changed = tokio::select! {
+                    changed = self.book.changed() => changed,
+                    Ok(()) = allowed.changed() => {
+                        self.look_at_all().await;
+                        continue;
+                    }
+                };
+                for name in changed {
                     match self.look_at(&name, &mut tasks, &mut running, stop).await {
                         Ok(()) | Err(Error::NoSuchBucket(_)) => {}
-                        Err(err) => {
-                            tracing::debug!(bucket = name, %err, "The rules for events cannot be read yet.");
+                        Err(error) => {
+                            tracing::debug!(bucket = name, %error, "Cannot read the notification configuration; retrying.");
                             sleep(AGAIN).await;
                             self.book.look_at([name]);
                         }
@@ -77,13 +82,19 @@ impl EventSenders {
         drop(timeout(STOP_MAX, async { while tasks.join_next().await.is_some() {} }).await);
     }
 
-    async fn look_at_all(&self) -> Result<(), Error> {
-        self.book.look_at(self.objects.buckets().await?.into_iter().map(|bucket| bucket.name));
-        Ok(())
+    /// Queues every bucket to be checked. Retries until the buckets can be listed.
+    async fn look_at_all(&self) {
+        loop {
+            match self.objects.buckets().await {
+                Ok(buckets) => return self.book.look_at(buckets.into_iter().map(|bucket| bucket.name)),
+                Err(error) => tracing::debug!(%error, "Cannot list the buckets to send their events; retrying."),
+            }
+            sleep(AGAIN).await;
+        }
     }
 
-    /// Brings the senders of a bucket in line with its rules. A receiver that it no longer names is forgotten, so that nothing
-    /// is kept for it.
+    /// Starts and stops the senders of a bucket to match its configuration. The feed consumer of a target that the bucket
+    /// no longer names, or may no longer use, is removed, so that no events are kept for it.
     async fn look_at(
         &self,
         name: &str,
@@ -94,14 +105,23 @@ impl EventSenders {
         let _alone = self.book.one_at_a_time.lock().await;
         let bucket = self.objects.bucket(name).await?;
         let rules = Arc::new(self.book.rules(&self.objects, name).await?);
-        let (wanted, unknown): (BTreeSet<&str>, BTreeSet<&str>) =
+        let (known, unknown): (BTreeSet<&str>, BTreeSet<&str>) =
             rules.receivers().into_iter().partition(|name| self.receivers.contains_key(*name));
         if !unknown.is_empty() {
             let receivers = unknown.into_iter().collect::<Vec<_>>().join(", ");
             tracing::warn!(
                 bucket = name,
                 receivers,
-                "The bucket names receivers that store.event_receivers lacks. Its events for them are not kept."
+                "The bucket uses notification targets that are not in store.event_receivers. Its events for them are discarded."
+            );
+        }
+        let (wanted, denied): (BTreeSet<&str>, BTreeSet<&str>) =
+            known.into_iter().partition(|target| self.book.allowed.borrow().allows(target, name));
+        for receiver in denied {
+            tracing::warn!(
+                bucket = name,
+                receiver,
+                "The bucket is not in allowed_buckets of a notification target that it uses. Its events for that target are discarded."
             );
         }
         for consumer in self.objects.consumer_names(name).await? {

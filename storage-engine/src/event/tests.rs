@@ -187,6 +187,7 @@ fn receivers(names: &[&str]) -> Vec<EventReceiverSettings> {
         name: (*name).into(),
         kind: ReceiverKind::Webhook(webhook.clone()),
         replicated: *name == "every-site",
+        allowed_buckets: None,
     };
     names.iter().map(receiver).collect()
 }
@@ -330,4 +331,24 @@ async fn a_receiver_that_nobody_names_any_more_holds_nothing_back() {
     .await;
     assert!(objects.event_troubles().is_empty());
     assert_eq!(book.rules(&objects, "logs").await.unwrap(), Notifications::default());
+}
+
+#[test]
+fn a_filter_matches_as_written_or_url_decoded() {
+    for (ends, key, matches) in [
+        (("dt%3D2027/", ""), "dt=2027/x", true),
+        (("dt%3d2027%2F", ""), "dt=2027/x", true),
+        (("dt%3D2027/", ""), "dt%3D2027/x", true),
+        (("dt%3D2027/", ""), "dt=2028/x", false),
+        (("my+docs/", "%C3%BC.txt"), "my docs/ü.txt", true),
+        (("c++/", "+1.txt"), "c++/a 1.txt", true),
+        (("a%2Bb", ""), "a b", false),
+        (("100%", ""), "100%/x", true),
+        (("100%", ""), "100/x", false),
+    ] {
+        let rules = Notifications { rules: vec![rule("", PIPELINE, &["s3:ObjectCreated:*"], ends)] };
+        assert_eq!(rules.rule("pipeline", EventName::CreatedPut, key).is_some(), matches, "{ends:?} {key}");
+    }
+    let of_listener = rule("", "", &["s3:ObjectCreated:*"], ("my+docs/", ""));
+    assert!(!of_listener.covers(EventName::CreatedPut, "my docs/x"));
 }

@@ -75,6 +75,7 @@ impl StoreNode {
         while stop.run_until_cancelled(tokio::time::sleep(QUOTAS_INTERVAL)).await.is_some() {
             let read = read.clone();
             if let Ok(Ok(settings)) = tokio::task::spawn_blocking(move || read()).await {
+                self.events.set_allowed_buckets(&settings.event_receivers);
                 self.set_quotas(&settings).await;
             }
         }

@@ -1,4 +1,4 @@
-//! The notification configuration of a bucket: which events go to which receiver. `event` sends them.
+//! The bucket notification operations, which configure the events that go to each notification target. `event` delivers them.
 //!
 //! Source: Amazon S3 API Reference, PutBucketNotificationConfiguration; User Guide, "Configuring event notifications using
 //! object key name filtering".
@@ -54,12 +54,12 @@ pub async fn set(
     let mut rules = rules(input.notification_configuration)?;
     let invalid = |why: String| S3Error::with_message(S3ErrorCode::InvalidArgument, why);
     if rules.rules.len() > RULES_MAX {
-        return Err(invalid(format!("A bucket has at most {RULES_MAX} notification configurations.")));
+        return Err(invalid(format!("A bucket can have at most {RULES_MAX} notification configurations.")));
     }
     if rules.rules.iter().any(|rule| rule.id.chars().count() > ID_CHARS_MAX) {
-        return Err(invalid(format!("The ID of a notification has at most {ID_CHARS_MAX} characters.")));
+        return Err(invalid(format!("A notification ID can have at most {ID_CHARS_MAX} characters.")));
     }
-    rules.check(&door.events.receivers).map_err(|why| invalid(why.to_string()))?;
+    rules.check(&door.events.targets_of(&input.bucket)).map_err(|why| invalid(why.to_string()))?;
     for rule in rules.rules.iter_mut().filter(|rule| rule.id.is_empty()) {
         rule.id = entropy::id().as_simple().to_string();
     }
@@ -70,7 +70,10 @@ pub async fn set(
 /// The three lists of S3 as one.
 fn rules(asked: NotificationConfiguration) -> S3Result<Notifications> {
     if asked.event_bridge_configuration.is_some() {
-        return Err(s3_error!(NotImplemented, "There is no EventBridge here; name a receiver of this store."));
+        return Err(s3_error!(
+            NotImplemented,
+            "EventBridge is not supported. Use a notification target of this store."
+        ));
     }
     let queues = asked.queue_configurations.into_iter().flatten();
     let queues = queues.map(|q| (Destination::Queue, q.id, q.queue_arn, q.events, q.filter));

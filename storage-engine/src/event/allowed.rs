@@ -1,0 +1,27 @@
+//! Which buckets may use which notification target. Pure.
+use crate::config::EventReceiverSettings;
+use std::collections::BTreeMap;
+
+/// The bucket name patterns of each restricted target. A target without an entry is open to every bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AllowedBuckets(BTreeMap<String, Vec<String>>);
+
+impl AllowedBuckets {
+    /// Applies the lists in `settings`. A target that is missing there keeps its list, because it runs until a restart.
+    pub fn updated(mut self, settings: &[EventReceiverSettings]) -> AllowedBuckets {
+        for target in settings {
+            match &target.allowed_buckets {
+                Some(patterns) => self.0.insert(target.name.clone(), patterns.clone()),
+                None => self.0.remove(&target.name),
+            };
+        }
+        self
+    }
+
+    /// Whether a bucket may send events to a target.
+    pub fn allows(&self, target: &str, bucket: &str) -> bool {
+        let matches =
+            |pattern: &String| pattern.strip_suffix('*').map_or(pattern == bucket, |start| bucket.starts_with(start));
+        self.0.get(target).is_none_or(|patterns| patterns.iter().any(matches))
+    }
+}
