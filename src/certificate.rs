@@ -111,5 +111,10 @@ pub(crate) fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     }
     let mut options = std::fs::OpenOptions::new();
     let file = options.write(true).create(true).truncate(true).mode(mode).open(path);
+    // `mode` applies only to a new file, and a secret may replace a file that others can read.
+    let is_secret = mode & 0o077 == 0;
+    let file = file.and_then(|f| {
+        if is_secret { storage_engine::drive::permissions::restrict(path, false).map(|_| f) } else { Ok(f) }
+    });
     file.and_then(|mut f| f.write_all(text.as_bytes())).with_context(|| format!("write {}", path.display()))
 }

@@ -26,6 +26,10 @@ fn main() -> ExitCode {
         std::process::exit(if usage { i32::from(exit::USAGE) } else { 0 })
     });
     storage_engine::drive::descriptors::raise_limit();
+    // The other commands write files for other programs, and give each secret its own mode.
+    if matches!(cli.verb, Verb::Site(_) | Verb::Store(_) | Verb::Replicator { .. } | Verb::Demo(_)) {
+        storage_engine::drive::permissions::create_private_files();
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = match runtime {
         Ok(runtime) => runtime,

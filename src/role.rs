@@ -3,6 +3,7 @@
 mod audit_webhook;
 mod event_receivers;
 mod issuer_keys;
+mod private_files;
 pub mod replication;
 pub mod replicator;
 pub mod site;
@@ -79,5 +80,8 @@ fn take_reserved(reserved: &mut Vec<std::net::TcpListener>, address: SocketAddr)
 /// Writes the bound addresses to a file, if the settings name one.
 fn write_ports(file: Option<&Path>, addresses: &serde_json::Value) -> anyhow::Result<()> {
     let Some(file) = file else { return Ok(()) };
-    std::fs::write(file, addresses.to_string()).with_context(|| format!("write {}", file.display()))
+    let written = std::fs::write(file, addresses.to_string());
+    written
+        .and_then(|()| storage_engine::drive::permissions::publish(file))
+        .with_context(|| format!("write {}", file.display()))
 }

@@ -2,6 +2,7 @@
 //! store is. It starts without the store and waits for it.
 use super::Failed;
 use super::Failed::{Configuration, Internal};
+use super::private_files::PrivateFiles;
 use super::replication::Replication;
 use super::{exit_code, print_problems, write_ports};
 use crate::certificate;
@@ -31,6 +32,7 @@ async fn serve(settings: config::Replicator) -> Result<(), Failed> {
     let stop = shutdown::on_signal().context("listen for signals").map_err(Internal)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let ports_file = settings.ports_file.clone();
+    let private_files = PrivateFiles::prepare(None, Some(&settings));
     // This may wait for an API server that is away.
     let Some(opened) = stop.run_until_cancelled(Replication::open(settings)).await else { return Ok(()) };
     let replication = opened?;
@@ -39,6 +41,7 @@ async fn serve(settings: config::Replicator) -> Result<(), Failed> {
     let site = replication.site.clone();
 
     let replication = replication.bind().await.map_err(Configuration)?;
+    private_files.restrict();
     let addresses = replication.addresses();
     tracing::info!(site = site.site_id, store = site.api_endpoint, %addresses, "Listening.");
     write_ports(ports_file.as_deref(), &addresses).map_err(Internal)?;

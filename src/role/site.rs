@@ -2,6 +2,7 @@
 //! opened before a port is bound, and stopped in the opposite order.
 use super::Failed;
 use super::Failed::{Configuration, Internal};
+use super::private_files::PrivateFiles;
 use super::replication::Replication;
 use super::{attach_services, exit_code, print_problems, take_reserved, write_ports};
 use crate::config;
@@ -51,6 +52,7 @@ async fn serve(
     let stop = shutdown::on_signal().context("listen for signals").map_err(Internal)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let ports_file = settings.replicator.ports_file.clone();
+    let private_files = PrivateFiles::prepare(Some(&settings.store), Some(&settings.replicator));
     // This may wait for an API server that is away.
     let Some(opened) = stop.run_until_cancelled(Replication::open(settings.replicator)).await else { return Ok(()) };
     let replication = opened?;
@@ -67,6 +69,7 @@ async fn serve(
     node.bind().await.map_err(|e| Configuration(e.into()))?;
     let site = replication.site.site_id.clone();
     let replication = replication.bind_reserved(reserved).await.map_err(Configuration)?;
+    private_files.restrict();
     let mut addresses = replication.addresses();
     addresses["s3"] = serde_json::json!(node.s3_addr());
     tracing::info!(site, %addresses, "Listening.");

@@ -1,6 +1,7 @@
 //! Role `store`: a store node alone, with the private API for its replicator.
 use super::Failed;
 use super::Failed::{Configuration, Internal};
+use super::private_files::PrivateFiles;
 use super::{attach_services, bind, exit_code, print_problems, write_ports};
 use crate::config;
 use crate::shutdown;
@@ -39,11 +40,13 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool) -> Res
     let (note, text) = (file.with_added_extension("started"), format!("{} has a store\n", settings.origin));
     let is_noted = std::fs::read_to_string(&note).is_ok_and(|noted| noted == text);
     settings.store.had_store = is_noted && !new_store;
+    let private_files = PrivateFiles::prepare(Some(&settings.store), None).with_secret(&settings.api.files.key);
     let node = StoreNode::open(&settings.store, clock, Origin::new(&settings.origin)).await;
     let node = node.context("open the store").map_err(Configuration)?;
     if !is_noted && let Err(error) = std::fs::write(&note, text) {
         tracing::info!(note = %note.display(), %error, "Empty drives will be taken for a new store.");
     }
+    private_files.restrict();
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Store)));
     attach_services(&mut node, &settings.store).await.map_err(Configuration)?;
     node.serve_api(&settings.api).await.map_err(|e| Configuration(e.into()))?;

@@ -23,6 +23,7 @@ pub mod log;
 pub mod memory;
 pub mod mounts;
 pub mod open;
+pub mod permissions;
 pub mod planted;
 pub mod queue;
 pub mod reclaim;

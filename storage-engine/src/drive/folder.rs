@@ -206,6 +206,12 @@ fn set_aside(dir: &Path) -> io::Result<()> {
     Directory::new(dir).sync_folder("")
 }
 
+/// The files and directories at the top of a drive, whether they exist or not. Empty if the directory holds no drive.
+pub fn top_level_paths(dir: &Path) -> Vec<PathBuf> {
+    let names = FILES.into_iter().chain([LOCK, SET_ASIDE]);
+    if holds_drive(dir) { names.map(|name| dir.join(name)).collect() } else { Vec::new() }
+}
+
 fn holds_drive(dir: &Path) -> bool {
     FILES[3..].iter().any(|name| dir.join(name).exists())
 }

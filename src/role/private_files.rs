@@ -1,0 +1,134 @@
+//! Keeps the files of a server process from other users of the machine.
+//!
+//! `main.rs` sets a umask that makes new files private. This module lists the paths of a role, lets the group in if one of
+//! them is in a setgid directory, and restricts what an earlier release or a restore left readable. Secret files that an
+//! administrator provides are only reported, because other programs may read them too.
+use crate::config;
+use crate::journal;
+use std::fs;
+use std::path::{Path, PathBuf};
+use storage_engine::config::{KeyPlace, ReceiverKind, Settings};
+use storage_engine::drive::{folder, permissions};
+
+/// The paths of a process that can hold secrets or user data.
+#[derive(Default)]
+pub(super) struct PrivateFiles {
+    drives: Vec<PathBuf>,
+    audit_dir: Option<PathBuf>,
+    /// The journal, the admin socket, and the directories beside the socket.
+    state: Vec<PathBuf>,
+    /// Directories that administrators own, and in which joining creates files.
+    configuration: Vec<PathBuf>,
+    /// Secret files that the process only reads.
+    secrets: Vec<PathBuf>,
+}
+
+impl PrivateFiles {
+    /// Lists the paths of a process and adjusts its umask to them. Call this before any of them is created.
+    pub(super) fn prepare(store: Option<&Settings>, replicator: Option<&config::Replicator>) -> PrivateFiles {
+        let mut files = PrivateFiles::default();
+        if let Some(store) = store {
+            files.add_store(store);
+        }
+        if let Some(replicator) = replicator {
+            files.add_replicator(replicator);
+        }
+        let mut written = files.drives.iter().chain(&files.audit_dir).chain(&files.state).chain(&files.configuration);
+        if written.any(|path| permissions::is_shared_with_group(path)) {
+            permissions::create_files_for_group();
+        }
+        files
+    }
+
+    /// Adds a secret file that the process only reads.
+    pub(super) fn with_secret(mut self, file: &Path) -> PrivateFiles {
+        self.secrets.push(file.to_owned());
+        self
+    }
+
+    fn add_store(&mut self, store: &Settings) {
+        self.drives.clone_from(&store.drives);
+        self.audit_dir.clone_from(&store.audit_dir);
+        let secrets = &mut self.secrets;
+        secrets.extend(store.keys().map(|key| key.secret_key_file.clone()));
+        secrets.extend(store.encryption_keys_file.clone());
+        secrets.extend(store.s3_tls_dir.iter().map(|dir| dir.join("tls.key")));
+        secrets.extend(store.tiers.iter().filter_map(|tier| tier.secret_key_file.clone()));
+        let webhooks = store.encryption_vault.iter().chain(&store.audit_webhook);
+        secrets.extend(webhooks.filter_map(|webhook| webhook.token_file.clone()));
+        secrets.extend(store.event_receivers.iter().filter_map(|target| match &target.kind {
+            ReceiverKind::Webhook(webhook) => webhook.token_file.clone(),
+            kind => kind.broker()?.password_file.clone(),
+        }));
+        secrets.extend(store.web_identities.iter().filter_map(|issuer| match &issuer.keys {
+            KeyPlace::Url { token_file, .. } => token_file.clone(),
+            KeyPlace::File(_) => None,
+        }));
+    }
+
+    fn add_replicator(&mut self, replicator: &config::Replicator) {
+        match &replicator.journal {
+            journal::Settings::Sqlite(file) => self.state.extend(["", "-wal", "-shm", "-journal"].map(|suffix| {
+                let mut name = file.clone().into_os_string();
+                name.push(suffix);
+                PathBuf::from(name)
+            })),
+            journal::Settings::Postgres(database) => self.secrets.push(database.url_file.clone()),
+        }
+        let socket = &replicator.admin_socket;
+        self.state.extend([socket.clone(), socket.with_file_name("drills"), socket.with_file_name("invitations")]);
+        self.configuration.extend([replicator.rules_dir.clone(), replicator.refs_dir.clone()]);
+        self.secrets.extend(replicator.join_token_file.iter().chain(&replicator.page_token_file).cloned());
+        for secret in entries(&replicator.refs_dir.join("secrets")) {
+            self.secrets.extend(["tls.key", "secretAccessKey"].map(|key| secret.join(key)));
+        }
+    }
+
+    /// Restricts the files that exist, and logs a warning for each one that stays readable. Call this once they are open, so
+    /// that a mistyped path does not change the files of another program.
+    pub(super) fn restrict(mut self) {
+        let mut paths = self.state;
+        for drive in &self.drives {
+            // Closing the top level closes everything below it, however many shard files there are.
+            let top_level = folder::top_level_paths(drive);
+            // The root of a mounted volume often belongs to root, and holds nothing but the top level.
+            if !top_level.is_empty() && fs::metadata(drive).is_ok_and(|root| permissions::is_owned(&root)) {
+                paths.push(drive.clone());
+            }
+            paths.extend(top_level);
+        }
+        // The audit directory may be shared with other logs, so its own mode stays.
+        let is_audit_file = |path: &PathBuf| {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            name.starts_with("audit-") && name.ends_with(".jsonl") && !path.is_symlink()
+        };
+        paths.extend(self.audit_dir.iter().flat_map(|dir| entries(dir)).filter(is_audit_file));
+        let restricted = paths.iter().filter(|path| restrict(path)).count();
+        if restricted > 0 {
+            tracing::info!(paths = restricted, "Removed the access of other users to drive, journal or audit files.");
+        }
+        self.secrets.sort();
+        self.secrets.dedup();
+        for file in self.secrets.iter().filter(|file| permissions::is_world_readable(file)) {
+            tracing::warn!(file = %file.display(), "Every user of this machine can read a secret file. Run chmod o= on it.");
+        }
+    }
+}
+
+/// Restricts one path and returns whether its mode changed. A failure is logged and does not stop the process.
+fn restrict(path: &Path) -> bool {
+    let keeps_group = path.ancestors().take(2).any(permissions::is_shared_with_group);
+    permissions::restrict(path, keeps_group).unwrap_or_else(|error| {
+        tracing::warn!(
+            path = %path.display(),
+            %error,
+            "Cannot remove the access of other users to private data. Make this process's user the owner, or run chmod go= on it."
+        );
+        false
+    })
+}
+
+/// The entries of a directory; none if it cannot be read.
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
