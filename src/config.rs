@@ -202,7 +202,14 @@ impl Inspection {
             Ok((root, settings)) => {
                 let missing = if with_files { missing::<F>(path, Some(&root), &settings) } else { Vec::new() };
                 self.problems.extend(missing);
-                self.warnings.extend(no_effect::find(&root.to_json()).into_iter().map(|(key, message)| Problem {
+                let json = root.to_json();
+                let mut warnings = no_effect::find(&json);
+                let url_file = json["journal"]["postgres"]["url_file"].as_str().filter(|_| with_files);
+                let base = path.parent().unwrap_or(Path::new(""));
+                if url_file.is_some_and(|file| crate::journal::postgres::names_unix_socket(&base.join(file))) {
+                    warnings.extend(no_effect::with_postgres_socket(&json));
+                }
+                self.warnings.extend(warnings.into_iter().map(|(key, message)| Problem {
                     file: path.display().to_string(),
                     line: Some(root.line_of(&key)),
                     key,

@@ -110,7 +110,7 @@ fn a_site_that_is_right_is_right_in_every_form() {
     let before = site.files();
     let (code, out, err) = run(site.dir(), &["rules"]);
     assert_eq!((code, err.as_str()), (0, ""), "{out}");
-    assert_eq!(out.lines().next(), Some("VALID  3 documents, 1 link: all in force as written"), "{out}");
+    assert_eq!(out.lines().next(), Some("VALID  3 resources, 1 link"), "{out}");
     for line in
         ["√  rules/peers.yaml:1   Peer/ams ", "√  rules/orders.yaml:1  ReplicationRule/orders  orders/eu/ to ams"]
     {
@@ -263,7 +263,7 @@ fn fields_without_effect_are_warnings_and_the_verdict_stays_valid() {
     site.replace("site.yaml", "  users:", "  customer_keys_over_http: true\n  users:");
     site.replace("rules/site.yaml", "127.0.0.1:9001", "store.example.org:9001");
     let (code, out, _) = run(site.dir(), &["--config", "site.yaml"]);
-    assert!(code == 0 && out.starts_with("VALID  site.yaml (role site); 3 documents, 1 link; 2 warnings"), "{out}");
+    assert!(code == 0 && out.starts_with("VALID  site.yaml (role site); 3 resources, 1 link; 2 warnings"), "{out}");
     for row in [
         "!  rules/site.yaml:7  Site/fra  spec.store.apiEndpoint: has no effect: role site uses",
         "!  site.yaml:4        -         store.customer_keys_over_http: has no effect: the S3 listener",
@@ -329,7 +329,7 @@ fn what_kustomize_renders_is_read_from_standard_input() {
     child.stdin.take().expect("a pipe").write_all(text.as_bytes()).expect("write to it");
     let (code, out, err) = read(child.wait_with_output().expect("its answer"));
     assert_eq!(code, 0, "{out}{err}");
-    assert!(out.contains("√  -:") && out.ends_with("SKIPPED  documents of other kinds: 1 Secret\n"), "{out}");
+    assert!(out.contains("√  -:") && out.ends_with("SKIPPED  resources of other kinds: 1 Secret\n"), "{out}");
 }
 
 #[test]
@@ -392,7 +392,7 @@ fn the_manifests_are_right() {
     }
     let replicator = ["--config", "manifests/base/config/replicator.yaml", "--without-files", "-n", "isthmus"];
     let (code, out, _) = run(root(), &replicator);
-    assert!(code == 0 && out.contains("an API server's"), "{out}");
+    assert!(code == 0 && out.contains("come from the API server"), "{out}");
     let of_a = ["manifests/overlays/site-a", "manifests/components/samples", "manifests/components/postgres"];
     let (code, report) = json(root(), &[&replicator[..], &of_a].concat());
     assert_eq!((code, said(&report), &report["links"]), (0, vec![], &1.into()));

@@ -11,6 +11,10 @@ use tokio::process::Child;
 
 #[path = "own_site/pair.rs"]
 mod pair;
+#[path = "own_site/policies.rs"]
+mod policies;
+#[path = "own_site/private_files.rs"]
+mod private_files;
 mod process;
 #[path = "own_site/replicate.rs"]
 mod replicate;

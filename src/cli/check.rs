@@ -1,7 +1,6 @@
-//! `isthmus check`: checks documents and a configuration file before anything is applied.
+//! `isthmus check`: validates resources and a configuration file offline.
 //!
-//! Reads files and prints; starts, dials and writes nothing. The checks themselves are in `rule/check.rs` and
-//! `config.rs`.
+//! It only reads files and prints a report. The checks themselves are in `rule/check.rs` and `config.rs`.
 use super::output::{self, Format};
 use crate::config::{self, Inspection, Role};
 use crate::document::{TEXT_BYTES_MAX, text};
@@ -18,25 +17,25 @@ use std::path::{Path, PathBuf};
 use storage_engine::identity::{Identity, IdentityFiles};
 use storage_engine::node;
 
-/// What to look at.
+/// Arguments of `isthmus check`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// YAML files, folders of them (read as rules_dir is: not those below), or - for standard input; all documents of one site.
+    /// Validate the resources of one site in these YAML files or directories (not recursive). Use - for standard input.
     #[arg(value_name = "PATH", required_unless_present = "config")]
     paths: Vec<PathBuf>,
-    /// Configuration file of a role; with it come the documents of its rules_dir.
+    /// Validate this configuration file and the resources in its rules_dir.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The role it is for; left out, its keys tell.
+    /// Validate the configuration for this role. Default: inferred from its keys.
     #[arg(long, value_enum, requires = "config")]
     role: Option<RoleArg>,
-    /// Look for no file that the configuration names (keys, certificates, refs_dir): they are on another machine.
+    /// Skip the files that the configuration refers to (keys, certificates, refs_dir), for use on a machine that lacks them.
     #[arg(long, requires = "config")]
     without_files: bool,
-    /// Namespace of documents that name none, as `kubectl --namespace` has it.
+    /// Use this namespace for resources that have none, like `kubectl --namespace`.
     #[arg(short, long, value_name = "NAME")]
     namespace: Option<String>,
-    /// How to print it.
+    /// Set the output format.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
 }
@@ -157,9 +156,9 @@ fn is_unreadable(problem: &Diagnostic) -> bool {
 /// Where the documents will be read from. Without a configuration it is an API server, which allows all kinds.
 fn source(args: &Args, inspection: Option<&Inspection>) -> Result<Source, &'static str> {
     match inspection.and_then(|i| i.replicator.as_ref()).map(|r| &r.kubernetes) {
-        Some(None) if args.namespace.is_some() => {
-            Err("the configuration takes its documents from a folder: leave --namespace out")
-        }
+        Some(None) if args.namespace.is_some() => Err(
+            "--namespace does not apply, because this configuration reads its resources from rules_dir; remove the option",
+        ),
         Some(None) => Ok(Source::Folder),
         Some(Some(server)) => {
             Ok(Source::ApiServer { namespace: args.namespace.clone().or_else(|| server.namespace.clone()) })
@@ -239,7 +238,7 @@ async fn check_files(
     let config = config.unwrap_or(Path::new(""));
     let problem = |key: &str, e: &dyn std::error::Error| {
         let why = chain(e);
-        Diagnostic { field: key.into(), ..whole_file(config, "InvalidConfiguration", format!("{why}; put it right")) }
+        Diagnostic { field: key.into(), ..whole_file(config, "InvalidConfiguration", why) }
     };
     if let Some(store) = inspection.store.as_ref().filter(|_| !is_missing("store.")) {
         problems.extend(node::check_files(store).await.err().map(|e| problem("store", &e)));
@@ -278,7 +277,7 @@ async fn check_certificates(refs: &Refs, site: &SiteDoc, role: Role, checked: &m
         if let Err((reason, why)) = load(files).await
             && reported.insert(why.clone())
         {
-            checked.report_on(kind, &name, field, reason, format!("{why}; put it right"));
+            checked.report_on(kind, &name, field, reason, why);
         }
     }
 }
@@ -310,20 +309,20 @@ impl Report {
     fn print(&self, format: Format) {
         say!("{}", self.headline());
         if !self.checked.problems.is_empty() {
-            say!("\n{}", diagnostics(&self.checked.problems, "×", "WHAT IS WRONG", format));
+            say!("\n{}", diagnostics(&self.checked.problems, "×", "PROBLEM", format));
         }
         if !self.checked.warnings.is_empty() {
             say!("\n{}", diagnostics(&self.checked.warnings, "!", "WARNING", format));
         }
         let valid = self.valid();
         if !valid.is_empty() {
-            say!("\n{}", output::table(&["", "WHERE", "OBJECT", "WHAT IT SAYS"], valid));
+            say!("\n{}", output::table(&["", "WHERE", "OBJECT", "SUMMARY"], valid));
         }
         if !self.checked.skipped.is_empty() {
             let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
             self.checked.skipped.iter().for_each(|s| *kinds.entry(&s.kind).or_default() += 1);
             let kinds: Vec<String> = kinds.into_iter().map(|(kind, count)| format!("{count} {kind}")).collect();
-            say!("\nSKIPPED  documents of other kinds: {}", kinds.join(", "));
+            say!("\nSKIPPED  resources of other kinds: {}", kinds.join(", "));
         }
     }
 
@@ -332,27 +331,32 @@ impl Report {
         let Checked { documents, problems, warnings, .. } = &self.checked;
         let of_config = self.config.as_ref().map(|c| format!("{} (role {})", c.file, c.role));
         let of_documents = (!documents.is_empty())
-            .then(|| format!("{}, {}", count(documents.len(), "document"), count(self.links, "link")));
+            .then(|| format!("{}, {}", count(documents.len(), "resource"), count(self.links, "link")));
         let of_warnings = (!warnings.is_empty()).then(|| count(warnings.len(), "warning"));
         let what: Vec<String> = of_config.into_iter().chain(of_documents).chain(of_warnings).collect();
         let what = what.join("; ");
         match (self.verdict, &self.config) {
             ("VALID", Some(c)) if c.watches_api_server && documents.is_empty() => {
-                format!("VALID  {what}; its documents are an API server's: name their files to have them checked")
+                format!(
+                    "VALID  {what}; resources come from the API server and were not checked; pass their manifests to check them"
+                )
             }
-            ("VALID", _) => format!("VALID  {what}: all in force as written"),
+            ("VALID", _) => format!("VALID  {what}"),
             ("INVALID", _) => {
                 let broken = documents.iter().filter(|d| !d.in_force).count();
-                let of = format!(", {broken} of {} not in force as written", count(documents.len(), "document"));
+                let of = format!(", {broken} of {} rejected", count(documents.len(), "resource"));
                 let of = if broken > 0 { of } else { String::new() };
-                format!("INVALID  {}{of}. Next: mend what is marked ×, check again", count(problems.len(), "problem"))
+                format!(
+                    "INVALID  {}{of}. Next: fix the problems marked × and check again",
+                    count(problems.len(), "problem")
+                )
             }
             _ => {
                 let unreadable = problems.iter().find(|p| is_unreadable(p));
                 let why = unreadable.map(|p| format!("{} {}", p.file, p.message)).unwrap_or_default();
                 let others = problems.len().saturating_sub(1);
                 let others = if others > 0 { format!(" ({} more)", count(others, "problem")) } else { String::new() };
-                format!("UNKNOWN  {why}{others}. Next: name what is there, check again")
+                format!("UNKNOWN  {why}{others}. Next: correct the path or its permissions and check again")
             }
         }
     }

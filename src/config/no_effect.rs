@@ -3,6 +3,7 @@
 //! `isthmus check` prints them as warnings; a process still starts with such a file.
 use crate::rule::accept::has_ip_host;
 use serde_json::Value as Json;
+use storage_engine::access::user_policy_warnings;
 use storage_engine::config::Limits;
 
 /// Returns the path of each such key, and a message that says why it has no effect and what to do.
@@ -59,7 +60,26 @@ pub(super) fn find(file: &Json) -> Vec<(String, String)> {
             "a bucket name cannot be prepended to an IP address; use a host name in endpoint, or remove the key",
         );
     }
+    let has_buckets = items(&store["buckets"]).next().is_some();
+    if has_buckets && is_set(&store["object_ownership"]) && store["object_ownership"] != "BucketOwnerEnforced" {
+        let message = "has no effect on the buckets in store.buckets, which are created with ACLs disabled; enable ACLs \
+                       there with PutBucketOwnershipControls";
+        found.push(("store.object_ownership".into(), message.into()));
+    }
+    for (index, policy) in items(&store["policies"]) {
+        let warnings = user_policy_warnings(&policy["document"]);
+        found.extend(warnings.into_iter().map(|warning| (format!("store.policies[{index}].document"), warning)));
+    }
     found
+}
+
+/// Like [`find`], for the TLS keys of a PostgreSQL journal that is reached through a Unix socket.
+pub(super) fn with_postgres_socket(file: &Json) -> Vec<(String, String)> {
+    let postgres = &file["journal"]["postgres"];
+    // With `tls: off` the setting is accurate, and `find` reports a `ca_file`.
+    let keys = ["tls", "ca_file"].into_iter().filter(|key| is_set(&postgres[key]) && postgres["tls"] != "off");
+    let message = "has no effect: url_file names a Unix socket, which is never encrypted; remove the key";
+    keys.map(|key| (format!("journal.postgres.{key}"), message.to_owned())).collect()
 }
 
 /// The sections that may have a `ca_file` beside a plain HTTP URL: the path of each, its content, and the key of its URL.

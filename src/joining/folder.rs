@@ -154,7 +154,7 @@ impl Folder {
         let is_rule =
             |place: &Place| place.node.text("kind") == Some("ReplicationRule") && name_of(&place.node) == Some(name);
         let place = self.places()?.into_iter().find(is_rule);
-        let place = place.ok_or_else(|| format!("no file in {} has the rule {name}", self.rules.display()))?;
+        let place = place.ok_or_else(|| self.not_found(&format!("the rule {name}")))?;
         let is_generated = |(active_active, version_deletes)| {
             let manifest = RuleChange { active_active, version_deletes, ..*rule }.manifest(name);
             document::parse(&manifest).is_ok_and(|nodes| nodes[0].to_json() == place.node.to_json())
@@ -211,7 +211,19 @@ impl Folder {
     fn peer(&self, peer: &str) -> Result<Place, String> {
         let places = self.naming(peer)?.into_iter();
         let mut peers = places.filter(|place| place.node.text("kind") == Some("Peer"));
-        peers.next().ok_or_else(|| format!("no file in {} has the Peer {peer}", self.rules.display()))
+        peers.next().ok_or_else(|| self.not_found(&format!("the Peer {peer}")))
+    }
+
+    /// The error for a resource that was not found. It names a file that cannot be parsed, which may hold the resource.
+    fn not_found(&self, resource: &str) -> String {
+        let invalid = list(&self.rules).unwrap_or_default().into_iter().find_map(|file| match read_text(&file) {
+            Ok(text) => document::parse(&text).err().map(|e| format!("{}:{}: {}", file.display(), e.line, e.message)),
+            Err(e) => Some(format!("{}: {e}", file.display())),
+        });
+        match invalid {
+            Some(why) => format!("{resource} may be in a file that cannot be parsed; fix it first: {why}"),
+            None => format!("no file in {} has {resource}", self.rules.display()),
+        }
     }
 
     /// All documents that are the Peer of this name, or rules that send to it.

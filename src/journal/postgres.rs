@@ -180,9 +180,8 @@ async fn read_options(settings: &Settings) -> Result<PgConnectOptions, Error> {
     let options = url.and_then(|url| PgConnectOptions::from_str(url).ok()).ok_or_else(|| {
         Error::Unusable(format!("{file}: holds no URL such as postgres://user:password@host:5432/database"))
     })?;
-    let is_socket = options.get_socket().is_some() || options.get_host().starts_with('/');
     let mode = match settings.tls {
-        _ if is_socket => PgSslMode::Disable,
+        _ if is_socket(&options) => PgSslMode::Disable,
         Tls::Off => PgSslMode::Disable,
         Tls::VerifyCa => PgSslMode::VerifyCa,
         Tls::VerifyFull => PgSslMode::VerifyFull,
@@ -192,6 +191,16 @@ async fn read_options(settings: &Settings) -> Result<PgConnectOptions, Error> {
         Some(ca) => options.ssl_root_cert(ca),
         None => options,
     })
+}
+
+fn is_socket(options: &PgConnectOptions) -> bool {
+    options.get_socket().is_some() || options.get_host().starts_with('/')
+}
+
+/// Whether a file holds the URL of a database at a Unix socket.
+pub fn names_unix_socket(url_file: &std::path::Path) -> bool {
+    let options = std::fs::read_to_string(url_file).ok().and_then(|url| PgConnectOptions::from_str(url.trim()).ok());
+    options.is_some_and(|options| is_socket(&options))
 }
 
 /// The server and database, without the password.

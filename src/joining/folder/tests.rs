@@ -107,3 +107,14 @@ async fn only_a_generated_rule_is_edited() {
     let rule = &in_force(&folder).rules.rules[&name];
     assert!(rule.active_active && rule.replicate.version_deletes);
 }
+
+#[test]
+fn a_peer_in_an_unparsable_file_is_reported_with_that_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let folder = folder(dir.path());
+    folder.check().unwrap();
+    assert!(folder.check_removal("ams").unwrap_err().contains("has the Peer ams"));
+    std::fs::write(folder.rules.join("ams.yaml"), "kind: Peer\nmetadata: {name: ams\n").unwrap();
+    let error = folder.check_removal("ams").unwrap_err();
+    assert!(error.contains("cannot be parsed") && error.contains("ams.yaml:"), "{error}");
+}

@@ -80,6 +80,11 @@ pub fn plan(object: &Object, spec: &FailoverDrillSpec) -> Result<Plan, Obstacle>
 /// The first rule of the drill that is not in force, or that does not send to the drill's peer.
 pub fn find_obstacle(spec: &FailoverDrillSpec, rules: &RuleSet) -> Option<Obstacle> {
     let peer = &spec.peer_ref.name;
+    if rules.foreign.contains_key(peer) {
+        let why =
+            format!("spec.peerRef: Peer {peer} is an external S3 target; a drill needs a Peer of type Replicator");
+        return Some(Obstacle::Refused("PreflightFailed", why));
+    }
     for (place, rule) in spec.rule_refs.iter().enumerate() {
         let name = &rule.name;
         let Some(rule) = rules.rules.get(name) else {
