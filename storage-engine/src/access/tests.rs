@@ -132,7 +132,7 @@ fn a_policy_that_cannot_be_carried_out_in_full_is_refused() {
         (of_users(allow(json!({"Action": "s3:GetObjekt"}))), "s3:GetObjekt"),
         (of_users(allow(json!({"Resource": "logs/*"}))), "arn:aws:s3:::"),
         (of_users(allow(json!({"Principal": "*"}))), "must not have a Principal"),
-        (of_users(allow(json!({"NotAction": "s3:PutObject"}))), "not both"),
+        (of_users(allow(json!({"NotAction": "s3:PutObject"}))), "not have both"),
         (of_users(allow(json!({"Condition": {"StringEquals": {"aws:ResourceTag/a": "b"}}}))), "aws:resourcetag"),
         (of_users(allow(json!({"Conditions": {}}))), "Conditions"),
         (of_users(json!([])), "Statement"),
