@@ -15,6 +15,7 @@ mod list;
 mod made;
 mod principal;
 mod recreated;
+mod policy_warnings;
 mod roster;
 mod session;
 mod verbs;
@@ -83,7 +84,9 @@ impl Accounts {
     /// The accounts that the configuration declares. What verbs made is not there before [`Accounts::read_made`].
     pub fn new(objects: Objects, declared: Declaration) -> Accounts {
         // Settings with problems are refused before; without users nobody is let in.
-        let now = RwLock::new(Arc::new(Roster::new(&declared, &Made::default()).unwrap_or_default()));
+        let roster = Roster::new(&declared, &Made::default()).unwrap_or_default();
+        policy_warnings::log(&Default::default(), &roster.users);
+        let now = RwLock::new(Arc::new(roster));
         let millis = objects.now_millis();
         let declared_at = Moment { millis, hlc: Hlc::from_millis(millis).bits() };
         let parts = Mutex::new(Parts { declared, declared_at, made: None, is_uncertain: false, refused: None });
@@ -256,6 +259,7 @@ impl Accounts {
         if recreated == roster.recreated {
             roster.recreated = recreated;
         }
+        policy_warnings::log(&self.now().users, &roster.users);
         *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(roster);
     }
 

@@ -26,6 +26,7 @@ pub mod membership;
 pub mod memory;
 pub mod mounts;
 pub mod open;
+pub mod permissions;
 pub mod planted;
 pub mod queue;
 pub mod reclaim;

@@ -25,6 +25,10 @@ pub struct EventReceiverFile {
     /// it, so each write causes one event. Default: false.
     #[serde(default)]
     replicated: bool,
+    /// The buckets that may send events to this target. A trailing `*` matches any characters, as in `team-*`. Changes
+    /// apply within 10 s, also to existing notification configurations. Default: every bucket.
+    #[schemars(inner(regex(pattern = r"^([a-z0-9][a-z0-9.-]*\*?|\*)$")))]
+    allowed_buckets: Option<Vec<String>>,
 }
 
 /// Defines a broker's section from its own keys and those that all brokers share. Serde's `flatten` would accept
@@ -103,7 +107,7 @@ enum MechanismFile {
 
 impl EventReceiverFile {
     pub fn resolve(self, base: &Path, problems: &mut Problems<'_>) -> Option<engine::EventReceiverSettings> {
-        let EventReceiverFile { name, webhook, kafka, nats, amqp, replicated } = self;
+        let EventReceiverFile { name, webhook, kafka, nats, amqp, replicated, allowed_buckets } = self;
         let kind = match (webhook, kafka, nats, amqp) {
             (Some(webhook), None, None, None) => ReceiverKind::Webhook(webhook.resolve(base)),
             (None, Some(kafka), None, None) => ReceiverKind::Kafka {
@@ -128,7 +132,7 @@ impl EventReceiverFile {
                 return None;
             }
         };
-        Some(engine::EventReceiverSettings { name, kind, replicated })
+        Some(engine::EventReceiverSettings { name, kind, replicated, allowed_buckets })
     }
 }
 

@@ -17,6 +17,7 @@ mod locks;
 mod objects;
 mod patience;
 mod proxies;
+mod policies;
 mod reports;
 mod revocation;
 mod teams;
