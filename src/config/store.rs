@@ -509,10 +509,6 @@ fn add_contradictions(settings: &engine::Settings, problems: &mut Problems<'_>) 
         let key = KEYS.iter().find(|(word, _)| message.starts_with(word)).map_or("store", |(_, key)| *key);
         problems.add(key, message);
     }
-    let (drives, drives_max) = (settings.drives.len(), storage_engine::drive::open::DRIVES_MAX);
-    if drives > drives_max {
-        problems.add("store.drives", format!("lists {drives} drives, but a store can have at most {drives_max}"));
-    }
     for (index, bucket) in settings.buckets.iter().enumerate() {
         if bucket.name.contains("..") || bucket.name.parse::<std::net::Ipv4Addr>().is_ok() {
             let message =
