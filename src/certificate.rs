@@ -61,17 +61,17 @@ pub(crate) type Authority = CertifiedIssuer<'static, KeyPair>;
 
 /// Makes a CA with a new key, which exists only in the returned value.
 pub(crate) fn authority(name: &str) -> anyhow::Result<Authority> {
-    let mut params = CertificateParams::new(Vec::new()).context("name the CA")?;
+    let mut params = CertificateParams::new(Vec::new()).context("cannot set the name of the CA")?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     fix_validity(&mut params);
-    CertifiedIssuer::self_signed(params, new_key()?).context("sign the CA")
+    CertifiedIssuer::self_signed(params, new_key()?).context("cannot sign the CA certificate")
 }
 
 /// Makes a certificate and its key, both PEM, with `hosts` and `uris` as alternative names.
 pub(crate) fn issue(ca: &Authority, name: &str, hosts: &[&str], uris: &[&str]) -> anyhow::Result<(String, String)> {
-    let mut params = CertificateParams::new(Vec::new()).context("name the site")?;
+    let mut params = CertificateParams::new(Vec::new()).context("cannot set the name of the site certificate")?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     // Strict clients, such as Python from version 3.13, require the id of the signing key.
@@ -80,20 +80,24 @@ pub(crate) fn issue(ca: &Authority, name: &str, hosts: &[&str], uris: &[&str]) -
     for host in hosts {
         params.subject_alt_names.push(match host.parse::<IpAddr>() {
             Ok(ip) => SanType::IpAddress(ip),
-            Err(_) => SanType::DnsName((*host).try_into().with_context(|| format!("take {host} as a DNS name"))?),
+            Err(_) => SanType::DnsName(
+                (*host).try_into().with_context(|| format!("invalid DNS name {host} for a certificate"))?,
+            ),
         });
     }
     for uri in uris {
-        params.subject_alt_names.push(SanType::URI((*uri).try_into().with_context(|| format!("take {uri} as a URI"))?));
+        params
+            .subject_alt_names
+            .push(SanType::URI((*uri).try_into().with_context(|| format!("invalid URI {uri} for a certificate"))?));
     }
     fix_validity(&mut params);
     let key = new_key()?;
-    let certificate = params.signed_by(&key, ca).context("sign a site's certificate")?;
+    let certificate = params.signed_by(&key, ca).context("cannot sign the site certificate")?;
     Ok((certificate.pem(), key.serialize_pem()))
 }
 
 fn new_key() -> anyhow::Result<KeyPair> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("make a key")
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("cannot generate a private key")
 }
 
 /// Sets fixed dates, so that no clock is needed.
@@ -107,9 +111,9 @@ pub(crate) fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     use std::io::Write;
     use std::os::unix::fs::OpenOptionsExt;
     if let Some(dir) = path.parent() {
-        std::fs::create_dir_all(dir).with_context(|| format!("make {}", dir.display()))?;
+        std::fs::create_dir_all(dir).with_context(|| format!("cannot create directory {}", dir.display()))?;
     }
     let mut options = std::fs::OpenOptions::new();
     let file = options.write(true).create(true).truncate(true).mode(mode).open(path);
-    file.and_then(|mut f| f.write_all(text.as_bytes())).with_context(|| format!("write {}", path.display()))
+    file.and_then(|mut f| f.write_all(text.as_bytes())).with_context(|| format!("cannot write {}", path.display()))
 }

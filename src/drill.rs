@@ -237,32 +237,36 @@ impl Plan {
     pub fn check(&self) -> Result<(), String> {
         let Plan { id, duration_millis, deadline_millis, load, .. } = self;
         if !is_id(id) {
-            return Err(format!("{id:?} is no id of a drill: 8 to 32 of a-z and 0-9"));
+            return Err(format!("invalid drill ID {id:?}: use 8 to 32 characters from a-z and 0-9"));
         }
         if self.rules.len() > RULES_MAX {
-            return Err(format!("a live drill acts on {RULES_MAX} rules at most"));
+            return Err(format!("too many rules: a live drill can use at most {RULES_MAX}"));
         }
         if self.direction != Direction::Both && self.kind != Type::Partition {
             let kind = self.kind.name();
-            return Err(format!("only a partition has a direction: a {kind} leaves nothing in between that goes on"));
+            return Err(format!("only a partition drill has a direction; remove the direction from this {kind} drill"));
         }
         if *duration_millis < DURATION_MIN_MILLIS {
-            return Err("a duration below 1s shows nothing; write for example 30s".into());
+            return Err("the drill duration must be at least 1s, for example 30s".into());
         }
         if *deadline_millis > DEADLINE_MAX_MILLIS {
-            return Err("the deadline is at most 1h".into());
+            return Err("the drill deadline must be at most 1h".into());
         }
         if duration_millis >= deadline_millis {
-            return Err("the duration is shorter than the deadline, for the drill has to end before it".into());
+            return Err("the drill duration must be shorter than its deadline".into());
         }
         if load.writes_per_second == 0 || load.object_bytes == 0 || load.object_bytes > OBJECT_BYTES_MAX {
-            return Err("the workload writes at least once a second, objects of 1 byte to 1 MiB".into());
+            return Err(
+                "the drill workload needs at least one write per second and an object size from 1 byte to 1 MiB".into(),
+            );
         }
         if load.delete_percent > 100 {
-            return Err("delete-percent is a percentage".into());
+            return Err("delete-percent must be between 0 and 100".into());
         }
         if u64::from(load.writes_per_second).saturating_mul(deadline_millis / 1000) > WRITES_MAX {
-            return Err(format!("more than {WRITES_MAX} writes in one drill: fewer a second, or a shorter deadline"));
+            return Err(format!(
+                "the drill would exceed {WRITES_MAX} writes; lower the write rate or shorten the deadline"
+            ));
         }
         Ok(())
     }
@@ -281,7 +285,7 @@ pub fn confirmed(asked: &[String], given: &[String]) -> Result<(), String> {
     if sorted(asked) == sorted(given) {
         return Ok(());
     }
-    Err(format!("a live drill touches what clients use; confirm it by name: {}", asked.join(",")))
+    Err(format!("a live drill affects client traffic; confirm it by name: {}", asked.join(",")))
 }
 
 /// The name of the canary's bucket and rule, and the rule's uid.
@@ -342,14 +346,14 @@ mod tests {
             change(&mut plan);
             plan.check().unwrap_err()
         };
-        assert!(refused(&|p| p.id = "../../etc".into()).contains("id"));
+        assert!(refused(&|p| p.id = "../../etc".into()).contains("invalid drill ID"));
         assert!(refused(&|p| (p.kind, p.direction) = (Type::SiteLoss, Direction::Inbound)).contains("direction"));
         assert!(refused(&|p| p.duration_millis = 10).contains("30s"));
         assert!(refused(&|p| p.deadline_millis = 3_600_001).contains("1h"));
         assert!(refused(&|p| p.duration_millis = p.deadline_millis).contains("shorter"));
-        assert!(refused(&|p| p.load.writes_per_second = 0).contains("once a second"));
+        assert!(refused(&|p| p.load.writes_per_second = 0).contains("one write per second"));
         assert!(refused(&|p| p.load.object_bytes = OBJECT_BYTES_MAX + 1).contains("1 MiB"));
-        assert!(refused(&|p| p.load.delete_percent = 101).contains("percentage"));
+        assert!(refused(&|p| p.load.delete_percent = 101).contains("between 0 and 100"));
         assert!(refused(&|p| p.load.writes_per_second = 2000).contains("200000"));
     }
 

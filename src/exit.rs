@@ -16,11 +16,14 @@ pub const UNPREPARED: u8 = 78;
 /// All codes with their meaning, for `--help` and the manual.
 pub const ALL: [(u8, &str); 6] = [
     (OK, "healthy, equal, pass"),
-    (DEGRADED, "degraded, behind objective, different, something waits, a drill failed, a document not in force"),
-    (UNKNOWN, "could not be found out or done: the process cannot be reached, a file not read"),
+    (
+        DEGRADED,
+        "degraded, lag above the objective, differences found, changes pending, a failed drill or a rejected resource",
+    ),
+    (UNKNOWN, "could not be found out or done: for example, the process is unreachable or a file is unreadable"),
     (USAGE, "bad configuration or usage"),
     (INTERNAL, "internal error"),
-    (UNPREPARED, "the API server lacks the definitions, or gives too few rights"),
+    (UNPREPARED, "the API server lacks the definitions, i.e. the CRDs, or the RBAC permissions are insufficient"),
 ];
 
 pub(super) fn help() -> String {

@@ -42,10 +42,10 @@ pub enum Error {
     #[error("journal is unavailable: {0}")]
     Unavailable(String),
     /// Another owner took the link, under a higher epoch. Stop the link.
-    #[error("link is owned under epoch {current}, this write came with {ours}")]
+    #[error("another replicator took over the link: the current epoch is {current}, but this write used epoch {ours}")]
     Fenced { ours: u64, current: u64 },
     /// A peer sent an epoch higher than any journal can hold: the peer is broken or hostile. Nothing was written.
-    #[error("epoch {epoch} is above {EPOCH_MAX}, the highest there is")]
+    #[error("link epoch {epoch} exceeds the maximum of {EPOCH_MAX}")]
     EpochTooHigh { epoch: u64 },
     /// The journal belongs to another process, or holds data that cannot be read.
     #[error("journal cannot be used: {0}")]

@@ -103,7 +103,7 @@ impl Leader {
         let exists = |uid: &String| objects.values().any(|o| o.uid == *uid && !o.is_deleting);
         let is_unfinished = |uid: &str| objects.values().any(|o| o.uid == uid && !o.is_deleting && !job::is_over(o));
         if let Err(e) = self.replicator.end_jobs(is_unfinished).await {
-            tracing::warn!(error = %e, "The journal still holds what was asked for jobs that are over; it is asked again.");
+            tracing::warn!(error = %e, "Cannot remove finished jobs from the journal; will retry.");
         }
         memory.drills.retain(|uid, _| exists(uid));
         // Lazily, one after the other, so that only statuses that are due stay in memory.
@@ -200,7 +200,7 @@ impl Leader {
         }
         let running_jobs = self.replicator.other_jobs(&object.uid);
         if !is_known && running_jobs >= JOBS_AT_ONCE {
-            return Stage::Pending("Queued", format!("{running_jobs} other jobs run; this one is next"));
+            return Stage::Pending("Queued", format!("waiting for one of {running_jobs} running jobs to finish"));
         }
         let limit = accept::parse_rate("spec.bandwidthLimit", &spec.bandwidth_limit).ok().flatten();
         let request =
@@ -216,7 +216,7 @@ impl Leader {
             Some(Ok(report)) if report.is_running() => Stage::Running(report),
             Some(Ok(report)) => Stage::Ended(report),
             Some(Err(why)) => Stage::Pending("NothingToCompare", why),
-            None => Stage::Pending("NothingToCompare", "the job was just ended; it begins anew".into()),
+            None => Stage::Pending("NothingToCompare", "the job was just stopped and will restart".into()),
         }
     }
 }
@@ -235,6 +235,6 @@ fn status_of(view: &View<'_>, object: &Object) -> Option<WantedStatus> {
 }
 
 fn wanted(object: &Object, status: &impl serde::Serialize) -> WantedStatus {
-    let status = serde_json::to_value(status).expect("a status has string keys");
+    let status = serde_json::to_value(status).expect("the status serializes to JSON");
     WantedStatus { id: (object.kind, object.name.clone()), uid: object.uid.clone(), status }
 }

@@ -111,25 +111,25 @@ pub trait Receiver: Send + Sync + 'static {
     async fn highest_epoch(&self, site: &str, link: &str) -> u64;
     /// Reads a version for a peer that does not have it yet, if the peer may read it. By default refused.
     async fn lend(&self, _peer: &str, _read: ReadRequest) -> ReadAnswer {
-        ReadAnswer::Refused("this end lends nothing".into())
+        ReadAnswer::Refused("this site does not serve proxied reads".into())
     }
     /// Answers which versions this site holds in ranges of keys, as far as the peer (siteID, name of its Peer
     /// document) may know. By default refused.
     async fn answer(&self, _site: &str, _peer: &str, _question: Question) -> Answer {
-        Answer::Refused("this end compares nothing".into())
+        Answer::Refused("this site does not support comparisons".into())
     }
     /// Returns the settings of a bucket at this site, as far as the peer may know, and joins the bucket documents in
     /// the question. By default refused.
     async fn bucket(&self, _site: &str, _peer: &str, _ask: BucketAsk) -> Answer {
-        Answer::Refused("this end has no buckets".into())
+        Answer::Refused("this site does not support bucket requests".into())
     }
     /// Returns hashes of the bytes that this site reads of versions, as far as the peer may know. By default refused.
     async fn contents(&self, _site: &str, _peer: &str, _ask: ContentAsk) -> Answer {
-        Answer::Refused("this end reads nothing".into())
+        Answer::Refused("this site does not support content comparisons".into())
     }
     /// Performs one step of a drill at this site, if the peer may ask for it. By default refused.
     async fn drill(&self, _site: &str, _peer: &str, _ask: DrillAsk) -> Answer {
-        Answer::Refused("this end takes part in no drills".into())
+        Answer::Refused("this site does not support failover drills".into())
     }
 }
 

@@ -225,7 +225,7 @@ impl Replicator {
             self.destinations.send_replace(Some(destinations::of(&set, &self.site)));
             self.carry_out(set).await;
             if let Err(e) = documents.keep(&*self.shared.journal, &accepted).await {
-                tracing::warn!(error = %e, "The documents in force are not in the journal; they go there with the next change.");
+                tracing::warn!(error = %e, "Cannot save the accepted resources in the journal; will retry at the next resource change.");
             }
             self.ready.store(true, Ordering::Relaxed);
             tokio::select! {
@@ -246,14 +246,14 @@ impl Replicator {
             self.tasks.wait().await;
         };
         if timeout(LINES_END_MAX, ended).await.is_err() {
-            tracing::warn!("A line or the journal did not end in time; it is cut.");
+            tracing::warn!("Timed out closing the peer connections or the journal; shutting down anyway.");
         }
     }
 
     /// Waits until the suspensions are read from the journal: before that no link may send.
     async fn first_suspensions(&self) {
         while let Err(e) = self.read_suspensions().await {
-            tracing::warn!(error = %e, "The journal does not say what is suspended; links wait for it.");
+            tracing::warn!(error = %e, "Cannot read suspensions from the journal; links will start once it is readable.");
             tokio::time::sleep(SUSPENSIONS_EVERY).await;
         }
     }
@@ -286,7 +286,7 @@ impl Replicator {
         let by = Instant::now() + shutdown::DRAIN;
         for (name, task) in &mut draining {
             if timeout_at(by, &mut *task).await.is_err() {
-                tracing::warn!(rule = %name.rule, peer = %name.peer, "The link did not drain within {}s and is cut; what flew is sent again after the next start.", shutdown::DRAIN.as_secs());
+                tracing::warn!(rule = %name.rule, peer = %name.peer, "Link did not drain within {}s; in-flight versions will be resent after the restart.", shutdown::DRAIN.as_secs());
                 task.abort();
             }
         }
@@ -366,6 +366,6 @@ impl Replicator {
     }
 
     fn state(&self) -> MutexGuard<'_, ReplicatorState> {
-        self.state.lock().expect("no panic while held")
+        self.state.lock().expect("the lock is not poisoned")
     }
 }

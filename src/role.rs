@@ -65,7 +65,7 @@ async fn attach_services(node: &mut StoreNode, settings: &Settings) -> anyhow::R
 }
 
 async fn bind(address: SocketAddr, what: &str) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(address).await.with_context(|| format!("bind {what} to {address}"))
+    TcpListener::bind(address).await.with_context(|| format!("cannot bind {what} to {address}"))
 }
 
 /// Takes the listener for `address` out of those that were bound in advance.
@@ -79,5 +79,5 @@ fn take_reserved(reserved: &mut Vec<std::net::TcpListener>, address: SocketAddr)
 /// Writes the bound addresses to a file, if the settings name one.
 fn write_ports(file: Option<&Path>, addresses: &serde_json::Value) -> anyhow::Result<()> {
     let Some(file) = file else { return Ok(()) };
-    std::fs::write(file, addresses.to_string()).with_context(|| format!("write {}", file.display()))
+    std::fs::write(file, addresses.to_string()).with_context(|| format!("cannot write {}", file.display()))
 }

@@ -315,12 +315,14 @@ impl RuleSet {
         let names = || self.sites.keys().cloned().collect::<Vec<_>>().join(", ");
         match (name, self.sites.len()) {
             (Some(name), _) => self.sites.get(name).ok_or_else(|| match names() {
-                known if known.is_empty() => format!("no Site `{name}`: there is no Site document at all"),
-                known => format!("no Site `{name}`; there are: {known}"),
+                known if known.is_empty() => format!("Site `{name}` not found: no Site resource exists"),
+                known => format!("Site `{name}` not found; available: {known}"),
             }),
-            (None, 1) => Ok(self.sites.values().next().expect("there is one")),
-            (None, 0) => Err("there is no Site document; write one that says who this site is".into()),
-            (None, _) => Err(format!("several Sites ({}); say with site_name which one this process serves", names())),
+            (None, 1) => Ok(self.sites.values().next().expect("exactly one Site exists")),
+            (None, 0) => Err("no Site resource found; create one that identifies this site".into()),
+            (None, _) => {
+                Err(format!("found several Sites ({}); set site_name to the one that this process serves", names()))
+            }
         }
     }
 

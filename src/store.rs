@@ -72,11 +72,11 @@ pub trait Store: Send + Sync + 'static {
         _place: Option<(Cursor, Cursor)>,
         _progress: Progress,
     ) -> Result<(), Error> {
-        Err(Error::Invalid("this store shows no replication status".into()))
+        Err(Error::Invalid("this store does not support replication status".into()))
     }
     /// Replaces the destinations of all buckets, which the store shows to S3 clients.
     async fn set_destinations(&self, _destinations: Destinations) -> Result<(), Error> {
-        Err(Error::Invalid("this store shows no replication status".into()))
+        Err(Error::Invalid("this store does not support replication status".into()))
     }
     /// Forgets a consumer.
     async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error>;
@@ -86,19 +86,20 @@ pub trait Store: Send + Sync + 'static {
     }
     /// What the lifecycle of a bucket takes, and how far it is.
     async fn lifecycle(&self, _question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error> {
-        Err(Error::Invalid("this store carries out no lifecycle of ours".into()))
+        Err(Error::Invalid("this store does not support lifecycle queries".into()))
     }
     /// How much of an interest lies behind a cursor.
     async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error>;
     /// Joins a bucket document that was written at another site; returns whether it took effect. Only our own stores
     /// take them.
     async fn join_document(&self, _bucket: &str, _document: BucketDocument) -> Result<bool, Error> {
-        Err(Error::Invalid("this store takes no bucket documents".into()))
+        Err(Error::Invalid("this store does not support replicated bucket configuration".into()))
     }
     /// Makes a bucket that keeps versions, or has one that is there keep them. `object_lock`: of a new bucket.
     async fn keep_versions(&self, bucket: &str, _object_lock: bool) -> Result<(), Error> {
         Err(Error::Invalid(format!(
-            "make bucket {bucket} there first, with versioning: its store takes buckets from S3 clients and its configuration alone"
+            "create bucket {bucket} with versioning at that site first; its store creates buckets only through the S3 \
+             API or its configuration file"
         )))
     }
     /// How large versions are transferred in pieces; `None`: only as a whole.
@@ -220,7 +221,7 @@ pub trait Client: Send + Sync {
     async fn read(&self, bucket: &str, key: &str) -> Result<Bytes, Error> {
         match self.drill(bucket, DrillRequest::Read { key: key.into() }).await? {
             DrillReply::Read(bytes) => Ok(bytes),
-            other => Err(Error::Invalid(format!("the store answered something else: {other:?}"))),
+            other => Err(Error::Invalid(format!("unexpected response from the store: {other:?}"))),
         }
     }
 }
@@ -228,6 +229,6 @@ pub trait Client: Send + Sync {
 fn made_id(done: DrillReply) -> Result<VersionId, Error> {
     match done {
         DrillReply::Made(id) => Ok(id),
-        other => Err(Error::Invalid(format!("the store answered something else: {other:?}"))),
+        other => Err(Error::Invalid(format!("unexpected response from the store: {other:?}"))),
     }
 }

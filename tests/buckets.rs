@@ -388,7 +388,7 @@ async fn what_a_bucket_made_again_held_is_copied_once_its_rule_changes() {
     world.shows("good", "a restart keeps it", |l| has("BucketRecreated")(l) && l.state == "live").await;
     assert_eq!(world.ams.stat("good", "k", held.id).await.unwrap(), None, "nobody wanted it copied");
     let places = world.replicator.explain("good", "k", Some(held.id)).await.unwrap().versions.remove(0).places;
-    assert!(places[0].state == "not_in_scope" && places[0].why.contains("made again"), "{places:?}");
+    assert!(places[0].state == "not_in_scope" && places[0].why.contains("recreated"), "{places:?}");
     let asked = JobRequest { rule: "good".into(), ..JobRequest::default() };
     assert_eq!(job(&world.replicator, "verify", asked).await.verdict, "equal", "it is no difference");
     let known = world.journal.links(None).await.unwrap();
@@ -546,9 +546,9 @@ async fn the_consumers_of_rules_deleted_while_no_process_ran_are_dropped() {
 
     // The third belongs to somebody else, so a person drops it.
     let refused = world.replicator.drop_consumer("good", "search", None).await.unwrap_err().to_string();
-    assert!(refused.contains("1 versions (1B) wait for it") && refused.contains("--confirm good"), "{refused}");
+    assert!(refused.contains("1 pending versions (1B)") && refused.contains("--confirm good"), "{refused}");
     let unknown = world.replicator.drop_consumer("good", "serch", None).await.unwrap_err().to_string();
-    assert_eq!(unknown, "bucket good has no consumer serch; it has: search");
+    assert_eq!(unknown, "bucket good has no change feed consumer serch; its consumers are: search");
     world.replicator.drop_consumer("good", "search", Some("good")).await.unwrap();
     assert_eq!(consumers(&world).await, []);
 }
@@ -560,6 +560,9 @@ async fn a_consumer_that_a_rule_needs_is_not_dropped() {
     world.shows("good", "it runs", |l| l.state == "live").await;
     let name = world.replicator.consumers().await.unwrap().remove(0).consumer;
     let refused = world.replicator.drop_consumer("good", &name, Some("good")).await.unwrap_err().to_string();
-    assert_eq!(refused, "rule good sends to peer ams with it: take ams out of the rule, and it goes by itself");
+    assert_eq!(
+        refused,
+        "rule good uses this consumer to replicate to peer ams; remove ams from the rule, and the consumer is removed automatically"
+    );
     assert_eq!(consumers(&world).await, [("good".into(), true)]);
 }

@@ -338,7 +338,7 @@ async fn bytes_lost_under_a_whole_record_are_found_by_content_alone() {
     let named: Vec<_> = found.samples.iter().map(|s| s.key.as_str()).collect();
     assert_eq!(named, ["k/07", "k/large"]);
     let why = found.samples[0].reason.as_deref().unwrap();
-    assert!(why.contains("cannot be read at the peer") && why.contains("write the object anew"), "{why}");
+    assert!(why.contains("unreadable at the peer") && why.contains("upload the object again"), "{why}");
     // A store takes the bytes of a version once: what was found stands, and is said.
     let found = job(&world.replicator, "repair", asked(true, true)).await;
     assert_eq!((found.verdict.as_str(), found.unlike, found.repaired), ("different", 2, 0), "{found:?}");
@@ -483,7 +483,7 @@ async fn a_compliance_date_set_on_what_is_older_than_the_rule_is_compared_where_
     let found = world.verify_settled().await;
     assert_eq!((found.verdict.as_str(), found.unlike, found.differences()), ("different", 1, 1), "{found:?}");
     let missed = place("lost/1").await;
-    assert!(missed.state != "there" && missed.why.contains("an older state is there"), "{missed:?}");
+    assert!(missed.state != "there" && missed.why.contains("the peer has an older state"), "{missed:?}");
     assert_eq!(world.verify(true).await.repaired, 1);
     let there = world.ams.stat(BUCKET, "lost/1", old.id).await.unwrap().expect("it is there");
     assert_eq!(there.guards().retention(), retention);
@@ -528,7 +528,11 @@ async fn a_store_that_tells_of_no_changes_is_shown_and_mends_by_itself() {
     // It ends the wait for changes.
     let second = world.put("second").await;
     let stalled = world.shows("it stalls", |link| link.feed_stalls).await;
-    assert!(stalled.last_error.is_some_and(|why| why.contains("feed stalls") && why.contains("too few drives")));
+    assert!(
+        stalled
+            .last_error
+            .is_some_and(|why| why.contains("cannot read the change feed") && why.contains("too few drives"))
+    );
     assert_eq!(feeds(), [0, 1, 0]);
     let third = world.put("third").await;
     world.store.is_silent.store(false, Ordering::Relaxed);

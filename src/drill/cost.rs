@@ -64,20 +64,23 @@ impl Cost {
             Some(OneWayCost { versions, late }) => Some(format!("{late} of {versions} versions {from}")),
             None => Some(format!("an unknown number of versions {from}")),
         };
-        let ways = [(self.from_here, "from here"), (self.from_there, "back")].into_iter().filter_map(way);
+        let ways = [(self.from_here, "from this site"), (self.from_there, "from the peer")].into_iter().filter_map(way);
         let ways = ways.reduce(|a, b| format!("{a} and {b}")).unwrap_or("none".into());
-        let longest = self.longest_wait_seconds.map_or("not known".into(), |s| format!("{s:.1}s"));
-        let late = format!("{ways} came later than {allowed_seconds}s, longest wait {longest}");
+        let longest = self.longest_wait_seconds.map_or("unknown".into(), |s| format!("{s:.1}s"));
+        let late = format!("{ways} took longer than {allowed_seconds}s to replicate, longest wait {longest}");
         let spent = match self.known() {
-            _ if !is_live => return format!("no cost to users; of the canary's own {late}"),
+            _ if !is_live => return format!("no impact on users; in the canary bucket, {late}"),
             Some(OneWayCost { late: late @ 1.., .. }) => {
                 let (allowed, budget) = (self.late_allowed, late * LATE_ONE_IN);
                 format!(
-                    "the objective (99.9 % over 30d) allows {allowed:.1} of as many: spent is the budget of {budget} versions"
+                    "the objective (99.9 % over 30d) allows {allowed:.1} to be late, so the drill used the error \
+                     budget of {budget} versions"
                 )
             }
-            _ if self.from_here.is_none() || self.from_there.is_none() => "what is spent is not known in full".into(),
-            _ => "nothing of the budget is spent".into(),
+            _ if self.from_here.is_none() || self.from_there.is_none() => {
+                "the error budget used is only partly known".into()
+            }
+            _ => "no error budget was used".into(),
         };
         format!("{late}; {spent}")
     }
@@ -129,15 +132,15 @@ mod tests {
         let table = [
             (
                 Cost::new(way(4_000, 12), way(312, 0), Some(74_120)),
-                "12 of 4000 versions from here and 0 of 312 versions back came later than 60s, longest wait 74.1s; the objective (99.9 % over 30d) allows 4.3 of as many: spent is the budget of 12000 versions",
+                "12 of 4000 versions from this site and 0 of 312 versions from the peer took longer than 60s to replicate, longest wait 74.1s; the objective (99.9 % over 30d) allows 4.3 to be late, so the drill used the error budget of 12000 versions",
             ),
             (
                 Cost::new(way(40, 0), way(0, 0), Some(9_000)),
-                "0 of 40 versions from here came later than 60s, longest wait 9.0s; nothing of the budget is spent",
+                "0 of 40 versions from this site took longer than 60s to replicate, longest wait 9.0s; no error budget was used",
             ),
             (
                 Cost::new(way(40, 0), None, None),
-                "0 of 40 versions from here and an unknown number of versions back came later than 60s, longest wait not known; what is spent is not known in full",
+                "0 of 40 versions from this site and an unknown number of versions from the peer took longer than 60s to replicate, longest wait unknown; the error budget used is only partly known",
             ),
         ];
         for (cost, said) in table {
@@ -149,7 +152,10 @@ mod tests {
     fn a_canary_costs_users_nothing_and_says_how_its_own_versions_fared() {
         let cost = Cost::new(Some(OneWayCost { versions: 60, late: 2 }), Some(OneWayCost::default()), Some(61_000));
         let said = cost.sentence(false);
-        assert!(said.starts_with("no cost to users; of the canary's own 2 of 60 versions from here"), "{said}");
+        assert!(
+            said.starts_with("no impact on users; in the canary bucket, 2 of 60 versions from this site"),
+            "{said}"
+        );
         assert!(said.ends_with("longest wait 61.0s") && !said.contains("budget"), "{said}");
     }
 

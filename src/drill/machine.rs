@@ -243,7 +243,7 @@ impl Machine {
                 Some(Stopped::Aborted)
             }
             Event::Deadline => {
-                self.end(now, Some("the deadline passed".into()));
+                self.end(now, Some("the drill deadline passed".into()));
                 Some(Stopped::Deadline)
             }
         };

@@ -111,10 +111,11 @@ impl Report {
         self.checks = checks(&self.plan, &self.figures);
         let all_hold = self.checks.iter().all(|c| c.holds);
         (self.verdict, self.reason) = match &machine.stopped {
-            Some(Stopped::Aborted) => (Verdict::Aborted, Some("a person ended it".into())),
+            Some(Stopped::Aborted) => (Verdict::Aborted, Some("an operator aborted the drill".into())),
             Some(Stopped::Failed(why)) => (Verdict::Fail, Some(why.clone())),
             Some(Stopped::Deadline) => {
-                let why = format!("not over within {}", seconds(self.plan.deadline_millis as f64 / 1000.0));
+                let why =
+                    format!("the drill did not finish within {}", seconds(self.plan.deadline_millis as f64 / 1000.0));
                 (Verdict::Fail, Some(why))
             }
             None if all_hold => (Verdict::Pass, None),
@@ -127,7 +128,7 @@ impl Report {
     fn cost_sentence(&self) -> Option<String> {
         let said = self.cost.as_ref()?.sentence(self.plan.is_live());
         let is_partial = self.figures.catch_up_seconds.is_none();
-        Some(if is_partial { format!("{said}; counted before all had caught up") } else { said })
+        Some(if is_partial { format!("{said}; measured before replication had caught up") } else { said })
     }
 
     /// The comparison with earlier drills, in one line.
@@ -192,7 +193,7 @@ impl Report {
             out += &format!("trend: {said}\n");
         }
         for todo in &self.left_to_a_person {
-            out += &format!("left to you: {todo}\n");
+            out += &format!("manual action: {todo}\n");
         }
         out
     }
@@ -202,22 +203,22 @@ impl Report {
         let plan = &self.plan;
         let mut out = format!("# Failover drill {}\n\n**{}**\n\n", plan.id, self.headline());
         out += &format!(
-            "- type: {}, scope: {}\n- driven by site `{}`, peer `{}`\n- began {}, {}\n",
+            "- type: {}, scope: {}\n- run by site `{}`, peer `{}`\n- started {}, {}\n",
             kind(plan),
             scope(plan),
             self.site,
             plan.peer,
             utc(self.began_at),
-            self.ended_at.map_or("runs".into(), |at| format!("ended {}", utc(at)))
+            self.ended_at.map_or("still running".into(), |at| format!("ended {}", utc(at)))
         );
         out += &format!(
-            "- workload: {} writes a second of {}, {} % deletes; {}\n",
+            "- workload: {} writes per second of {} each, {} % deletes; {}\n",
             plan.load.writes_per_second,
             bytes(u64::from(plan.load.object_bytes)),
             plan.load.delete_percent,
             client_line(&self.client)
         );
-        out += "\n## Figures\n\n| | found | objective | |\n|---|---|---|---|\n";
+        out += "\n## Results\n\n| | measured | objective | |\n|---|---|---|---|\n";
         for check in &self.checks {
             let word = if check.holds { "ok" } else { "**missed**" };
             out += &format!("| {} | {} | {} | {word} |\n", check.what, check.found, check.objective);
@@ -225,17 +226,17 @@ impl Report {
         for (name, said) in [("Service level", self.cost_sentence()), ("Trend", self.trend_line())] {
             said.into_iter().for_each(|said| out += &format!("\n{name}: {said}.\n"));
         }
-        out += "\n## Timeline\n\n| step | began | took | |\n|---|---|---|---|\n";
+        out += "\n## Timeline\n\n| step | started | duration | |\n|---|---|---|---|\n";
         for step in &self.steps {
             let failure = step.failure.as_deref().unwrap_or_default();
             out += &format!("| {} | {} | {} | {failure} |\n", step.step.name(), utc(step.began_at), duration(step));
         }
         if let Some(risk) = self.figures.at_risk.as_ref().filter(|r| !r.samples.is_empty()) {
-            out += "\n## Versions at risk at the fault\n\n";
+            out += "\n## Versions not yet replicated when the fault was injected\n\n";
             risk.samples.iter().for_each(|sample| out += &format!("- `{sample}`\n"));
         }
         if !self.left_to_a_person.is_empty() {
-            out += "\n## Left to a person\n\n";
+            out += "\n## Manual actions\n\n";
             self.left_to_a_person.iter().for_each(|todo| out += &format!("- {todo}\n"));
         }
         out
@@ -248,7 +249,7 @@ fn scope(plan: &Plan) -> String {
         false => format!("canary (bucket `{}`)", canary(&plan.id)),
         true => {
             let (rules, place) = (plan.rules.join(", "), place("", &plan.id));
-            format!("live (rules {rules}; objects of its own in `{place}`, behind each rule's prefix)")
+            format!("live (rules {rules}; test objects are written to `{place}` under each rule's prefix)")
         }
     }
 }
@@ -269,9 +270,9 @@ fn duration(step: &StepRun) -> String {
 fn client_line(c: &ClientCounts) -> String {
     let mut line = format!("{} puts and {} deletes acked ({})", c.puts, c.deletes, bytes(c.bytes));
     for (count, what) in [
-        (c.refused, "turned away by the fence"),
+        (c.refused, "rejected by the write fence"),
         (c.failed, "failed"),
-        (c.skipped, "not begun for too many were under way"),
+        (c.skipped, "skipped because too many requests were in flight"),
         (c.served_there, "probes served at the peer"),
         (c.not_served_there, "probes not served at the peer"),
     ] {
@@ -306,8 +307,8 @@ fn checks(plan: &Plan, f: &Figures) -> Vec<Check> {
     let objective = match (plan.kind.is_planned(), plan.objectives.rpo_millis, f.shown_lag_seconds) {
         (true, None, _) => "0 versions".to_string(),
         (_, Some(ms), _) => format!("at most {:.3}s", ms as f64 / 1000.0),
-        (false, None, Some(lag)) => format!("the shown lag of {lag:.3}s and {RPO_SLACK_MILLIS} ms"),
-        (false, None, None) => "the shown lag, which was not known".to_string(),
+        (false, None, Some(lag)) => format!("the reported lag of {lag:.3}s plus {RPO_SLACK_MILLIS} ms"),
+        (false, None, None) => "the reported lag, which was unknown".to_string(),
     };
     let may_lose = !plan.kind.is_planned() || plan.objectives.rpo_millis.is_some();
     let holds = risk.zip(most).is_some_and(|(r, most)| r.seconds <= most && (may_lose || r.versions == 0));
@@ -317,7 +318,7 @@ fn checks(plan: &Plan, f: &Figures) -> Vec<Check> {
     let shown = |s: Option<f64>| s.map(|s| format!("{s:.3}s"));
     all.push(check("RTO", shown(f.rto_seconds), format!("at most {rto:.0}s"), within(f.rto_seconds)));
     if plan.direction != Direction::Both {
-        let objective = "brings all there is, while the cut stands".into();
+        let objective = "the opposite direction catches up during the partition".into();
         all.push(check("other way", shown(f.other_way_seconds), objective, true));
     }
     if plan.kind == Type::Switchover && plan.fails_back {
@@ -326,8 +327,8 @@ fn checks(plan: &Plan, f: &Figures) -> Vec<Check> {
     }
     all.push(check("catch up", shown(f.catch_up_seconds), "before the deadline".into(), true));
     let differ = f.differences_there.zip(f.differences_here).zip(f.versions_compared);
-    let found = differ.map(|((there, here), of)| format!("{there} there, {here} here, of {of} versions"));
-    all.push(check("differences", found, "none, both ways".into(), differ.is_some_and(|(d, _)| d == (0, 0))));
+    let found = differ.map(|((there, here), of)| format!("{there} at the peer, {here} at this site, of {of} versions"));
+    all.push(check("differences", found, "none in either direction".into(), differ.is_some_and(|(d, _)| d == (0, 0))));
     all
 }
 
@@ -336,24 +337,29 @@ fn remaining_tasks(plan: &Plan, machine: &Machine) -> Vec<String> {
     let mut all = Vec::new();
     if machine.went.last().is_some_and(|w| w.failure.is_some()) {
         let what = match plan.is_live() {
-            true => format!("objects in {} of the rules' buckets", place("", &plan.id)),
-            false => format!("the canary {}", canary(&plan.id)),
+            true => format!("test objects under {} in the rules' buckets", place("", &plan.id)),
+            false => format!("the canary bucket {}", canary(&plan.id)),
         };
         all.push(format!(
-            "{what} may stand still; each site removes its own by itself, at the latest {} after the start",
+            "cleanup of {what} did not finish; each site cleans up automatically, at the latest {} after the drill \
+             started",
             seconds(plan.deadline_millis as f64 / 1000.0)
         ));
     }
     if let Some(left @ 1..) = machine.figures.left_versions {
         all.push(format!(
-            "{left} versions of the drill's own stay here, hidden by delete markers: object lock keeps them"
+            "{left} test versions remain at this site behind delete markers, because Object Lock protects them"
         ));
     }
     all.push(
-        "moving clients (DNS, load balancer, configuration) is not in the RTO: the drill's client turns at once".into(),
+        "the RTO excludes the time to redirect clients (DNS, load balancer, configuration); measure that separately"
+            .into(),
     );
     if plan.kind != Type::Partition && !plan.is_live() {
-        all.push("only the canary was fenced: rehearse how your own writers are stopped".into());
+        all.push(
+            "only writes to the canary bucket were blocked; rehearse how to stop your own applications from writing"
+                .into(),
+        );
     }
     all
 }
@@ -459,18 +465,18 @@ mod tests {
         assert!(!report.text().contains("service level") && !report.text().contains("trend"), "{}", report.text());
         report.cost = Some(Cost::new(way(300, 2), way(5, 0), Some(61_500)));
         report.trend = Trend::of(&report, &[]);
-        let cost = "no cost to users; of the canary's own 2 of 300 versions";
+        let cost = "no impact on users; in the canary bucket, 2 of 300 versions";
         assert!(report.text().contains(&format!("\nservice level: {cost}")), "{}", report.text());
         assert!(report.markdown().contains(&format!("\nService level: {cost}")), "{}", report.markdown());
-        assert!(report.text().contains("\ntrend: the first of its kind"), "{}", report.text());
-        assert!(report.markdown().contains("\nTrend: the first of its kind"), "{}", report.markdown());
+        assert!(report.text().contains("\ntrend: no earlier report"), "{}", report.text());
+        assert!(report.markdown().contains("\nTrend: no earlier report"), "{}", report.markdown());
         let json = serde_json::to_value(&report).unwrap();
         assert_eq!((&json["cost"]["from_here"]["late"], &json["trend"]["of"]), (&2.into(), &1.into()));
         assert_eq!(serde_json::from_value::<Report>(json.clone()).unwrap(), report);
 
         report.plan.rules = vec!["orders".into()];
         report.figures.catch_up_seconds = None;
-        let line = "spent is the budget of 2000 versions; counted before all had caught up";
+        let line = "used the error budget of 2000 versions; measured before replication had caught up";
         assert!(report.text().contains(line), "{}", report.text());
         // A report written by an earlier build.
         let mut former = json;

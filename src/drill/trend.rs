@@ -68,14 +68,14 @@ impl Trend {
     /// One line: this drill's figures and the earlier ones, newest first.
     pub fn line(&self, rpo_seconds: Option<f64>, rto_seconds: Option<f64>) -> String {
         if self.before.is_empty() {
-            return "the first of its kind that is kept here".into();
+            return "no earlier report of this kind of drill is stored at this site".into();
         }
         let shown = |seconds: Option<f64>| seconds.map_or("not measured".into(), |s| format!("{s:.3}s"));
         let all = |of: fn(&Past) -> Option<f64>| {
             self.before.iter().map(|past| shown(of(past))).collect::<Vec<_>>().join(", ")
         };
         format!(
-            "RTO {}, before {}; RPO {}, before {} ({} of {} passed)",
+            "RTO {}, previously {}; RPO {}, previously {} ({} of {} passed)",
             shown(rto_seconds),
             all(|past| past.rto_seconds),
             shown(rpo_seconds),
@@ -128,7 +128,7 @@ mod tests {
         assert_eq!((before.as_slice(), trend.passed, trend.of), (&[400, 300][..], 2, 3));
         assert_eq!(
             trend.line(Some(0.0), now.figures.rto_seconds),
-            "RTO 0.500s, before 0.400s, not measured; RPO 0.000s, before 0.000s, not measured (2 of 3 passed)"
+            "RTO 0.500s, previously 0.400s, not measured; RPO 0.000s, previously 0.000s, not measured (2 of 3 passed)"
         );
         assert_eq!(Trend::of(&drill(500, Verdict::Aborted, same), &kept), None);
     }
@@ -143,6 +143,6 @@ mod tests {
         assert_eq!((trend.before.len(), trend.before[0].began_at, trend.passed, trend.of), (BEFORE_MAX, 8, 9, 10));
         let first = Trend::of(&drill(10, Verdict::Pass, live(&["a"])), &kept).expect("it has a verdict");
         assert_eq!((first.passed, first.of), (1, 1));
-        assert!(first.line(None, Some(1.0)).starts_with("the first of its kind"));
+        assert!(first.line(None, Some(1.0)).starts_with("no earlier report"));
     }
 }

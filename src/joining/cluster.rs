@@ -174,6 +174,6 @@ mod tests {
         assert_eq!(objects.remove_peer("ams").await.unwrap(), ["ReplicationRule/photos-to-ams", "Peer/ams"]);
         assert!(!ca.exists());
         mock.deny("create", "peers");
-        assert!(objects.check().await.unwrap_err().contains("no right to create peers"));
+        assert!(objects.check().await.unwrap_err().contains("permission to create peers"));
     }
 }

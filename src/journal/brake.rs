@@ -4,7 +4,7 @@ use crate::link::BrakeState;
 
 /// Encodes the state for the column.
 pub fn to_text(brake: &BrakeState) -> String {
-    serde_json::to_string(brake).expect("its maps have string keys")
+    serde_json::to_string(brake).expect("the value serializes to JSON")
 }
 
 /// Decodes the column.
@@ -12,5 +12,5 @@ pub fn to_text(brake: &BrakeState) -> String {
 /// # Errors
 /// [`Error::Unusable`]: the text is damaged.
 pub fn from_text(text: &str) -> Result<BrakeState, Error> {
-    serde_json::from_str(text).map_err(|e| Error::Unusable(format!("brake: {e}")))
+    serde_json::from_str(text).map_err(|e| Error::Unusable(format!("invalid brake state: {e}")))
 }

@@ -61,7 +61,7 @@ impl MemoryJournal {
         self.locked().full = full;
     }
     fn locked(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nothing panics while it holds the lock")
+        self.state.lock().expect("the lock is not poisoned")
     }
     fn writing(&self) -> Result<MutexGuard<'_, State>, Error> {
         let state = self.locked();

@@ -156,7 +156,9 @@ impl PostgresJournal {
     async fn read_url_again(&self) {
         match read_options(&self.settings).await {
             Ok(options) => self.pool.set_connect_options(options),
-            Err(e) => tracing::warn!(error = %e, "The journal's URL file cannot be read again; the old one stays."),
+            Err(e) => {
+                tracing::warn!(error = %e, "Cannot reload the journal's URL file; keeping the previous database URL.")
+            }
         }
     }
 }
@@ -173,12 +175,14 @@ async fn read_options(settings: &Settings) -> Result<PgConnectOptions, Error> {
     let file = settings.url_file.display();
     let text = tokio::fs::read_to_string(&settings.url_file)
         .await
-        .map_err(|e| Error::Unusable(format!("{file}: {e}; write the database's URL into it")))?;
+        .map_err(|e| Error::Unusable(format!("cannot read {file}: {e}; this file must contain the PostgreSQL URL")))?;
     // The scheme is checked here because the parser takes any. Its error is dropped because it may quote the URL, and
     // with it the password.
     let url = Some(text.trim()).filter(|t| t.starts_with("postgres://") || t.starts_with("postgresql://"));
     let options = url.and_then(|url| PgConnectOptions::from_str(url).ok()).ok_or_else(|| {
-        Error::Unusable(format!("{file}: holds no URL such as postgres://user:password@host:5432/database"))
+        Error::Unusable(format!(
+            "{file} does not contain a PostgreSQL URL; expected postgres://user:password@host:5432/database"
+        ))
     })?;
     let is_socket = options.get_socket().is_some() || options.get_host().starts_with('/');
     let mode = match settings.tls {
@@ -207,7 +211,7 @@ fn address(options: &PgConnectOptions) -> String {
 /// Adds the server to an error from opening and, if a person must act, what to do.
 fn open_error(options: &PgConnectOptions, e: sqlx::Error) -> Error {
     let hint = match code(&e).unwrap_or_default().as_str() {
-        c if c.starts_with("28") => "; look at the user and password in the URL file, and at pg_hba.conf",
+        c if c.starts_with("28") => "; check the user and password in the URL file, and pg_hba.conf",
         "3D000" => "; create the database",
         "42501" => "; grant the user CREATE on the schema",
         _ => "",
@@ -225,7 +229,7 @@ fn uint(row: &PgRow, column: &str) -> Result<u64, Error> {
 /// Reads text that may contain NUL.
 fn text(row: &PgRow, column: &str) -> Result<String, Error> {
     let bytes: Vec<u8> = row.try_get(column)?;
-    String::from_utf8(bytes).map_err(|_| Error::Unusable(format!("{column} is not UTF-8")))
+    String::from_utf8(bytes).map_err(|_| Error::Unusable(format!("column {column} is not valid UTF-8")))
 }
 
 #[async_trait]

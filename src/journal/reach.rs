@@ -46,7 +46,7 @@ pub fn to_text(reach: &Reach) -> String {
     };
     let since = reach.since.clone().map(|Since { at, scope, remade }| SinceColumn { at, scope, remade });
     let column = ReachColumn { covered: reach.covered.clone(), since, existing: reach.existing.as_ref().map(pass) };
-    serde_json::to_string(&column).expect("its maps have string keys")
+    serde_json::to_string(&column).expect("the value serializes to JSON")
 }
 
 /// Decodes the column.
@@ -54,7 +54,8 @@ pub fn to_text(reach: &Reach) -> String {
 /// # Errors
 /// [`Error::Unusable`]: the text is damaged, or a newer version wrote it.
 pub fn from_text(text: &str) -> Result<Reach, Error> {
-    let column: ReachColumn = serde_json::from_str(text).map_err(|e| Error::Unusable(format!("reach: {e}")))?;
+    let column: ReachColumn = serde_json::from_str(text)
+        .map_err(|e| Error::Unusable(format!("invalid backfill state in column reach: {e}")))?;
     let cursor = |bytes: Vec<u8>| Cursor(Bytes::from(bytes));
     let pass = |p: PassColumn| ExistingPass {
         cursor: p.cursor.map(cursor),

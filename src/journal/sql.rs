@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// database remembers the hash of each text it has run and refuses a different one: never change a released file.
 pub fn migrator(files: &[(&'static str, &'static str)]) -> Migrator {
     let migration = |(name, text): &(&'static str, &'static str)| {
-        let (number, title) = name.split_once('_').expect("a number stands before the title");
+        let (number, title) = name.split_once('_').expect("a migration name starts with a number and an underscore");
         let number = number.parse().expect("digits");
         Migration::new(number, title.replace('_', " ").into(), MigrationType::Simple, text.into_sql_str(), false)
     };
@@ -71,7 +71,7 @@ pub fn int(value: u64) -> i64 {
 
 /// Reads an integer back; it was never negative when it was written.
 pub fn uint(value: i64, column: &str) -> Result<u64, Error> {
-    u64::try_from(value).map_err(|_| Error::Unusable(format!("{column} is negative")))
+    u64::try_from(value).map_err(|_| Error::Unusable(format!("column {column} is negative")))
 }
 
 #[cfg(test)]

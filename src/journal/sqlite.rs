@@ -76,7 +76,8 @@ impl SqliteJournal {
 /// Adds the path to an error from opening and, if another process holds the file, what to do.
 fn open_error(path: &Path, e: sqlx::Error) -> Error {
     if matches!(sql::sqlite_code(&e), Some(5 | 6)) {
-        let what = "another process holds it; stop that process, or give this one a journal of its own";
+        let what =
+            "another process has locked the file; stop that process, or configure a separate journal for this one";
         return Error::Unusable(format!("{}: {what}", path.display()));
     }
     match Error::from(e) {
@@ -116,7 +117,7 @@ fn row_of(row: &SqliteRow) -> Result<Row, Error> {
     let id: String = row.try_get("version_id")?;
     Ok(Row {
         key: row.try_get("key")?,
-        version_id: id.parse().map_err(|e| Error::Unusable(format!("version_id: {e}")))?,
+        version_id: id.parse().map_err(|e| Error::Unusable(format!("invalid value in column version_id: {e}")))?,
         pending_since: uint(row, "pending_since")?,
         bytes: uint(row, "bytes")?,
         attempts: u32::try_from(uint(row, "attempts")?).unwrap_or(u32::MAX),

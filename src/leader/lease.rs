@@ -96,7 +96,7 @@ impl Election {
             match timeout(self.within_lead(self.terms.renew_deadline / 2), self.try_lease()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(e)) => self.renewal_failed(&chain(&e)),
-                Err(_) => self.renewal_failed("no answer in time"),
+                Err(_) => self.renewal_failed("the request to the API server timed out"),
             }
             let pause = tokio::time::sleep(self.within_lead(self.terms.retry));
             if stop.run_until_cancelled(pause).await.is_none() {
@@ -106,7 +106,7 @@ impl Election {
         if self.leadership.borrow().is_ours {
             let released = timeout(self.terms.retry, self.release()).await;
             if !matches!(released, Ok(Ok(()))) {
-                tracing::warn!("The Lease was not given back; it expires by itself.");
+                tracing::warn!("Cannot release the leader Lease; it will expire on its own.");
             }
         }
         self.leadership.send_modify(|l| l.is_ours = false);
@@ -125,7 +125,8 @@ impl Election {
         if self.leadership.borrow().is_ours && self.within_lead(Duration::MAX).is_zero() {
             tracing::warn!(
                 error = why,
-                "The Lease cannot be renewed: status and jobs are left to others; links run on."
+                "Cannot renew the leader Lease; this process stops writing status and starting jobs. Replication \
+                 continues."
             );
             self.leadership.send_modify(|l| l.is_ours = false);
         }
@@ -203,7 +204,7 @@ impl Election {
                 tracing::info!(
                     holder = current.holder,
                     ours = current.is_ours,
-                    "Who writes status and starts jobs has changed."
+                    "The leader changed. The leader writes resource status and starts jobs."
                 );
             }
             *known = current;

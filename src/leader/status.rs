@@ -126,7 +126,7 @@ impl Writer {
             "metadata": {"name": object.name, "uid": object.uid, "finalizers": finalizers}});
         let how = PatchParams::apply("isthmus-finalizer").force();
         let patched = self.cluster.api(object.kind).patch(&object.name, &how, &Patch::Apply(&body)).await;
-        is_done(patched.map(drop), object.kind, &object.name, "its finalizer cannot be set")
+        is_done(patched.map(drop), object.kind, &object.name, "set the finalizer of")
     }
 
     /// Deletes an object whose `ttlAfterFinished` has passed; false: try again.
@@ -134,7 +134,7 @@ impl Writer {
         let only = Preconditions { uid: Some(object.uid.clone()), ..Preconditions::default() };
         let how = DeleteParams::default().preconditions(only);
         let deleted = self.cluster.api(object.kind).delete(&object.name, &how).await;
-        is_done(deleted.map(drop), object.kind, &object.name, "it cannot be deleted")
+        is_done(deleted.map(drop), object.kind, &object.name, "delete")
     }
 }
 
@@ -176,7 +176,7 @@ async fn apply_status(cluster: &Cluster, wanted: &WantedStatus) -> bool {
         "metadata": {"name": name, "uid": wanted.uid}, "status": wanted.status});
     let how = PatchParams::apply(MANAGER).force();
     let patched = cluster.api(kind).patch_status(name, &how, &Patch::Apply(&body)).await;
-    is_done(patched.map(drop), kind, name, "its status cannot be written")
+    is_done(patched.map(drop), kind, name, "write the status of")
 }
 
 /// Whether the request succeeded. An object that is gone needs no further attempt.
@@ -185,7 +185,7 @@ fn is_done(result: kube::Result<()>, kind: &str, name: &str, what: &str) -> bool
         Ok(()) => true,
         Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => false,
         Err(e) => {
-            tracing::warn!(kind, name, error = chain(&e), "An object is as it was, {what}; it is tried again.");
+            tracing::warn!(kind, name, error = chain(&e), "Cannot {what} a Kubernetes resource; will retry.");
             false
         }
     }
@@ -211,7 +211,7 @@ async fn write_event(cluster: &Cluster, recorder: &Recorder, wanted: &WantedStat
         secondary: None,
     };
     if let Err(e) = recorder.publish(&published, &about).await {
-        tracing::debug!(reason = event.reason, error = chain(&e), "An Event could not be written.");
+        tracing::debug!(reason = event.reason, error = chain(&e), "Cannot publish a Kubernetes Event.");
     }
 }
 

@@ -23,7 +23,7 @@ impl Pending {
 
     /// Removes a change; it must have been added with the same values.
     pub(super) fn remove(&mut self, since: Millis, bytes: u64) {
-        let left = self.since.get_mut(&since).expect("only what was added is removed");
+        let left = self.since.get_mut(&since).expect("a change is removed only after it was added");
         *left -= 1;
         if *left == 0 {
             self.since.remove(&since);

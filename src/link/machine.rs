@@ -191,7 +191,7 @@ impl Link {
             self.rewind(out);
         }
         for row in self.rows.outside(&settings.prefix) {
-            let entry = self.rows.remove(&row).expect("it was just listed");
+            let entry = self.rows.remove(&row).expect("the row was just listed");
             self.progress_of(entry.place).release(entry.place);
         }
         if is_altered {

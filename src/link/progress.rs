@@ -64,7 +64,7 @@ impl Progress {
     /// Starts at the beginning of the feed again; nothing may be outstanding. Rows keep the floor back, at the
     /// beginning too.
     pub(super) fn restart(&mut self) {
-        debug_assert!(self.is_settled(), "what is outstanding was forgotten before");
+        debug_assert!(self.is_settled(), "no changes are outstanding");
         (self.taken, self.folded, self.newest_folded) = (None, None, 0);
         self.holds.values_mut().for_each(|hold| hold.before = None);
     }
@@ -72,7 +72,7 @@ impl Progress {
     /// Continues from a cursor that is unrelated to the last one; nothing may be outstanding. The floors of existing
     /// rows lie in a feed that is lost, so they become the beginning.
     pub(super) fn go_on_at(&mut self, cursor: Cursor) {
-        debug_assert!(self.is_settled(), "what is outstanding was forgotten before");
+        debug_assert!(self.is_settled(), "no changes are outstanding");
         (self.taken, self.folded) = (Some(cursor.clone()), Some(cursor));
         self.holds.values_mut().for_each(|hold| hold.before = None);
     }
@@ -124,7 +124,7 @@ impl Progress {
 
     /// One change of a batch is at the peer or in a row.
     pub(super) fn finish(&mut self, number: u64) {
-        let batch = self.batches.get_mut(&number).expect("a batch stands while changes of it are outstanding");
+        let batch = self.batches.get_mut(&number).expect("a batch exists while it has outstanding changes");
         batch.outstanding -= 1;
         if batch.outstanding == 0 {
             self.close(number);
@@ -133,7 +133,7 @@ impl Progress {
 
     /// Merges a finished batch into the one before it, or moves the cursor.
     fn close(&mut self, number: u64) {
-        let batch = self.batches.remove(&number).expect("the caller found it");
+        let batch = self.batches.remove(&number).expect("the caller checked that the batch exists");
         match self.batches.range_mut(..number).next_back() {
             Some((_, earlier)) => {
                 earlier.cursor = batch.cursor;
@@ -148,14 +148,15 @@ impl Progress {
 
     /// A change of this batch has a row; returns the floor that the row keeps.
     pub(super) fn hold(&mut self, number: u64) -> Option<Cursor> {
-        let before = self.batches.get(&number).expect("a row is made before its change is finished").before.clone();
+        let before =
+            self.batches.get(&number).expect("a retry row is created before its batch finishes").before.clone();
         self.holds.entry(number).or_insert_with(|| Hold { rows: 0, before: before.clone() }).rows += 1;
         before
     }
 
     /// A row of this batch is done.
     pub(super) fn release(&mut self, place: u64) {
-        let hold = self.holds.get_mut(&place).expect("a row holds its place");
+        let hold = self.holds.get_mut(&place).expect("every retry row has a hold on its feed position");
         hold.rows -= 1;
         if hold.rows == 0 {
             self.holds.remove(&place);

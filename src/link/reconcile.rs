@@ -113,7 +113,7 @@ pub enum Difference {
 
 /// The other side's answer does not fit the question; the page must be compared again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the peer's answer to a digest question does not fit: {0}")]
+#[error("invalid response from the peer to a comparison request: {0}")]
 pub struct Misfit(&'static str);
 
 impl Item {
@@ -249,7 +249,7 @@ impl Descent {
     /// [`Misfit`]: there are more or fewer of them than ranges.
     pub fn digests(&mut self, there: &[Digest]) -> Result<(), Misfit> {
         if there.len() != self.open.len() {
-            return Err(Misfit("one digest a range"));
+            return Err(Misfit("expected one digest per key range"));
         }
         for (span, theirs) in std::mem::take(&mut self.open).into_iter().zip(there) {
             let ours = &self.here[span.from..span.to];
@@ -269,22 +269,22 @@ impl Descent {
     /// # Errors
     /// [`Misfit`]: items are out of order or out of range, or none came although more are promised.
     pub fn items(&mut self, items: Vec<Item>, is_last: bool) -> Result<(), Misfit> {
-        let leaf = self.leaves.last().ok_or(Misfit("no items were asked for"))?;
+        let leaf = self.leaves.last().ok_or(Misfit("received items that were not requested"))?;
         if items.is_empty() && !is_last {
-            return Err(Misfit("an empty answer that is not the last"));
+            return Err(Misfit("received an empty page that is not the last"));
         }
         for item in items {
             let place = |item: &Item| (item.key.clone(), item.version_id);
             if self.there.last().is_some_and(|last| place(last) >= place(&item)) {
-                return Err(Misfit("items ascend by key and id"));
+                return Err(Misfit("items are not sorted by key and version ID"));
             }
             if !leaf.range.contains(&item.key) {
-                return Err(Misfit("an item outside its range"));
+                return Err(Misfit("an item is outside the requested key range"));
             }
             self.there.push(item);
         }
         if is_last {
-            let leaf = self.leaves.pop().expect("it was looked at above");
+            let leaf = self.leaves.pop().expect("the leaf range was checked above");
             let there = std::mem::take(&mut self.there);
             compare(&self.here[leaf.from..leaf.to], &there, &mut self.differences);
         }

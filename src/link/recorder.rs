@@ -43,7 +43,7 @@ impl Recorder {
 
     /// Asks for a new record; only when idle.
     pub(super) fn ask(&mut self, record: Record) -> Action {
-        debug_assert!(self.is_idle(), "one record at a time");
+        debug_assert!(self.is_idle(), "only one journal write is outstanding at a time");
         self.seq += 1;
         self.last = record.checkpoint.clone();
         self.outstanding = Some((self.seq, record.clone()));

@@ -28,7 +28,7 @@ const DENIALS_MAX: u32 = 16;
 pub(super) const CLOCK_AHEAD: &str = "clock_ahead";
 
 /// `last_error` of a version that waits for an older one of its key.
-const BEHIND: &str = "waits for an older version of its key, which has failed";
+const BEHIND: &str = "waiting for an older version of the same key that failed to replicate";
 
 /// Identifies a row: key and version id.
 pub(super) type RowId = (String, VersionId);
@@ -154,7 +154,7 @@ impl Rows {
                 Failure::ClockAhead { after_ms } => {
                     (Why::new(Reason::ClockAhead, CLOCK_AHEAD), (*after_ms).clamp(BACKOFF_MIN_MS, CLOCK_WAIT_MAX_MS))
                 }
-                Failure::PeerGone => (Why::new(Reason::Other, "peer gone"), pause),
+                Failure::PeerGone => (Why::new(Reason::Other, "the connection to the peer was lost"), pause),
             };
             let refusals_max = match failure {
                 Failure::Refused(_) => REFUSALS_MAX,

@@ -129,18 +129,24 @@ pub(super) fn why_not(settings: &Settings, version: &Version) -> Option<&'static
     let scope = settings.scope();
     let is_marker = version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::DeleteMarker);
     Some(match () {
-        () if !version.key.starts_with(&settings.prefix) => "the key does not begin with the rule's prefix",
-        () if !scope.filter.covers(version) => "it does not carry the rule's tags",
-        () if scope.yields_to.iter().any(|higher| higher.covers(version)) => "a rule of higher priority sends it",
-        () if !settings.delete_markers && is_marker => "the rule sends no delete markers",
+        () if !version.key.starts_with(&settings.prefix) => "the key does not match the rule's prefix",
+        () if !scope.filter.covers(version) => "the version does not have the tags that the rule filters on",
+        () if scope.yields_to.iter().any(|higher| higher.covers(version)) => {
+            "a rule with higher priority replicates this version"
+        }
+        () if !settings.delete_markers && is_marker => "the rule does not replicate delete markers",
         () if !sends_kind(settings.delete_markers, settings.version_deletes, version) => {
-            "the rule sends no version deletes"
+            "the rule does not replicate permanent deletes"
         }
-        () if version.is_by_lifecycle() => "a lifecycle made it, and each site carries out its own",
+        () if version.is_by_lifecycle() => {
+            "a lifecycle rule made this change, and each site applies lifecycle rules independently"
+        }
         () if !is_ours_to_send(settings, settings.forward_all, version) && settings.forward_all => {
-            "it came from the peer"
+            "the version came from this peer"
         }
-        () if !is_ours_to_send(settings, settings.forward_all, version) => "nothing of it was made at this site",
+        () if !is_ours_to_send(settings, settings.forward_all, version) => {
+            "the version was neither created nor changed at this site"
+        }
         () => return None,
     })
 }

@@ -60,34 +60,34 @@ pub struct Target {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The peer does not answer, or the connection broke; worth another try.
-    #[error("reach {endpoint}: {reason}")]
+    #[error("cannot reach {endpoint}: {reason}")]
     Unreachable { endpoint: String, reason: String },
     /// Something answers, but it is not the site that the Peer document names: a person must look.
-    #[error("the peer at {endpoint} is not believed: {reason}")]
+    #[error("the peer at {endpoint} failed authentication: {reason}")]
     WrongIdentity { endpoint: String, reason: String },
     /// The connection ended, and whether the version arrived is unknown. Sending it again is safe.
-    #[error("the peer is gone: {0}")]
+    #[error("lost the connection to the peer: {0}")]
     PeerGone(Ended),
     /// The bytes could not be read here. The peer was told, and keeps nothing of them.
-    #[error("read the body: {0}")]
+    #[error("cannot read the object data: {0}")]
     Body(#[source] std::io::Error),
     /// The link has another owner, or may have one. The peer drops what it received of the version.
-    #[error("the link is not owned here any more")]
+    #[error("this process no longer owns the link")]
     NotOwned,
     /// The peer's build does not compare ranges of keys.
-    #[error("the peer does not answer digests; upgrade it")]
+    #[error("the peer does not support comparisons; upgrade it")]
     NoReconcile,
     /// The peer's build does not answer questions about its buckets.
-    #[error("the peer does not tell of its buckets; upgrade it")]
+    #[error("the peer does not support bucket checks; upgrade it")]
     NoBuckets,
     /// The peer's build does not take part in such drills.
-    #[error("the peer's build takes part in no {0}; upgrade it")]
+    #[error("the peer does not support {0}; upgrade it")]
     NoDrills(&'static str),
     /// The peer's build does not return hashes of what it reads.
-    #[error("the peer does not tell of its bytes (compare: Content); upgrade it, or compare Checksum")]
+    #[error("the peer does not support content comparisons (compare: Content); upgrade it, or use compare: Checksum")]
     NoContents,
     /// The version's record alone does not fit the peer's window: it can never be sent there.
-    #[error("a record of {bytes} bytes is above what the peer takes in")]
+    #[error("the version's metadata ({bytes} bytes) exceeds the peer's receive window")]
     TooLarge { bytes: usize },
 }
 
@@ -143,7 +143,7 @@ impl PeerClient {
     ) -> Result<Connection, Error> {
         let unreachable = |reason: String| Error::Unreachable { endpoint: target.endpoint.clone(), reason };
         let opened = tokio::time::timeout(HANDSHAKE_MAX, open(opening, target, identity));
-        let opened = opened.await.map_err(|_| unreachable("took too long".into()))??;
+        let opened = opened.await.map_err(|_| unreachable("the connection attempt timed out".into()))??;
         Ok(Connection::start(opened, tasks))
     }
 }
@@ -174,17 +174,20 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
     let named =
         identity::subject_of(line.get_ref().1.peer_certificates()).map_err(|err| wrong_identity(err.to_string()))?;
     if !target.identities.contains(&named.uri) {
-        return Err(wrong_identity(format!("its certificate names {}", named.uri)));
+        return Err(wrong_identity(format!("its certificate was issued for {}", named.uri)));
     }
     let (read, mut line) = tokio::io::split(line);
     let hello = hello(&target.site, Vec::new()).encode().map_err(|err| unreachable(err.to_string()))?;
     line.write_all(&hello).await.map_err(|err| unreachable(err.to_string()))?;
     line.flush().await.map_err(|err| unreachable(err.to_string()))?;
     let mut reader = FrameReader::new(read, SILENCE_MAX, Arc::new(AtomicU64::new(0)));
-    let (answer, _) = reader.next().await.map_err(|err| unreachable(format!("no Hello: {err}")))?;
+    let (answer, _) = reader.next().await.map_err(|err| unreachable(format!("no Hello frame received: {err}")))?;
     let (windows, features) = match answer.message {
         Message::Hello(hello) if hello.site != target.peer_site => {
-            return Err(wrong_identity(format!("it says it is site {}", hello.site)));
+            return Err(wrong_identity(format!(
+                "it reports site ID {}, which is not the siteID of the Peer resource",
+                hello.site
+            )));
         }
         Message::Hello(Hello {
             versions: (PROTOCOL_VERSION, PROTOCOL_VERSION),
@@ -192,8 +195,8 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
             features,
             ..
         }) => (connection::check(windows).map_err(|err| unreachable(err.to_string()))?, features),
-        Message::Goodbye(reason) => return Err(unreachable(format!("it says goodbye: {reason}"))),
-        _ => return Err(unreachable("it speaks another protocol version".into())),
+        Message::Goodbye(reason) => return Err(unreachable(format!("the peer closed the connection: {reason}"))),
+        _ => return Err(unreachable("the peer uses an incompatible protocol version".into())),
     };
     let (abilities, certificate_until) = (Abilities::of(&features), named.not_after_millis);
     Ok(Opened { line, reader, windows, abilities, certificate_until })
@@ -399,16 +402,16 @@ impl Shared {
             Message::Credit(bytes) => self.on_credit(frame.stream, bytes as usize)?,
             Message::Hello(hello) => match locked(&self.waiting).streams.remove(&frame.stream) {
                 Some(Waiter::Hello(tell)) => drop(tell.send(hello)),
-                _ => return Err(Ended::Protocol("a Hello nobody asked for")),
+                _ => return Err(Ended::Protocol("unexpected Hello frame")),
             },
             // The send fails if the caller has given up, which is fine.
             Message::Answer(answer) => match locked(&self.waiting).streams.remove(&frame.stream) {
                 Some(Waiter::Answer(tell)) => drop(tell.send((answer, frame_bytes(cost)))),
-                _ => return Err(Ended::Protocol("an answer nobody asked for")),
+                _ => return Err(Ended::Protocol("Answer frame without a matching request")),
             },
             Message::Found(found) => match locked(&self.waiting).streams.remove(&frame.stream) {
                 Some(Waiter::Found(tell, _turn)) => drop(tell.send(found)),
-                _ => return Err(Ended::Protocol("an answer nobody asked for")),
+                _ => return Err(Ended::Protocol("Found frame without a matching request")),
             },
             Message::Ping(number) => {
                 self.outbox.control(&Frame::connection(Message::Pong { number, clock_millis: None }));
@@ -431,7 +434,7 @@ impl Shared {
             | Message::Read(_)
             | Message::Contents(_)
             | Message::Drill(_) => {
-                return Err(Ended::Protocol("a frame only senders send"));
+                return Err(Ended::Protocol("the receiver sent a frame that only a sender may send"));
             }
         }
         Ok(())
@@ -442,10 +445,10 @@ impl Shared {
         match waiting.streams.remove(&stream) {
             // The send fails if the push was dropped; its slot is released all the same.
             Some(Waiter::Push { slot, ack: tell, .. }) => drop(tell.send((ack, slot))),
-            _ => return Err(Ended::Protocol("an ack for no stream")),
+            _ => return Err(Ended::Protocol("Ack frame for an unknown stream")),
         }
         if waiting.streams.is_empty() && self.leaving.load(Ordering::Acquire) {
-            return Err(Ended::Goodbye("all is acked".into()));
+            return Err(Ended::Goodbye("all versions were acknowledged".into()));
         }
         Ok(())
     }
@@ -462,7 +465,7 @@ impl Shared {
             }
         };
         if window.available_permits() + bytes > size as usize {
-            return Err(Ended::Protocol("more credit than was spent"));
+            return Err(Ended::Protocol("the peer returned more flow-control credit than was used"));
         }
         window.add_permits(bytes);
         Ok(())

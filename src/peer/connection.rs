@@ -40,22 +40,22 @@ const READ_BYTES: usize = 128 << 10;
 /// Why a connection ended; used by both ends.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Ended {
-    #[error("the other end closed the connection")]
+    #[error("the remote side closed the connection")]
     Closed,
-    #[error("the line broke: {0}")]
+    #[error("connection error: {0}")]
     Io(String),
-    #[error("nothing heard for too long")]
+    #[error("timed out waiting for data from the remote side")]
     Silent,
     #[error(transparent)]
     Frame(#[from] frame::Error),
     /// The other end broke a rule of the protocol.
-    #[error("protocol violated: {0}")]
+    #[error("protocol violation: {0}")]
     Protocol(&'static str),
     /// The other end said Goodbye, and everything in flight is finished.
-    #[error("the other end says goodbye: {0}")]
+    #[error("the remote side closed the connection gracefully: {0}")]
     Goodbye(String),
     /// This end stopped.
-    #[error("stopped here")]
+    #[error("the connection was closed locally")]
     Stopped,
 }
 
@@ -122,7 +122,7 @@ impl Outbox {
     /// [`Ended::Protocol`]: it does not.
     pub fn check_waiting(&self) -> Result<(), Ended> {
         if self.control_waiting.load(Ordering::Relaxed) > CONTROL_FRAMES_MAX {
-            return Err(Ended::Protocol("answers are not read"));
+            return Err(Ended::Protocol("the remote side is not reading responses"));
         }
         Ok(())
     }
@@ -324,7 +324,7 @@ pub fn check(windows: Windows) -> Result<Windows, Ended> {
         || windows.streams == 0
         || windows.streams > 1 << 20
     {
-        return Err(Ended::Protocol("windows out of range"));
+        return Err(Ended::Protocol("flow-control window sizes are out of range"));
     }
     Ok(windows)
 }

@@ -70,7 +70,7 @@ impl<'b, C, const N: usize, T: Decode<'b, C>> Decode<'b, C> for AtMost<N, T> {
         let mut all = Vec::new();
         for one in d.array_iter_with(ctx)? {
             if all.len() == N {
-                return Err(minicbor::decode::Error::message("a list longer than allowed"));
+                return Err(minicbor::decode::Error::message("a list exceeds its maximum length"));
             }
             all.push(one?);
         }
@@ -82,7 +82,7 @@ impl<'b, C, const N: usize, T: Decode<'b, C>> Decode<'b, C> for AtMost<N, T> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The length word is above the limit.
-    #[error("a frame of {bytes} bytes, above the limit of {FRAME_BYTES_MAX}")]
+    #[error("a frame of {bytes} bytes exceeds the limit of {FRAME_BYTES_MAX} bytes")]
     Oversized { bytes: u64 },
     /// The payload is not what the type promises.
     #[error("malformed frame: {0}")]
@@ -202,7 +202,7 @@ fn announced(buffer: &[u8]) -> Result<Option<usize>, Error> {
     let Some(word) = buffer.first_chunk() else { return Ok(None) };
     match u32::from_be_bytes(*word) as usize {
         length if length > FRAME_BYTES_MAX => Err(Error::Oversized { bytes: length as u64 }),
-        length if length < HEADER_BYTES => Err(Error::Malformed("shorter than a header".into())),
+        length if length < HEADER_BYTES => Err(Error::Malformed("the frame is shorter than a frame header".into())),
         length => Ok(Some(LENGTH_BYTES + length)),
     }
 }
@@ -348,7 +348,7 @@ fn single<T: minicbor::Encode<()> + minicbor::CborLen<()>>(value: &T) -> Vec<u8>
 
 /// Splits a payload into its fields, which follow their length, and the raw bytes after them.
 fn split_head(payload: &[u8]) -> Result<(&[u8], &[u8]), Error> {
-    let short = || Error::Malformed("shorter than its head".into());
+    let short = || Error::Malformed("the payload is shorter than its declared header length".into());
     let (word, rest) = payload.split_first_chunk::<4>().ok_or_else(short)?;
     rest.split_at_checked(u32::from_be_bytes(*word) as usize).ok_or_else(short)
 }

@@ -236,7 +236,7 @@ impl Server {
                     Err(_) => self.counters.refuse(Refusal::ConnectionLimit),
                 },
                 Err(err) => {
-                    tracing::warn!(error = %err, "The peer listener cannot accept.");
+                    tracing::warn!(error = %err, "The peer listener failed to accept a connection.");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -255,7 +255,11 @@ impl Server {
         let opened = match stop.run_until_cancelled(opening).await {
             None => return,
             Some(opened) => opened.unwrap_or_else(|_| {
-                Err(RefusedCaller { why: Refusal::Handshake, from: from.to_string(), detail: "took too long".into() })
+                Err(RefusedCaller {
+                    why: Refusal::Handshake,
+                    from: from.to_string(),
+                    detail: "the handshake timed out".into(),
+                })
             }),
         };
         match opened {
@@ -265,7 +269,7 @@ impl Server {
                 let visit = visit::receive(line, from, peer, &**reception);
                 let visit = tokio::time::timeout(visit::VISIT_MAX, visit);
                 if let Some(Ok(Err(err))) = stop.run_until_cancelled(visit).await {
-                    tracing::info!(%from, error = %err, "A question of another site was not answered.");
+                    tracing::info!(%from, error = %err, "Failed to answer a join or setup request from another site.");
                 }
             }
             Err(refused) => {
@@ -274,7 +278,7 @@ impl Server {
                     from = refused.from,
                     reason = refused.why.label(),
                     detail = refused.detail,
-                    "A caller of the peer listener was refused."
+                    "The peer listener rejected a connection."
                 );
             }
         }
@@ -298,7 +302,7 @@ impl Server {
         };
         if let Some(why) = why {
             self.counters.refuse(why);
-            tracing::warn!(site, peer, error = %ended, "A peer was cut off.");
+            tracing::warn!(site, peer, error = %ended, "Disconnected a peer that violated the protocol.");
         } else {
             tracing::info!(site, peer, reason = %ended, "A peer disconnected.");
         }
@@ -321,17 +325,17 @@ impl Server {
         let mut reader = FrameReader::new(read, SENDER_SILENCE_MAX, self.counters.bytes_in.clone());
         let (first, _) = reader.next().await.map_err(|err| refused(Refusal::Handshake, err.to_string()))?;
         let Message::Hello(hello) = first.message else {
-            return Err(refused(Refusal::Handshake, "the first frame is no Hello".into()));
+            return Err(refused(Refusal::Handshake, "the first frame is not a Hello frame".into()));
         };
         if hello.site != known.site {
-            let detail = format!("{} says it is {}", named.uri, hello.site);
+            let detail = format!("the client authenticated as {} but claims to be site {}", named.uri, hello.site);
             return Err(refused(Refusal::ForgedSite, detail));
         }
         let (low, high) = hello.versions;
         let answer = if (low..=high).contains(&PROTOCOL_VERSION) {
             self.hello(&known.site, &hello.links).await
         } else {
-            Message::Goodbye(format!("this end speaks protocol version {PROTOCOL_VERSION} only"))
+            Message::Goodbye(format!("this site supports only protocol version {PROTOCOL_VERSION}"))
         };
         let is_accepted = matches!(answer, Message::Hello(_));
         let bytes = Frame::connection(answer).encode().map_err(|err| refused(Refusal::Handshake, err.to_string()))?;
@@ -341,7 +345,10 @@ impl Server {
         };
         sent.await.map_err(|err| refused(Refusal::Handshake, err.to_string()))?;
         if !is_accepted {
-            return Err(refused(Refusal::ProtocolVersion, format!("versions {low} to {high}")));
+            return Err(refused(
+                Refusal::ProtocolVersion,
+                format!("the client supports only versions {low} to {high}"),
+            ));
         }
         let expires_in = named.not_after_millis.saturating_sub(self.clock.now_millis());
         let lifetime = self.settings.lifetime.min(Duration::from_millis(expires_in));

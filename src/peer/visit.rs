@@ -121,7 +121,7 @@ impl ServerCertVerifier for ProvenLater {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Err(rustls::Error::General("TLS 1.3 only".into()))
+        Err(rustls::Error::General("only TLS 1.3 is supported".into()))
     }
     fn verify_tls13_signature(
         &self,
@@ -152,7 +152,7 @@ pub fn check(
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
     let verifier = verifier.build().map_err(|e| e.to_string())?;
     let name = ServerName::try_from(server_name).map_err(|e| e.to_string())?;
-    let (leaf, between) = chain.split_first().ok_or("there is none")?;
+    let (leaf, between) = chain.split_first().ok_or("no certificate was presented")?;
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now_millis));
     verifier.verify_server_cert(leaf, between, &name, &[], now).map(drop).map_err(|e| e.to_string())
 }
@@ -171,21 +171,24 @@ pub async fn ask(
     let asking = async {
         let tcp = TcpStream::connect(endpoint).await.map_err(|e| NoAnswer(e.to_string()))?;
         let line = TlsConnector::from(Arc::new(settings)).connect(name, tcp).await;
-        let mut line = line.map_err(|e| NoAnswer(format!("no isthmus of this version answers there: {e}")))?;
+        let mut line =
+            line.map_err(|e| NoAnswer(format!("the endpoint did not respond as a compatible isthmus site: {e}")))?;
         let connection = line.get_ref().1;
         if connection.alpn_protocol().is_none() {
-            return Err(NoAnswer("the isthmus there is older and cannot be asked; upgrade it".into()));
+            return Err(NoAnswer(
+                "the remote site runs an older isthmus version that does not support this request; upgrade it".into(),
+            ));
         }
         let certificates = connection.peer_certificates().unwrap_or_default();
         let certificates = certificates.iter().map(|certificate| certificate.clone().into_owned()).collect();
         let channel = connection.export_keying_material(Channel::default(), EXPORTER, None);
         let channel = channel.map_err(|e| NoAnswer(e.to_string()))?;
-        let cut = |e: io::Error| NoAnswer(format!("the connection broke: {e}"));
+        let cut = |e: io::Error| NoAnswer(format!("the connection failed: {e}"));
         write_message(&mut line, &question(&channel)).await.map_err(cut)?;
         let answer = read_message(&mut line, MESSAGE_BYTES_MAX).await.map_err(cut)?;
         Ok((answer, Host { channel, certificates }))
     };
-    let late = |_| NoAnswer(format!("no answer within {}s", VISIT_MAX.as_secs()));
+    let late = |_| NoAnswer(format!("no response within {}s", VISIT_MAX.as_secs()));
     tokio::time::timeout(VISIT_MAX, asking).await.map_err(late)?
 }
 
@@ -209,7 +212,7 @@ pub(super) async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
 /// A message is its length in four bytes, big-endian, and its bytes.
 async fn write_message(line: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> io::Result<()> {
     let length = u32::try_from(message.len()).ok().filter(|length| *length <= MESSAGE_BYTES_MAX);
-    line.write_u32(length.ok_or_else(|| io::Error::other("the message is too long"))?).await?;
+    line.write_u32(length.ok_or_else(|| io::Error::other("the message exceeds the size limit"))?).await?;
     line.write_all(message).await?;
     line.flush().await
 }
@@ -217,7 +220,7 @@ async fn write_message(line: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> 
 async fn read_message(line: &mut (impl AsyncRead + Unpin), bytes_max: u32) -> io::Result<Vec<u8>> {
     let length = line.read_u32().await?;
     if length > bytes_max {
-        return Err(io::Error::other("the message is too long"));
+        return Err(io::Error::other("the message exceeds the size limit"));
     }
     let mut message = vec![0; length as usize];
     line.read_exact(&mut message).await?;

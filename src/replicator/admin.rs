@@ -101,14 +101,17 @@ async fn verify_report(
 }
 
 fn no_rule(name: &str) -> impl IntoResponse {
-    (StatusCode::NOT_FOUND, format!("no rule {name} is in force here; isthmus status lists those that are\n"))
+    (
+        StatusCode::NOT_FOUND,
+        format!("rule {name} is not active at this site; run `isthmus status` to list the active rules\n"),
+    )
 }
 
 async fn versions(State(replicator): State<Arc<Replicator>>, Query(query): Query<VersionQuery>) -> impl IntoResponse {
     let after = match (query.after_key, query.after_id.as_deref().map(str::parse::<VersionId>)) {
         (Some(key), Some(Ok(id))) => Some((key, id)),
         (None, None) => None,
-        _ => return (StatusCode::BAD_REQUEST, "after_key and after_id go together\n").into_response(),
+        _ => return (StatusCode::BAD_REQUEST, "after_key and after_id must be given together\n").into_response(),
     };
     match replicator.store().list_versions(&query.bucket, after, PAGE).await {
         Ok(page) => {

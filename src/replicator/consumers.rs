@@ -59,9 +59,9 @@ pub(super) fn unneeded(rules: &RuleSet, found: Vec<ConsumerUsage>) -> Vec<Consum
 /// Why consumers that were left behind could not be dropped.
 #[derive(Debug, thiserror::Error)]
 enum Error {
-    #[error("some documents cannot be read")]
+    #[error("some resources cannot be read")]
     Documents,
-    #[error("another process pushes the link")]
+    #[error("another process owns the link")]
     Elsewhere,
     #[error(transparent)]
     Removal(#[from] removal::Error),
@@ -125,28 +125,38 @@ impl Replicator {
         let of_bucket: Vec<_> = self.consumers().await?.into_iter().filter(|c| c.bucket == bucket).collect();
         let Some(found) = of_bucket.iter().find(|c| c.consumer == name) else {
             let names: Vec<_> = of_bucket.iter().map(|c| c.consumer.as_str()).collect();
-            let there = if names.is_empty() { "it has none".into() } else { format!("it has: {}", names.join(", ")) };
-            return Err(Refused::Unknown(format!("bucket {bucket} has no consumer {name}; {there}")));
+            let there = if names.is_empty() {
+                "it has no consumers".into()
+            } else {
+                format!("its consumers are: {}", names.join(", "))
+            };
+            return Err(Refused::Unknown(format!("bucket {bucket} has no change feed consumer {name}; {there}")));
         };
         let link = link_of_consumer(name);
         if let (Some(rule), Some(peer)) = (&found.rule, &found.peer) {
-            let why =
-                format!("rule {rule} sends to peer {peer} with it: take {peer} out of the rule, and it goes by itself");
+            let why = format!(
+                "rule {rule} uses this consumer to replicate to peer {peer}; remove {peer} from the rule, and the \
+                 consumer is removed automatically"
+            );
             return Err(Refused::Unknown(why));
         }
         if let Some(receiver) = &found.receiver {
             let why = format!(
-                "the bucket sends events to {receiver} with it: take that out of its notification configuration, and it goes by itself"
+                "this consumer delivers the bucket's events to {receiver}; remove that target from the bucket's \
+                 notification configuration, and the consumer is removed automatically"
             );
             return Err(Refused::Unknown(why));
         }
         if link.as_ref().is_some_and(|link| is_canary(&link.rule)) {
-            return Err(Refused::Unknown("a failover drill needs it, and removes it when it ends".into()));
+            return Err(Refused::Unknown(
+                "a failover drill is using this consumer and removes it when the drill ends".into(),
+            ));
         }
         if found.versions > 0 && confirmed != Some(bucket) {
             let (versions, size) = (found.versions, bytes(found.bytes));
             let why = format!(
-                "{versions} versions ({size}) wait for it, and it will never be told of them; if it is gone for good, say --confirm {bucket}"
+                "this consumer has {versions} pending versions ({size}) that it will never receive if you drop it; if \
+                 it is permanently gone, add --confirm {bucket}"
             );
             return Err(Refused::Unknown(why));
         }
@@ -178,7 +188,10 @@ impl Replicator {
                 Err(e) if last_reason == e.to_string() => {}
                 Err(e) => {
                     last_reason = e.to_string();
-                    tracing::info!(reason = last_reason, "Consumers of deleted rules are looked for later.");
+                    tracing::info!(
+                        reason = last_reason,
+                        "Cannot check for change feed consumers of deleted rules; will retry."
+                    );
                 }
             }
         }
@@ -212,7 +225,7 @@ impl Replicator {
             tracing::info!(
                 bucket,
                 peer = link.peer,
-                "Dropped the link of a rule that was deleted while no process ran."
+                "Removed the link of a rule that was deleted while no replicator was running."
             );
         }
         Ok(())

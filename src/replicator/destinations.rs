@@ -53,7 +53,7 @@ fn destination(view: &LinkView) -> Destination {
 
 /// Identifies a link together with its scope, so that progress under an earlier scope does not count for a wider one.
 pub(super) fn id(rule_uid: &str, far_end: &str, scope: &Scope) -> String {
-    let text = serde_json::to_string(&(rule_uid, far_end, scope)).expect("its keys are strings");
+    let text = serde_json::to_string(&(rule_uid, far_end, scope)).expect("the value serializes to JSON");
     STANDARD_NO_PAD.encode(&Sha256::digest(text)[..16])
 }
 
@@ -66,7 +66,7 @@ pub(super) async fn publish(store: &dyn Store, mut lists: watch::Receiver<Option
             None => Ok(()),
         };
         if let Err(e) = &sent {
-            tracing::debug!(error = %e, "The store did not accept the list of replicated buckets; it is sent again.");
+            tracing::debug!(error = %e, "The store did not accept the list of replicated buckets; will retry.");
         }
         let pause = match sent {
             // An older store does not know the request.

@@ -165,7 +165,10 @@ impl Drills {
     /// The report of a link, with the drill that has cut it as its error.
     pub(super) fn with_cut(&self, name: &LinkName, report: LinkReport) -> LinkReport {
         match self.cut_by(name) {
-            Some(id) => LinkReport { last_error: Some(format!("cut by failover drill {id}, until its end")), ..report },
+            Some(id) => LinkReport {
+                last_error: Some(format!("disconnected by failover drill {id} until the drill ends")),
+                ..report
+            },
             None => report,
         }
     }
@@ -205,7 +208,13 @@ impl Drills {
             part.fault = Fault { cut, is_fenced, until };
         }
         self.turned.send_replace(());
-        tracing::info!(drill = id, cut.outbound, cut.inbound, ?fence, "The fault of a drill was set.");
+        tracing::info!(
+            drill = id,
+            cut.outbound,
+            cut.inbound,
+            ?fence,
+            "Updated the fault injected by a failover drill."
+        );
         true
     }
 
@@ -220,11 +229,11 @@ impl Drills {
     }
 
     fn parts(&self) -> MutexGuard<'_, BTreeMap<String, Part>> {
-        self.parts.lock().expect("no panic while held")
+        self.parts.lock().expect("the lock is not poisoned")
     }
 
     fn driven(&self) -> MutexGuard<'_, Option<DrivenDrill>> {
-        self.driven.lock().expect("no panic while held")
+        self.driven.lock().expect("the lock is not poisoned")
     }
 
     /// The replicator that carries drills out; `None` until [`Replicator::open_drills`].

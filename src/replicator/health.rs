@@ -32,7 +32,7 @@ impl<T: Clone> LastSeen<T> {
         *self.lock() = seen;
     }
     fn lock(&self) -> MutexGuard<'_, Option<T>> {
-        self.0.lock().expect("no panic while held")
+        self.0.lock().expect("the lock is not poisoned")
     }
 }
 

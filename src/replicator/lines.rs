@@ -104,7 +104,7 @@ impl Replicator {
         let files = match self.files_towards(set, peer) {
             Ok(files) => files,
             Err(e) => {
-                tracing::error!(peer = %peer.name, error = %e, "The peer's certificates are named wrongly; put its document right.");
+                tracing::error!(peer = %peer.name, error = %e, "Invalid certificate reference for a peer; fix the Peer resource.");
                 trouble.send_replace(Some(e));
                 return peer_line;
             }
@@ -126,13 +126,13 @@ impl Replicator {
     async fn trust(&self, set: &RuleSet) {
         let bundles = set.peers.values().filter_map(|peer| self.refs.bundle(peer).ok()).collect();
         if let Err(e) = self.listener.trust(bundles).await {
-            tracing::warn!(error = %e, "The peer listener keeps the CAs it had; they are read again within a minute.");
+            tracing::warn!(error = %e, "Cannot reload the CAs of peers; the peer listener keeps the previous ones and retries within a minute.");
         }
     }
 
     /// The certificate this site shows to one peer, and the CA that the peer's certificate must chain to.
     fn files_towards(&self, set: &RuleSet, peer: &PeerDoc) -> Result<IdentityFiles, String> {
-        let site = set.sites.get(&self.site).ok_or("the Site document is gone")?;
+        let site = set.sites.get(&self.site).ok_or("the Site resource no longer exists")?;
         self.refs.towards(site, peer).map_err(|e| e.to_string())
     }
 }

@@ -145,7 +145,7 @@ impl Replicator {
         let (tell_route, route) = watch::channel(None);
         let former = state.ending.remove(&name);
         state.ending.retain(|_, task| !task.is_finished());
-        tracing::info!(rule = %view.rule.name, bucket = %view.rule.bucket, peer = view.peer.name(), "Starting the link.");
+        tracing::info!(rule = %view.rule.name, bucket = %view.rule.bucket, peer = view.peer.name(), "Starting replication link.");
         let watch = LinkWatch { far_end, route, report, conditions };
         let (compared, comparison) = watch::channel(Arc::new(self.comparison(&view, watch.clone(), true)));
         let (show_proof, proof) = watch::channel(None);
@@ -174,7 +174,7 @@ impl Replicator {
     /// Runs the gate of a link to an S3 endpoint until `stop`.
     fn open_gate(&self, view: &LinkView, stop: CancellationToken) -> Gateway {
         let (far, far_end) = watch::channel(None);
-        let (tell_trouble, trouble) = watch::channel(Some("the S3 endpoint was not reached yet".to_string()));
+        let (tell_trouble, trouble) = watch::channel(Some("the S3 target has not been reached yet".to_string()));
         let (gate, view) = watch::channel(view.clone());
         let (unfit, conditions) = watch::channel(Vec::new());
         let SiteResources { store, journal, clock, .. } = self.shared.clone();

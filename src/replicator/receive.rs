@@ -120,8 +120,15 @@ impl SiteReceiver {
         if let Err(ack) = checked {
             match &ack {
                 Ack::Refused(why) => self.count_refused(&peer, &bucket, "grant", &why.message),
-                Ack::ClockAhead { .. } => self.count_refused(&peer, &bucket, "clock_ahead", "its clock is ahead"),
-                Ack::Fenced { .. } => self.count_refused(&peer, &bucket, "epoch", "another owner of the link was seen"),
+                Ack::ClockAhead { .. } => self.count_refused(
+                    &peer,
+                    &bucket,
+                    "clock_ahead",
+                    "the version's timestamp is ahead of this site's clock",
+                ),
+                Ack::Fenced { .. } => {
+                    self.count_refused(&peer, &bucket, "epoch", "the sender is no longer the owner of the link")
+                }
                 _ => {}
             }
             return ack;
@@ -193,9 +200,12 @@ impl SiteReceiver {
         let is_encrypted = version.birth.as_ref().is_some_and(|birth| birth.is_sealed_by_store());
         let layout = PieceLayout::new(size, piece_bytes).filter(|_| !version.id.is_null());
         let layout = layout.map(|layout| layout.encrypted(is_encrypted));
-        let layout =
-            layout.ok_or_else(|| Error::Invalid(format!("{size} bytes are not cut into pieces of {piece_bytes}")))?;
-        let pieces = self.store.pieces().ok_or_else(|| Error::Invalid("this store takes no pieces".into()))?;
+        let layout = layout
+            .ok_or_else(|| Error::Invalid(format!("invalid chunk size {piece_bytes} for a version of {size} bytes")))?;
+        let pieces = self
+            .store
+            .pieces()
+            .ok_or_else(|| Error::Invalid("this store does not support chunked transfers".into()))?;
         Ok((pieces, layout))
     }
 
@@ -215,7 +225,7 @@ impl SiteReceiver {
         self.refused.fetch_add(1, Ordering::Relaxed);
         let labels = RefusedLabels { peer: peer.into(), reason: why.into() };
         self.metrics.frames_refused.get_or_create(&labels).inc();
-        tracing::warn!(peer, bucket, reason = why, detail, "A version was refused.");
+        tracing::warn!(peer, bucket, reason = why, detail, "Rejected a version sent by a peer.");
     }
 
     fn check(&self, peer: &str, link: &str, bucket: &str, version: &Version, relayed: bool) -> Result<Permission, Ack> {
@@ -227,14 +237,14 @@ impl SiteReceiver {
                 }
                 Some(peer) => may_apply(peer, bucket, version, relayed),
                 None => {
-                    let message = format!("there is no Peer {peer} here any more");
+                    let message = format!("Peer {peer} no longer exists at the receiving site");
                     return Err(Ack::Refused(Why::new(Reason::Grant, message)));
                 }
             }
         };
         let permission = may.map_err(refused)?;
         if self.drills.is_refused(peer, link, bucket) {
-            return Err(retry(Why::new(Reason::Drill, "cut by a drill")));
+            return Err(retry(Why::new(Reason::Drill, "disconnected by a failover drill")));
         }
         match too_early_ms(version, self.clock.now_millis()) {
             Some(after_ms) => Err(Ack::ClockAhead { after_ms }),
@@ -252,14 +262,14 @@ impl SiteReceiver {
 
     pub(super) async fn check_epoch(&self, link: String, epoch: u64) -> Result<(), Ack> {
         let now = self.clock.now_millis();
-        let seen = self.epochs.lock().expect("no panic while held").get(&link).copied();
+        let seen = self.epochs.lock().expect("the lock is not poisoned").get(&link).copied();
         let highest = match seen {
             Some((seen, at)) if epoch <= seen && now.saturating_sub(at) < EPOCH_FRESH_MS => seen,
             // A new epoch is made durable before anything is applied under it.
             _ => {
                 let known = self.journal.see_epoch(&link, epoch).await;
                 let known = known.map_err(|e| retry(Why::new(Reason::Unavailable, e.to_string())))?;
-                self.epochs.lock().expect("no panic while held").insert(link, (known, now));
+                self.epochs.lock().expect("the lock is not poisoned").insert(link, (known, now));
                 known
             }
         };
@@ -288,7 +298,7 @@ impl SiteReceiver {
                 seen_millis: self.clock.now_millis(),
             };
             if let Err(e) = self.journal.add_conflict(&conflict).await {
-                tracing::warn!(bucket, error = %e, "A conflict could not be kept in the journal.");
+                tracing::warn!(bucket, error = %e, "Cannot record a write conflict in the journal.");
             }
         }
     }
@@ -323,15 +333,18 @@ fn too_early_ms(version: &Version, now: u64) -> Option<u64> {
 /// Checks that the record is consistent and that S3 could have produced it; nobody checks it later.
 pub(super) fn well_formed(version: &Version) -> Result<(), String> {
     if !(1..=KEY_BYTES_MAX).contains(&version.key.len()) {
-        return Err(format!("a key of {} bytes", version.key.len()));
+        return Err(format!("invalid key length of {} bytes", version.key.len()));
     }
     let Some(birth) = &version.birth else { return Ok(()) };
     if !version.id.is_null() && birth.order.version_id != version.id {
-        return Err(format!("version {} is ordered as version {}", version.id, birth.order.version_id));
+        return Err(format!(
+            "version {} has a different version ID, {}, in its sort key",
+            version.id, birth.order.version_id
+        ));
     }
     let parts = birth.parts.iter().try_fold(0u64, |sum, part| sum.checked_add(part.size_bytes));
     if !birth.parts.is_empty() && parts != Some(birth.size_bytes) {
-        return Err(format!("its parts are not its {} bytes", birth.size_bytes));
+        return Err(format!("the part sizes do not add up to the object size of {} bytes", birth.size_bytes));
     }
     Ok(())
 }
@@ -363,12 +376,13 @@ fn retry(why: Why) -> Ack {
 fn ack_error(error: Error) -> Ack {
     match error {
         Error::NoSuchBucket(name) => {
-            Ack::Refused(Why::new(Reason::Bucket, format!("bucket {name} does not exist at the peer; make it there")))
+            Ack::Refused(Why::new(Reason::Bucket, format!("bucket {name} does not exist at the peer; create it there")))
         }
         Error::Invalid(why) | Error::Conflict(why) => Ack::Refused(Why::new(Reason::Rejected, why)),
-        Error::Keys(why) => {
-            retry(Why::new(Reason::Unavailable, format!("it must be encrypted, and the peer cannot encrypt: {why}")))
-        }
+        Error::Keys(why) => retry(Why::new(
+            Reason::Unavailable,
+            format!("the version must be encrypted, but the peer cannot encrypt: {why}"),
+        )),
         Error::BadDigest(_) => retry(Why::new(Reason::Digest, error.to_string())),
         other => retry(Why::new(Reason::Unavailable, other.to_string())),
     }

@@ -87,7 +87,7 @@ impl MarkRow {
     fn text(own: &OwnStore) -> String {
         let OwnStore { mark, is_refilled } = own;
         let row = MarkRow { loss: mark.loss, at: mark.at, end: mark.end.0.to_vec(), is_refilled: *is_refilled };
-        serde_json::to_string(&row).expect("it has string keys")
+        serde_json::to_string(&row).expect("the value serializes to JSON")
     }
     fn parse(text: &str) -> Option<OwnStore> {
         let row: MarkRow = serde_json::from_str(text).ok()?;
@@ -212,7 +212,7 @@ impl Refill {
 
     /// A link has compared everything after these losses.
     async fn set_compared(&self, link: &str, losses: Losses) {
-        let state = serde_json::to_string(&losses).expect("it has string keys");
+        let state = serde_json::to_string(&losses).expect("the value serializes to JSON");
         if self.keep(&format!("compared/{link}"), &state).await {
             self.memory().compared.insert(link.into(), losses);
         }
@@ -244,7 +244,7 @@ impl Refill {
         match self.store.head(bucket).await {
             Ok(end) => self.judge_at(end, told).await,
             Err(e) => {
-                tracing::debug!(bucket, error = %e, "The end of the own store is not known now.");
+                tracing::debug!(bucket, error = %e, "Cannot read the latest change feed position of the local store.");
                 false
             }
         }
@@ -267,7 +267,7 @@ impl Refill {
         let known_loss = known.as_ref().map_or(0, |known| known.mark.loss);
         let is_unheard_of = own.mark.loss > told.map_or(known_loss, |told| told.loss.max(known_loss));
         if is_unheard_of && !self.has_most_drives().await {
-            tracing::warn!("Too few drives answer to say whether the store has lost data.");
+            tracing::warn!("Too few drives are online to determine whether the store has lost data.");
             return false;
         }
         let is_news = known.as_ref().is_none_or(|known| {
@@ -279,7 +279,7 @@ impl Refill {
         }
         if own.is_refilled && own.mark.loss > known_loss {
             tracing::warn!(
-                "The store does not hold what it held before: it was replaced or set back. It is filled again from the peers."
+                "The local store has lost data: it was replaced or restored from an older copy. Resyncing from peers."
             );
         }
         let mut memory = self.memory();
@@ -344,7 +344,7 @@ impl Refill {
         if self.keep("own", &MarkRow::text(&own)).await {
             let mut memory = self.memory();
             memory.own = Some(own);
-            tracing::info!(versions = memory.versions, "The store was filled again from the peers.");
+            tracing::info!(versions = memory.versions, "Finished resyncing the local store from peers.");
             (memory.versions, memory.waits_for) = Default::default();
         }
     }
@@ -353,7 +353,7 @@ impl Refill {
     async fn keep(&self, subject: &str, state: &str) -> bool {
         let kept = self.journal.set_verb_state(&format!("{ROOT}{subject}"), Some(state)).await;
         if let Err(e) = &kept {
-            tracing::warn!(error = %e, "The journal does not take how far the stores have come; it is told again.");
+            tracing::warn!(error = %e, "Cannot save the change feed positions used to detect data loss in the journal; will retry.");
         }
         kept.is_ok()
     }
@@ -364,7 +364,7 @@ impl Refill {
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().expect("no panic while held")
+        self.memory.lock().expect("the lock is not poisoned")
     }
 }
 

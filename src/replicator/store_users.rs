@@ -32,12 +32,12 @@ pub async fn bring(
         if brought.as_ref() != Some(&wanted) && (brought.is_some() || !users.is_empty() || has_any(&*store).await) {
             match store.administer(wanted.clone()).await {
                 Ok(_) => {
-                    tracing::info!(users = users.len(), "The store has the users of the documents.");
+                    tracing::info!(users = users.len(), "Applied the StoreUser resources to the store.");
                     (brought, last_error) = (Some(wanted), String::new());
                 }
                 Err(error) if error.to_string() == last_error => {}
                 Err(error) => {
-                    tracing::warn!(%error, "The store does not take the users of the documents; they are brought again soon.");
+                    tracing::warn!(%error, "Cannot apply the StoreUser resources to the store; will retry.");
                     last_error = error.to_string();
                 }
             }

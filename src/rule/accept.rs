@@ -62,7 +62,7 @@ fn accept_user(user: &StoreUser) -> Result<StoreUserDoc, UnusableField> {
     let StoreUserSpec { keys, policies, groups, policy, disabled } = &user.spec;
     let read = |text: &String| {
         let unusable = |message| UnusableField { field: "spec.policy", message };
-        let policy = serde_json::from_str(text).map_err(|error| unusable(format!("is no JSON: {error}")))?;
+        let policy = serde_json::from_str(text).map_err(|error| unusable(format!("invalid JSON: {error}")))?;
         Policy::parse(&policy, Owner::Users).map_err(unusable).map(|_| policy)
     };
     Ok(StoreUserDoc {
@@ -100,7 +100,7 @@ fn accept_peer(peer: &Peer) -> Result<Doc, UnusableField> {
     let bandwidth = parse_rate("spec.bandwidthLimit", bandwidth_limit)?;
     let Some(ReplicatorPeer { site_id, endpoint, tls, inbound, drills, offers, give_users, take_users }) = replicator
     else {
-        let missing = || UnusableField { field: "spec.s3", message: "type S3 needs the member s3".into() };
+        let missing = || UnusableField { field: "spec.s3", message: "a Peer of type S3 requires spec.s3".into() };
         let s3 = s3.as_ref().ok_or_else(missing)?;
         return accept_foreign(name, s3, bandwidth, *suspend).map(Doc::Foreign);
     };
@@ -137,7 +137,8 @@ fn accept_foreign(
     let endpoint = s3.endpoint.strip_suffix('/').unwrap_or(&s3.endpoint).to_string();
     let (_, rest) = endpoint.split_once("://").unwrap_or_default();
     if rest.is_empty() || rest.contains(['/', '?', '#', '@', ' ']) {
-        let message = format!("`{endpoint}`: write http://host:port or https://host:port, without a path");
+        let message =
+            format!("invalid endpoint `{endpoint}`: use http://host:port or https://host:port, without a path");
         return Err(UnusableField { field: "spec.s3.endpoint", message });
     }
     Ok(ForeignDoc {
@@ -233,7 +234,8 @@ fn is_on(switch: &Switch) -> bool {
 
 /// Splits an https URL into `host:port` and host. The default port is 443.
 fn parse_authority(field: &'static str, url: &str) -> Result<(String, String), UnusableField> {
-    let wrong = || UnusableField { field, message: format!("`{url}`: write https://host:port, without a path") };
+    let wrong =
+        || UnusableField { field, message: format!("invalid URL `{url}`: use https://host:port, without a path") };
     let rest = url.strip_prefix("https://").ok_or_else(wrong)?;
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     if rest.is_empty() || rest.contains(['/', '?', '#', '@', ' ']) {
@@ -265,7 +267,10 @@ pub fn parse_rate(field: &'static str, limit: &Option<Bytes>) -> Result<Option<u
     match parse_bytes(limit) {
         Ok(0) => Err(UnusableField {
             field,
-            message: format!("`{}` sends nothing; to stop sending write suspend: true", limit.0),
+            message: format!(
+                "a bandwidth limit of `{}` would block all traffic; to pause replication, set suspend: true",
+                limit.0
+            ),
         }),
         Ok(bytes) => Ok(Some(bytes)),
         Err(message) => Err(UnusableField { field, message }),
@@ -291,16 +296,19 @@ pub fn parse_bytes(Bytes(text): &Bytes) -> Result<u64, String> {
         "Gi" => 1 << 30,
         "Ti" => 1 << 40,
         "Pi" => 1 << 50,
-        _ => return Err(wrong("has an unknown unit; write for example 100Mi")),
+        _ => return Err(wrong("has an unknown unit; use a size such as 100Mi")),
     };
-    let number: u64 = digits.parse().map_err(|_| wrong("is no number of bytes; write for example 100Mi"))?;
-    number.checked_mul(factor).ok_or_else(|| wrong("is more than 2^64 bytes; write for example 100Mi"))
+    let number: u64 = digits.parse().map_err(|_| wrong("is not a valid size; use a value such as 100Mi"))?;
+    number.checked_mul(factor).ok_or_else(|| wrong("exceeds 2^64 bytes; use a size such as 100Mi"))
 }
 
 /// Converts a duration of the form `1h15m` (GEP-2257) to milliseconds. Empty text gives 0; the schema refuses it in
 /// documents.
 fn parse_millis(field: &'static str, Duration(text): &Duration) -> Result<u64, UnusableField> {
-    let wrong = || UnusableField { field, message: format!("`{text}` is no duration; write for example 1h15m or 30s") };
+    let wrong = || UnusableField {
+        field,
+        message: format!("`{text}` is not a valid duration; use a value such as 1h15m or 30s"),
+    };
     let (mut total, mut rest) = (0u64, text.as_str());
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;

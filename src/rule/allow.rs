@@ -27,31 +27,31 @@ pub struct Facts<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The peer is suspended here: it may try again later.
-    #[error("this site has suspended the peer")]
+    #[error("the receiving site has suspended this peer")]
     Suspended,
     /// No grant names the bucket.
-    #[error("nothing may be written to bucket {bucket}: no inbound entry names it")]
+    #[error("the receiving site's Peer resource has no inbound entry for bucket {bucket}")]
     Bucket { bucket: String },
     /// The key lies outside of the grant.
-    #[error("in bucket {bucket} only keys that begin with {prefix:?} may be written")]
+    #[error("the inbound entry for bucket {bucket} allows only keys with prefix {prefix:?}")]
     Prefix { bucket: String, prefix: String },
     /// Delete markers are not taken.
-    #[error("inbound entry of {bucket} does not allow deletes")]
+    #[error("the inbound entry for bucket {bucket} does not allow deletes")]
     Deletes { bucket: String },
     /// Permanent deletes are not taken.
-    #[error("inbound entry of {bucket} does not allow versionDeletes")]
+    #[error("the inbound entry for bucket {bucket} does not allow versionDeletes")]
     VersionDeletes { bucket: String },
     /// Bucket documents are not taken.
-    #[error("inbound entry of {bucket} does not allow documents")]
+    #[error("the inbound entry for bucket {bucket} does not allow documents (bucket configuration)")]
     Documents { bucket: String },
     /// A policy never comes from another site.
-    #[error("the policy of bucket {bucket} is this site's own; none is taken from a peer")]
+    #[error("the policy of bucket {bucket} cannot be set by a peer; bucket policies are not replicated")]
     Policy { bucket: String },
     /// The version comes from a site the peer may not speak for.
-    #[error("versions of site {origin} are not taken from this peer (inbound entry of {bucket}, origins)")]
+    #[error("site {origin} is not among the allowed origins of the inbound entry for bucket {bucket}")]
     Origin { bucket: String, origin: String },
     /// The version comes from another site and the frame is not flagged as relayed.
-    #[error("a live frame carries only its sender's own versions, this one is of site {origin}")]
+    #[error("the version was written at site {origin}, not at the sender, but is not marked as relayed")]
     NotRelayed { origin: String },
 }
 

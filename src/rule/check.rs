@@ -215,7 +215,8 @@ impl Checked {
         let namespace = source.namespace().unwrap_or_else(|| common_namespace(named)).to_string();
         let (rules, mismatches) = validate_in(&drafts, &namespace, None);
         for Mismatch { draft, field, reason, message } in mismatches {
-            let index = drafts.iter().position(|d| std::ptr::eq(d, draft)).expect("it is one of them");
+            let index =
+                drafts.iter().position(|d| std::ptr::eq(d, draft)).expect("every mismatch refers to one of the drafts");
             self.report(indices[index], field, reason, message);
         }
         for (at, draft) in indices.into_iter().zip(&drafts) {
@@ -353,7 +354,7 @@ fn plan_drill(drill: &FailoverDrill, namespace: &str) -> Result<Plan, Obstacle> 
 /// What a document asks for, in a few words.
 fn summary(value: &Doc) -> String {
     match value {
-        Doc::Site(site) => format!("site {}, reached at {}", site.site_id, site.advertised_endpoint),
+        Doc::Site(site) => format!("site {}, advertised at {}", site.site_id, site.advertised_endpoint),
         Doc::Peer(peer) => format!("site {} at {}", peer.site_id, peer.endpoint),
         Doc::Foreign(target) => format!("S3 at {}", target.endpoint),
         Doc::User(user) => {
@@ -372,9 +373,9 @@ fn summary(value: &Doc) -> String {
 
 fn summary_of_request(request: &Request) -> String {
     match request {
-        Request::Job(job) => format!("{:?} of {}, under Kubernetes alone", job.spec.type_, job.spec.rule_ref.name),
+        Request::Job(job) => format!("{:?} of {}, runs only on Kubernetes", job.spec.type_, job.spec.rule_ref.name),
         Request::Drill(drill) => {
-            format!("{:?} with {}, under Kubernetes alone", drill.spec.type_, drill.spec.peer_ref.name)
+            format!("{:?} with {}, runs only on Kubernetes", drill.spec.type_, drill.spec.peer_ref.name)
         }
     }
 }

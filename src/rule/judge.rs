@@ -55,7 +55,7 @@ impl StoredDocument {
             kind: document.resource.kind().into(),
             document: document.resource.to_json(),
         };
-        serde_json::to_string(&stored).expect("its maps have string keys")
+        serde_json::to_string(&stored).expect("the value serializes to JSON")
     }
 
     /// Reads the JSON of [`StoredDocument::encode`]. `None`: this version cannot read it, and the document counts as
@@ -96,7 +96,12 @@ pub fn judge(
 ) -> Result<ValidDocument, Vec<Finding>> {
     let kind = node.text("kind").unwrap_or_default();
     if REQUEST_KINDS.contains(&kind) && node.text("apiVersion") == Some(API_VERSION) {
-        return Err(finding(node, "kind", "KindUnsupported", format!("{kind} is not carried out from a folder")));
+        return Err(finding(
+            node,
+            "kind",
+            "KindUnsupported",
+            format!("{kind} is supported only on Kubernetes, not in a rules directory"),
+        ));
     }
     let json = check_schema(node, kind, &RULE_SET_KINDS)?;
     let resource = Resource::from_json(kind, json).map_err(|e| finding(node, "spec", "InvalidSpec", e))?;
@@ -134,7 +139,7 @@ fn check_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<Json, Vec<Fin
         return Err(findings.into_iter().map(of_schema).collect());
     }
     let mut json = node.to_json();
-    json.as_object_mut().expect("the schema says it is a map").remove("status");
+    json.as_object_mut().expect("the schema guarantees a map").remove("status");
     Ok(json)
 }
 
@@ -151,7 +156,7 @@ fn report_cel(node: &Node, broken: Vec<(String, String)>) -> Result<(), Vec<Find
 /// (field, message): this is no document, or not one of `kinds`.
 fn document_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<&'static Json, (&'static str, String)> {
     if !matches!(node.value, Value::Map(_)) {
-        return Err(("", format!("is no document; it begins with apiVersion: {API_VERSION}")));
+        return Err(("", format!("is not a resource; expected a YAML mapping with apiVersion: {API_VERSION}")));
     }
     if node.text("apiVersion") != Some(API_VERSION) {
         return Err(("apiVersion", format!("must be {API_VERSION}")));
@@ -160,7 +165,7 @@ fn document_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<&'static J
     let schema = |kind| Some((kind, wrap_spec(spec_schema(kind)?)));
     let schemas = SCHEMAS.get_or_init(|| RULE_SET_KINDS.into_iter().chain(REQUEST_KINDS).filter_map(schema).collect());
     let known = schemas.get(kind).filter(|_| kinds.contains(&kind));
-    known.ok_or_else(|| ("kind", format!("`{kind}` is none of {}", kinds.join(", "))))
+    known.ok_or_else(|| ("kind", format!("unknown kind `{kind}`; expected one of {}", kinds.join(", "))))
 }
 
 /// Wraps the schema of a spec into that of a whole document.

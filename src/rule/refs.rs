@@ -30,7 +30,7 @@ pub struct TlsFiles {
 
 /// The name could lead out of the folder.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no name of a Secret, a ConfigMap or a key: use letters, digits, `-`, `_` and `.`")]
+#[error("`{0}` is not a valid Secret, ConfigMap or key name: use letters, digits, `-`, `_` and `.`")]
 pub struct BadName(pub String);
 
 impl Refs {
@@ -60,7 +60,7 @@ impl Refs {
     /// As [`Refs::file`].
     pub fn folder(&self, is_secret: bool, name: &str) -> Result<PathBuf, BadName> {
         let file = self.file(&FileRef { is_secret, name: name.into(), key: "key".into() })?;
-        Ok(file.parent().expect("a key lies in a folder").into())
+        Ok(file.parent().expect("a key file has a parent directory").into())
     }
 
     /// Paths of a TLS Secret.
@@ -122,7 +122,7 @@ impl Refs {
             let reason = if reference.is_secret { "SecretNotFound" } else { "ConfigMapNotFound" };
             let message = match self.file(reference) {
                 Ok(path) if path.is_file() => continue,
-                Ok(path) => format!("there is no file {}; put it there", path.display()),
+                Ok(path) => format!("file {} does not exist; create it", path.display()),
                 Err(bad) => bad.to_string(),
             };
             problems.push(Problem { document: document.into(), place: field.into(), reason, message });

@@ -93,14 +93,14 @@ pub fn common_namespace<'a>(named: impl IntoIterator<Item = Option<&'a str>>) ->
 pub fn check_namespace(named: Option<&str>, namespace: &str) -> Option<String> {
     let named = named.unwrap_or(NAMESPACE);
     (named != namespace).then(|| {
-        format!("namespace {named} is not that of the other documents, {namespace}; name the same in all, or none")
+        format!("namespace {named} differs from namespace {namespace} of the other resources; use the same namespace in all of them, or omit it")
     })
 }
 
 /// The end of a message that says which names exist.
 fn list_names<'a>(names: impl Iterator<Item = &'a String>) -> String {
     let names: Vec<&str> = names.map(String::as_str).collect();
-    if names.is_empty() { "there is none".into() } else { format!("there are: {}", names.join(", ")) }
+    if names.is_empty() { "none is configured".into() } else { format!("available: {}", names.join(", ")) }
 }
 
 /// The set as far as it is built.
@@ -136,7 +136,10 @@ impl<'a> Checker<'a, '_> {
                 continue;
             }
             if let Some(other) = first.get(&draft.value.id()) {
-                let message = format!("this name is taken by {}; that one holds, give this one another", other.place);
+                let message = format!(
+                    "duplicate name: already defined in {}, which takes precedence; rename this resource",
+                    other.place
+                );
                 self.report(draft, objection("metadata.name", "DuplicateName", message));
                 continue;
             }
@@ -157,7 +160,8 @@ impl<'a> Checker<'a, '_> {
             // In a namespace with several Sites these may be each other's peers. A single Site cannot be its own peer.
             let is_other_site = self.set.sites.len() > 1 && self.set.sites.values().any(|s| s.site_id == peer.site_id);
             if let Some(holder) = taken.get(&peer.site_id).filter(|_| !is_other_site) {
-                let message = format!("siteID {} is that of {holder}; every site has its own", peer.site_id);
+                let message =
+                    format!("siteID {} is already used by {holder}; every site needs a unique ID", peer.site_id);
                 self.report(draft, objection("spec.replicator.siteID", "SiteIDInUse", message));
                 continue;
             }
@@ -196,7 +200,8 @@ impl<'a> Checker<'a, '_> {
     /// Returns the rule with its uid and with those destinations that can be used. Reports the others.
     fn resolve(&mut self, rule: &Rule, draft: &'a Draft) -> Result<Rule, Objection> {
         let site = self.set.sites.get(&rule.site).ok_or_else(|| {
-            let message = format!("no Site {} that can be used; {}", rule.site, list_names(self.set.sites.keys()));
+            let message =
+                format!("Site {} does not exist or is invalid; {}", rule.site, list_names(self.set.sites.keys()));
             objection("spec.siteRef", "SiteNotFound", message)
         })?;
         let mut resolved = rule.clone();
@@ -216,11 +221,7 @@ impl<'a> Checker<'a, '_> {
         }
         self.check_overlaps(&resolved)?;
         if resolved.destinations.is_empty() {
-            return Err(objection(
-                "spec.destinations",
-                "ResolvedNothing",
-                "none of its destinations can be used".into(),
-            ));
+            return Err(objection("spec.destinations", "ResolvedNothing", "the rule has no valid destination".into()));
         }
         Ok(resolved)
     }
@@ -229,15 +230,17 @@ impl<'a> Checker<'a, '_> {
     fn check_contradictions(&self, rule: &Rule) -> Result<(), Objection> {
         let foreign = rule.destinations.iter().find(|d| self.set.foreign.contains_key(&d.peer));
         if let Some(d) = foreign.filter(|_| rule.active_active) {
-            let message = format!("Peer {} is an S3 endpoint, which never writes here; use mode OneWay", d.peer);
+            let message =
+                format!("Peer {} is an external S3 target, which cannot replicate back; use mode OneWay", d.peer);
             return Err(objection("spec.mode", "ModeUnsupportedByPeer", message));
         }
         if !rule.filter.tags.is_empty() && rule.replicate.delete_markers {
-            let message = "a delete marker has no tags: with filter.tags write replicate.deleteMarkers: Disabled";
+            let message =
+                "delete markers have no tags, so a rule with filter.tags must set replicate.deleteMarkers: Disabled";
             return Err(objection("spec.filter.tags", "InvalidSpec", message.into()));
         }
         if rule.replicate.version_deletes && !rule.replicate.delete_markers {
-            let message = "versionDeletes needs replicate.deleteMarkers: Enabled";
+            let message = "versionDeletes requires replicate.deleteMarkers: Enabled";
             return Err(objection("spec.replicate.versionDeletes", "InvalidSpec", message.into()));
         }
         Ok(())
@@ -251,11 +254,12 @@ impl<'a> Checker<'a, '_> {
         match self.set.peers.get(peer) {
             None => {
                 let known = list_names(self.set.peer_names());
-                Err(("PeerNotFound", format!("no Peer {peer} that can be used; {known}")))
+                Err(("PeerNotFound", format!("Peer {peer} does not exist or is invalid; {known}")))
             }
-            Some(found) if found.site_id == own_id => {
-                Err(("TargetIsSource", format!("Peer {peer} is this very site, {own_id}; name another one")))
-            }
+            Some(found) if found.site_id == own_id => Err((
+                "TargetIsSource",
+                format!("Peer {peer} has this site's own ID, {own_id}; choose another destination"),
+            )),
             Some(_) => Ok(()),
         }
     }
@@ -269,7 +273,8 @@ impl<'a> Checker<'a, '_> {
             let same = (&other.site, &other.bucket, other.priority) == (&rule.site, &rule.bucket, rule.priority);
             let Some(d) = common(other).filter(|_| same && rule.filter.meets(&other.filter)) else { continue };
             let message = format!(
-                "overlaps rule {} of the same priority {} for Peer {}; that one holds, give this one another priority",
+                "overlaps rule {}, which has the same priority {} for Peer {} and takes precedence; give this rule a \
+                 different priority",
                 other.name, rule.priority, d.peer
             );
             return Err(objection("spec.priority", "OverlapsRule", message));
@@ -283,7 +288,7 @@ pub fn derive_uid(site_id: &str, kind: &str, namespace: &str, name: &str) -> Str
     // None of them can contain a zero byte, so different documents never give the same text.
     let digest = Sha256::digest([site_id, kind, namespace, name].join("\0"));
     digest[..16].iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a String takes every character");
+        write!(text, "{byte:02x}").expect("writing to a String cannot fail");
         text
     })
 }

@@ -187,7 +187,7 @@ fn encode_accepted(files: &BTreeMap<PathBuf, File>) -> BTreeMap<String, Accepted
 
 fn unreadable(dir: &Path, e: &std::io::Error, previous: Option<&LoadedFolder>) -> LoadedFolder {
     let mut kept = previous.cloned().unwrap_or_default();
-    let message = format!("cannot be listed ({e}); the rules read before stay in force");
+    let message = format!("cannot list the directory ({e}); the previously loaded rules stay active");
     let name = dir.display().to_string();
     kept.snapshot.problems.retain(|p| p.reason != "FolderUnreadable");
     kept.snapshot.problems.push(Problem { document: name.clone(), place: name, reason: "FolderUnreadable", message });
@@ -197,7 +197,7 @@ fn unreadable(dir: &Path, e: &std::io::Error, previous: Option<&LoadedFolder>) -
 fn read_file(path: &Path, last: Option<&File>, previous: Option<&LoadedFolder>) -> File {
     let keep = |text: String, line: u64, reason: &'static str, message: String| {
         let kept = last.map(|f| f.documents.clone()).unwrap_or_default();
-        let stays = if kept.is_empty() { "" } else { "; its last good documents stay in force" };
+        let stays = if kept.is_empty() { "" } else { "; the file's last valid resources stay active" };
         let (document, place) = (path.display().to_string(), format!("{}:{line}", path.display()));
         let problem = Problem { document, place, reason, message: format!("{message}{stays}") };
         File { text, documents: kept, problems: vec![problem] }
@@ -234,7 +234,7 @@ pub fn read_text(path: &Path) -> std::io::Result<String> {
     let meta = std::fs::metadata(path)?;
     if !meta.is_file() || meta.len() > document::TEXT_BYTES_MAX as u64 {
         let limit = document::TEXT_BYTES_MAX;
-        return Err(std::io::Error::other(format!("it is no plain file of at most {limit} bytes")));
+        return Err(std::io::Error::other(format!("not a regular file, or larger than {limit} bytes")));
     }
     document::text::decode(std::fs::read(path)?).map_err(std::io::Error::other)
 }

@@ -76,7 +76,7 @@ impl Packed {
     }
 
     pub fn json(&self) -> Json {
-        serde_json::from_str(&self.0).expect("it was JSON")
+        serde_json::from_str(&self.0).expect("the text was serialized from JSON")
     }
 }
 
@@ -177,7 +177,8 @@ impl Judge {
             Ok(document) => Verdict { judged, in_force: Some(document), problems: Vec::new() },
             Err(findings) => {
                 let document = format!("{}/{namespace}/{}", object.kind, object.name);
-                let stays = if last.is_some() { "; its last accepted form stays in force" } else { "" };
+                let stays =
+                    if last.is_some() { "; the last accepted version of the resource stays active" } else { "" };
                 let problem = |f: Finding| Problem {
                     document: document.clone(),
                     place: f.field,

@@ -282,7 +282,7 @@ async fn kube_a_controller_without_rights_says_which_and_exits_78() {
     api.delete_role_binding(&fleet.sites[0].namespace).await;
     let (code, said) = fleet.sites[0].run_to_end().await;
     assert_eq!(code, Some(78), "{said}");
-    assert!(said.contains("no right to list sites.replication.isthmus.dev"), "{said}");
+    assert!(said.contains("permission to list sites.replication.isthmus.dev"), "{said}");
     assert!(said.contains("update leases.coordination.k8s.io named isthmus-controller"), "{said}");
 }
 

@@ -191,13 +191,13 @@ async fn a_cut_in_one_direction_stops_that_one_and_lets_the_other_go_on() {
 async fn the_site_is_lost_and_switched_over_and_back_and_the_reports_outlive_the_process() {
     let fleet = sites().await;
     let fra = &fleet.sites[0];
-    let first = "trend: the first of its kind";
+    let first = "trend: no earlier report";
     for (kind, trend) in [("switchover", first), ("site-loss", first), ("switchover", "trend: RTO ")] {
         let (code, text) = ended(fra, &["run", "--peer", "ams", "--type", kind, "--duration", "2s"]).await;
         println!("{text}");
         assert!(code == 0 && text.starts_with(&format!("PASS  {kind} fra -> ams")), "{text}");
-        assert!(text.contains("turned away by the fence"), "{text}");
-        assert!(text.contains("service level: no cost to users; of the canary's own 0 of "), "{text}");
+        assert!(text.contains("rejected by the write fence"), "{text}");
+        assert!(text.contains("service level: no impact on users; in the canary bucket, 0 of "), "{text}");
         assert!(text.contains(trend) && (trend == first || text.contains("(2 of 2 passed)")), "{text}");
     }
     fra.stop().await;
@@ -226,26 +226,26 @@ async fn a_drill_is_refused_with_its_reason_and_touches_nothing() {
         let (said_code, text) = ended(fra, &[&["run"], args].concat()).await;
         assert!(said_code == code && text.contains(why), "{code} {why}: {said_code} {text}");
     };
-    refused(&["--peer", "nyc"], 64, "no peer nyc; there are: ams").await;
+    refused(&["--peer", "nyc"], 64, "peer nyc not found; available: ams").await;
     let one_way = ["--peer", "ams", "--type", "site-loss", "--direction", "inbound"];
-    refused(&one_way, 64, "only a partition has a direction").await;
+    refused(&one_way, 64, "only a partition drill has a direction").await;
     refused(&["--peer", "ams", "--duration", "30"], 64, "30s").await;
-    refused(&["--peer", "ams", "--duration", "1h", "--deadline", "30m"], 64, "shorter than the deadline").await;
+    refused(&["--peer", "ams", "--duration", "1h", "--deadline", "30m"], 64, "shorter than its deadline").await;
 
     let mut first: Child = drill(fra, &["run", "--peer", "ams", "--duration", "5s"]).spawn().expect("run isthmus");
     wait_until("a drill runs", PATIENCE, async || is_at(fra, "baseline").await).await;
-    refused(&["--peer", "ams"], 1, "is under way").await;
+    refused(&["--peer", "ams"], 1, "is already running").await;
     let there = ended(ams, &["run", "--peer", "fra"]).await;
-    assert!(there.0 == 1 && there.1.contains("is under way"), "{there:?}");
+    assert!(there.0 == 1 && there.1.contains("is still running"), "{there:?}");
     let (code, text) = ended(fra, &["abort"]).await;
-    assert!(code == 0 && text.contains("ends now"), "{text}");
+    assert!(code == 0 && text.contains("aborting drill"), "{text}");
     assert_eq!(first.wait().await.expect("it ends").code(), Some(1));
     nothing_is_left(&fleet, "aborted").await;
 
     rewrite(ams, "fra", "    drills: Enabled\n", "");
     wait_until("the grant is gone", PATIENCE, async || {
         let (code, text) = ended(fra, &["run", "--peer", "ams", "--duration", "1s", "--deadline", "2s"]).await;
-        code == 1 && text.contains("does not say drills: Enabled")
+        code == 1 && text.contains("set drills: Enabled")
     })
     .await;
     fleet.proxies.iter().for_each(|proxy| proxy.set(Fault::Cut));
@@ -333,12 +333,12 @@ async fn whoever_dies_at_whatever_step_nothing_is_left_behind_the_deadline() {
     assert_eq!(output.status.code(), Some(1), "{}", said(&output));
     ams.start().await;
     nothing_is_left(&fleet, "peer").await;
-    let mut last = (1, "is not removed yet".to_owned());
+    let mut last = (1, "has not been cleaned up yet".to_owned());
     wait_until("both sites forget the canary", PATIENCE, async || {
-        if last.1.contains("is not removed yet") {
+        if last.1.contains("has not been cleaned up yet") {
             last = ended(fra, &["run", "--peer", "ams", "--duration", "1s"]).await;
         }
-        !last.1.contains("is not removed yet")
+        !last.1.contains("has not been cleaned up yet")
     })
     .await;
     assert!(last.0 == 0, "another drill passes: {}", last.1);

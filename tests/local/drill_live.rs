@@ -144,9 +144,9 @@ async fn a_live_partition_counts_what_users_wrote_and_touches_no_other_rule() {
     assert!(cost["longest_wait_seconds"].as_f64() >= Some(64.0), "{cost}");
     let (_, text) = ended(fra, &["report"]).await;
     let late_back = cost["from_there"]["late"].as_u64().expect("it was counted");
-    let spent = format!("spent is the budget of {} versions", (late + late_back) * 1000);
+    let spent = format!("used the error budget of {} versions", (late + late_back) * 1000);
     assert!(
-        text.contains(&format!("service level: {late} of {due} versions from here")) && text.contains(&spent),
+        text.contains(&format!("service level: {late} of {due} versions from this site")) && text.contains(&spent),
         "{text}"
     );
     nothing_is_left(&fleet, "partition").await;
@@ -208,7 +208,7 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
     refused(&[&live[..], &["--rule", "orders-a"]].concat(), 64, "confirm it by name: orders-a").await;
     refused(&[&live[..], &["--rule", "orders-a", "--confirm", "orders-b"]].concat(), 64, "orders-a").await;
     refused(&["--rule", "orders-a"], 64, "--scope live").await;
-    refused(&of("nope"), 1, "no rule nope is in force").await;
+    refused(&of("nope"), 1, "rule nope is not active").await;
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_isthmus"));
     command.args(["suspend", "--rule", "orders-b", "--socket"]).arg(fra.socket());
     assert!(command.status().await.expect("run isthmus").success());
@@ -226,7 +226,7 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
     wait_until("the brake there is too quick", PATIENCE, async || {
         let (code, text) =
             ended(fra, &[&["run", "--peer", "ams", "--duration", "1s"], &of("orders-a")[..]].concat()).await;
-        code == 1 && text.contains("prepare: the peer refuses: the brake of rule orders-a")
+        code == 1 && text.contains("prepare: the peer rejected the request: the brake of rule orders-a")
     })
     .await;
     for site in [fra, ams] {

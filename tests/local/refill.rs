@@ -187,7 +187,9 @@ async fn a_peer_that_may_write_nothing_brings_nothing_back_until_it_may() {
     let expected = View::read(&ams.s3(), &Oracle::default(), "").await;
     fs::remove_dir_all(fra.dir.join("drives")).expect("empty the drives");
     fra.start_anew().await;
-    let is_told = async || reasons(fra).await.get("DataLost").is_some_and(|why| why.contains("add it to its inbound"));
+    let is_told = async || {
+        reasons(fra).await.get("DataLost").is_some_and(|why| why.contains("add the bucket to that Peer's inbound"))
+    };
     until("the site says what to do", is_told).await;
     assert_eq!(View::read(&fra.s3(), &Oracle::default(), "").await.versions(), 0);
 

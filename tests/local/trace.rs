@@ -152,7 +152,7 @@ async fn refused(from: &Site, to: &Site) {
     loop {
         put(from, "refused", 10, Some(header.clone())).await;
         let log = fs::read_to_string(to.dir.join("log")).expect("a log");
-        if let Some(line) = log.lines().find(|line| line.contains("A version was refused.")) {
+        if let Some(line) = log.lines().find(|line| line.contains("Rejected a version sent by a peer.")) {
             let said: serde_json::Value = serde_json::from_str(line).expect("a line of JSON");
             assert_eq!(said["span"]["trace_id"], trace.as_str(), "{line}");
             return;

@@ -56,7 +56,7 @@ async fn a_suspended_rule_sends_nothing_over_a_restart_and_shows_what_waits() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     let unknown = ended(&verb(fra, &["suspend", "--rule", "invoices"]).await, 64);
-    assert!(unknown.contains("no rule invoices; there are: orders"), "{unknown}");
+    assert!(unknown.contains("rule invoices not found; available: orders"), "{unknown}");
     ended(&verb(fra, &["suspend"]).await, 64);
     let done = ended(&verb(fra, &["suspend", "--rule", "orders", "--peer", "ams"]).await, 0);
     assert!(done.starts_with("SUSPENDED  1 link"), "{done}");

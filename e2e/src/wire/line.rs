@@ -288,7 +288,7 @@ fn start_sender(sim: &mut turmoil::Sim<'static>, ground: &Ground, sender: Arc<Se
                     sender.push_all(&line).await;
                     // How the connection ended is only logged; if it is still open, all versions are there.
                     if let Ok(reason) = tokio::time::timeout(Duration::ZERO, line.closed()).await {
-                        tracing::info!(%reason, "The connection ended.");
+                        tracing::info!(%reason, "The connection to the peer closed.");
                     }
                 }
                 Err(e) => tracing::info!(error = %e, "Dialling again."),

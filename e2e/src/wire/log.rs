@@ -13,13 +13,13 @@ use tracing_subscriber::fmt::time::FormatTime;
 const KEPT: usize = 50;
 /// Words in lines which say that an end broke the protocol, or thinks that the other did.
 const VIOLATIONS: [&str; 5] =
-    ["protocol violated", "was cut off", "is not believed", "A version was refused", "panicked"];
+    ["protocol violation", "violated the protocol", "failed authentication", "Rejected a version", "panicked"];
 
 /// How a connection ended, by words in the logged reason: this shows the effect of the faults.
 const ENDINGS: [(&str, &str); 3] = [
-    ("nothing heard", "ended by silence"),
-    ("the line broke", "ended by a break"),
-    ("says goodbye", "ended by a goodbye"),
+    ("timed out waiting for data", "ended by silence"),
+    ("connection error", "ended by a break"),
+    ("closed the connection gracefully", "ended by a goodbye"),
 ];
 
 #[derive(Default)]
@@ -81,7 +81,7 @@ impl io::Write for Log {
         if VIOLATIONS.iter().any(|word| line.contains(word)) && lines.violations.len() < KEPT {
             lines.violations.push(line.trim_end().to_string());
         }
-        if line.contains("The connection ended") {
+        if line.contains("The connection to the peer closed") {
             let endings = ENDINGS.iter().filter(|(words, _)| line.contains(words));
             endings.for_each(|(_, name)| *lines.endings.entry(name).or_default() += 1);
         }

@@ -12,13 +12,13 @@ const ROWS_PER_STATEMENT: usize = 512;
 
 fn version_id(row: &PgRow) -> Result<VersionId, Error> {
     let id: Vec<u8> = row.try_get("version_id")?;
-    let id = id.try_into().map_err(|_| Error::Unusable("version_id has not 16 bytes".into()))?;
+    let id = id.try_into().map_err(|_| Error::Unusable("column version_id is not 16 bytes long".into()))?;
     Ok(VersionId::from_bytes(id))
 }
 
 fn mapped_of(row: &PgRow) -> Result<Mapped, Error> {
     let state: Vec<u8> = row.try_get("state")?;
-    let state = state.try_into().map_err(|_| Error::Unusable("state has not 16 bytes".into()))?;
+    let state = state.try_into().map_err(|_| Error::Unusable("column state is not 16 bytes long".into()))?;
     Ok(Mapped {
         key: text(row, "key")?,
         version_id: version_id(row)?,

@@ -33,7 +33,7 @@ fn checkpoint_of(row: &PgRow) -> Result<Checkpoint, Error> {
 
 fn row_of(row: &PgRow) -> Result<Row, Error> {
     let id: Vec<u8> = row.try_get("version_id")?;
-    let id = id.try_into().map_err(|_| Error::Unusable("version_id has not 16 bytes".into()))?;
+    let id = id.try_into().map_err(|_| Error::Unusable("column version_id is not 16 bytes long".into()))?;
     Ok(Row {
         key: text(row, "key")?,
         version_id: VersionId::from_bytes(id),

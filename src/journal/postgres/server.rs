@@ -28,7 +28,8 @@ impl Server {
         std::fs::create_dir(&data).map_err(|e| e.to_string())?;
         if is_root() {
             // PostgreSQL refuses to run as root; Debian's package creates the user `postgres`.
-            let user = user_ids("postgres").ok_or("running as root, and there is no user postgres")?;
+            let user =
+                user_ids("postgres").ok_or("cannot run PostgreSQL as root, and the user postgres does not exist")?;
             for path in [dir.path(), &data] {
                 chown(path, Some(user.0), Some(user.1)).map_err(|e| e.to_string())?;
             }
@@ -57,16 +58,17 @@ impl Server {
     /// Writes the URL to a file, as a journal's settings want it.
     pub fn url_file(&self) -> PathBuf {
         let file = self.dir.path().join("url");
-        std::fs::write(&file, self.url()).expect("the folder is ours");
+        std::fs::write(&file, self.url()).expect("the temporary directory is writable");
         file
     }
 
     /// Stops the server without a shutdown, as a power cut would, and starts it again on the same files.
     pub async fn crash_and_restart(&mut self) {
         self.signal("QUIT");
-        let log = std::fs::File::options().append(true).open(self.dir.path().join("log")).expect("the log is there");
-        self.child = spawn(&self.bin, self.dir.path(), &[], log).expect("it started before");
-        self.wait_ready().await.expect("it recovers");
+        let log =
+            std::fs::File::options().append(true).open(self.dir.path().join("log")).expect("the server log exists");
+        self.child = spawn(&self.bin, self.dir.path(), &[], log).expect("PostgreSQL starts again");
+        self.wait_ready().await.expect("PostgreSQL recovers from the crash");
     }
 
     /// Stops the server.
@@ -92,12 +94,14 @@ impl Server {
                 }
                 if self.child.try_wait().ok().flatten().is_some() {
                     let log = std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
-                    return Err(format!("postgres ended at once: {}", log.trim()));
+                    return Err(format!("postgres exited during startup: {}", log.trim()));
                 }
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(120), ready).await.map_err(|_| "postgres does not get ready")?
+        tokio::time::timeout(Duration::from_secs(120), ready)
+            .await
+            .map_err(|_| "timed out waiting for postgres to accept connections")?
     }
 }
 

@@ -65,7 +65,7 @@ async fn what_a_person_must_mend_is_told_with_the_place_and_without_the_password
         Err(other) => panic!("{other:?}"),
         Ok(_) => panic!("opened"),
     };
-    assert!(open_error_text().await.contains("write the database's URL into it"));
+    assert!(open_error_text().await.contains("must contain the PostgreSQL URL"));
     std::fs::write(&file, "mysql://u:hush@h/d").unwrap();
     let message = open_error_text().await;
     assert!(message.contains("postgres://") && !message.contains("hush"), "{message}");
@@ -74,5 +74,5 @@ async fn what_a_person_must_mend_is_told_with_the_place_and_without_the_password
     let message = open_error_text().await;
     assert!(message.contains("nowhere") && message.contains("create the database"), "{message}");
     std::fs::write(&file, server.url().replace("user=isthmus", "user=nobody")).unwrap();
-    assert!(open_error_text().await.contains("look at the user"), "{}", open_error_text().await);
+    assert!(open_error_text().await.contains("check the user"), "{}", open_error_text().await);
 }

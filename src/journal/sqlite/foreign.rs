@@ -8,12 +8,12 @@ use storage_engine::version::VersionId;
 
 fn version_id(row: &SqliteRow) -> Result<VersionId, Error> {
     let id: String = row.try_get("version_id")?;
-    id.parse().map_err(|e| Error::Unusable(format!("version_id: {e}")))
+    id.parse().map_err(|e| Error::Unusable(format!("invalid value in column version_id: {e}")))
 }
 
 fn mapped_of(row: &SqliteRow) -> Result<Mapped, Error> {
     let state: Vec<u8> = row.try_get("state")?;
-    let state = state.try_into().map_err(|_| Error::Unusable("state has not 16 bytes".into()))?;
+    let state = state.try_into().map_err(|_| Error::Unusable("column state is not 16 bytes long".into()))?;
     Ok(Mapped {
         key: row.try_get("key")?,
         version_id: version_id(row)?,

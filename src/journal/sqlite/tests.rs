@@ -37,7 +37,7 @@ async fn second_process_on_the_same_journal_is_refused_with_a_clear_error() {
     let path = dir.path().join("journal.sqlite");
     let first = SqliteJournal::open(&path).await.unwrap();
     let Err(Error::Unusable(said)) = SqliteJournal::open(&path).await else { panic!("two owners of one journal") };
-    assert!(said.contains("another process holds it") && said.contains("journal.sqlite"), "{said}");
+    assert!(said.contains("another process has locked the file") && said.contains("journal.sqlite"), "{said}");
     drop(first);
     // The connection's thread closes the file a moment after the drop; opening waits for that.
     SqliteJournal::open(&path).await.unwrap();

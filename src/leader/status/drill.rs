@@ -61,10 +61,12 @@ pub fn status(object: &Object, stage: &Stage, now: u64) -> FailoverDrillStatus {
             ("Preparing", vec![accepted()])
         }
         Stage::Lost => {
-            let why = "the process that drove it ended or leads no more; each site lifted the fault by itself";
+            let why = "the process running the drill exited or lost leadership; each site removed the injected fault on its own";
             ("Aborted", vec![accepted(), failed("Aborted", why)])
         }
-        Stage::Aborted => ("Aborted", vec![accepted(), failed("Aborted", "spec.abort was set before it began")]),
+        Stage::Aborted => {
+            ("Aborted", vec![accepted(), failed("Aborted", "spec.abort was set before the drill started")])
+        }
         Stage::Shown(report) => {
             status.start_time = Some(time(report.began_at));
             status.steps = report.steps.iter().map(step).collect();
@@ -260,7 +262,15 @@ mod tests {
         assert_eq!(figures.samples, ["k 1"]);
         let cost =
             (figures.versions_due, figures.versions_late, figures.longest_wait.as_deref(), figures.trend.as_deref());
-        assert_eq!(cost, (Some(110), Some(3), Some("61.200s"), Some("the first of its kind that is kept here")));
+        assert_eq!(
+            cost,
+            (
+                Some(110),
+                Some(3),
+                Some("61.200s"),
+                Some("no earlier report of this kind of drill is stored at this site")
+            )
+        );
         assert!(passed.completion_time.is_some() && passed.steps.len() == steps.len());
         let events = |before: &FailoverDrillStatus, after: &FailoverDrillStatus| {
             let json = |s: &FailoverDrillStatus| serde_json::to_value(s).expect("a status");

@@ -51,7 +51,11 @@ fn of_peer(before: &Json, after: &Json) -> Vec<NewEvent> {
 fn of_site(before: &Json, after: &Json) -> Vec<NewEvent> {
     let mut all = Vec::new();
     if let Some(leader) = after["leader"].as_str().filter(|_| before["leader"] != after["leader"]) {
-        all.push(event(false, "LeaderElected", &format!("{leader} writes status and starts jobs")));
+        all.push(event(
+            false,
+            "LeaderElected",
+            &format!("{leader} is now the leader; it writes resource status and starts jobs"),
+        ));
     }
     if let Some((_, "False", note)) = change(before, after, "CertificateValid") {
         all.push(event(true, "CertificateExpiring", note));
@@ -63,7 +67,11 @@ fn of_drill(before: &Json, after: &Json) -> Vec<NewEvent> {
     let is_over = |kind: &str| change(before, after, kind).filter(|(_, now, _)| *now == "True").map(|(.., note)| note);
     let mut all = Vec::new();
     if after["startTime"].is_string() && !before["startTime"].is_string() {
-        all.push(event(false, "DrillStarted", "only its canary, or the links of the rules it names, are touched"));
+        all.push(event(
+            false,
+            "DrillStarted",
+            "the drill started; it affects only its canary bucket or the links of the rules it names",
+        ));
     }
     all.extend(is_over("Complete").map(|note| event(false, "DrillFinished", note)));
     all.extend(is_over("Failed").map(|note| event(true, "DrillFinished", note)));

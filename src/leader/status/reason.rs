@@ -69,12 +69,14 @@ pub fn of_fit(peer: &PeerReport) -> Option<(&'static str, String)> {
     if let Some(off) = peer.clock_offset_ms.filter(|off| off.abs() > CLOCK_OFF_MAX_MS) {
         let (seconds, whose) = (off.abs() / 1000, if off > 0 { "ahead of" } else { "behind" });
         let why = format!(
-            "its clock is {seconds}s {whose} this site's: of two writes of a key the older may read as the newer; look at the time service of both"
+            "the peer's clock is {seconds}s {whose} this site's, so an older write to a key can win over a newer one; \
+             check time synchronization (NTP) at both sites"
         );
         return Some(("ClockSkewTooLarge", why));
     }
     let lacks = peer.lacks.join(", ");
-    (!lacks.is_empty()).then(|| ("FeatureMissing", format!("its build lacks: {lacks}; upgrade it")))
+    (!lacks.is_empty())
+        .then(|| ("FeatureMissing", format!("the peer's isthmus version does not support: {lacks}; upgrade the peer")))
 }
 
 #[cfg(test)]
@@ -85,18 +87,18 @@ mod tests {
     #[test]
     fn every_reason_has_words_that_lead_to_it() {
         assert_eq!(of_store("TLS: invalid peer certificate: UnknownIssuer"), "TLSFailed");
-        assert_eq!(of_store("its certificate names spiffe://x, not spiffe://y"), "TLSFailed");
+        assert_eq!(of_store("the store's certificate was issued for spiffe://x, expected spiffe://y"), "TLSFailed");
         assert_eq!(of_store("Connection refused (os error 111)"), "Unreachable");
         let unavailable = |why: &str| of_journal(&crate::journal::Error::Unavailable(why.into()).to_string());
         assert_eq!(unavailable("(code: 13) database or disk is full"), Some("Full"));
         assert_eq!(unavailable("pool timed out"), Some("Unreachable"));
         assert_eq!(of_journal(&crate::journal::Error::Unusable("malformed".into()).to_string()), Some("Corrupt"));
-        assert_eq!(of_journal("read own store: no"), None);
+        assert_eq!(of_journal("cannot read the local store: no"), None);
         let refused = Error::Unfit { reason: "CredentialsInvalid", message: "put them right".into() }.to_string();
         assert_eq!(of_line(&refused, true), Some("AccessDenied"));
         assert_eq!(of_line(&Error::Silent("a probe".into()).to_string(), true), Some("ProbeFailed"));
-        assert_eq!(of_line("reach ams:8443: Connection refused", false), Some("DialFailed"));
-        assert_eq!(of_line("its certificate names spiffe://x", false), Some("IdentityMismatch"));
+        assert_eq!(of_line("cannot reach ams:8443: Connection refused", false), Some("DialFailed"));
+        assert_eq!(of_line("its certificate was issued for spiffe://x", false), Some("IdentityMismatch"));
     }
 
     #[test]
@@ -108,7 +110,7 @@ mod tests {
             let why = Error::Unfit { reason, message: "mend it".into() }.to_string();
             assert_eq!((fit(&down(&why)), of_line(&why, true)), (Some(word), None));
         }
-        let old = "reach ams:8443: it says goodbye: this end speaks protocol version 2 only";
+        let old = "cannot reach ams:8443: the peer closed the connection: this end speaks protocol version 2 only";
         assert_eq!(fit(&down(old)), Some("ProtocolTooOld"));
         assert_eq!(fit(&up), None);
         assert_eq!(fit(&PeerReport { clock_offset_ms: Some(-60_000), ..up.clone() }), None);

@@ -114,7 +114,7 @@ impl View<'_> {
             && all[1].status == "True"
         {
             let why = format!(
-                "spec.listener.tlsSecretRef: tls.crt of Secret {} held until {}; renew it",
+                "spec.listener.tlsSecretRef: tls.crt of Secret {} expired at {}; renew it",
                 site.tls_secret,
                 utc(own.expires_at)
             );
@@ -150,7 +150,8 @@ impl View<'_> {
         let uri = self.report.certificate_uri.as_ref().filter(|uri| **uri != own)?;
         let secret = &site.tls_secret;
         Some(format!(
-            "spec.listener.tlsSecretRef: tls.crt of Secret {secret} names {uri}, and this site is {own}; issue it with that URI"
+            "spec.listener.tlsSecretRef: tls.crt of Secret {secret} was issued for {uri}, but this site is {own}; \
+             reissue it with this site's URI"
         ))
     }
 
@@ -165,14 +166,14 @@ impl View<'_> {
         let Some((_, first)) = late.first() else {
             return match own {
                 Some(_) => verdict(kind, "True", "Valid", ""),
-                None => verdict(kind, "Unknown", "NotRead", "the peer listener's tls.crt names nobody"),
+                None => verdict(kind, "Unknown", "NotRead", "the peer listener's tls.crt contains no site identity"),
             };
         };
         let reason = if first.expires_at <= self.now { "Expired" } else { "Expiring" };
         let message = |(whose, c): &(&str, Validity)| {
-            let holds = if c.expires_at <= self.now { "held" } else { "holds" };
+            let holds = if c.expires_at <= self.now { "expired" } else { "expires" };
             format!(
-                "{whose} certificate {holds} until {}, less than a quarter of its life: renew it",
+                "{whose} certificate {holds} at {} and has less than a quarter of its lifetime left; renew it",
                 utc(c.expires_at)
             )
         };
@@ -193,7 +194,9 @@ impl View<'_> {
         all.push(match (shown.and_then(reason::of_fit), shown) {
             (Some((word, why)), _) => verdict("Compatible", "False", word, why),
             (None, Some(p)) if p.is_up => verdict("Compatible", "True", "Compatible", ""),
-            _ => verdict("Compatible", "Unknown", "NotConnected", "known once it is connected"),
+            _ => {
+                verdict("Compatible", "Unknown", "NotConnected", "compatibility is checked once the peer is connected")
+            }
         });
         all.push(ready(&all, suspended, "Ready"));
         let up = shown.filter(|p| p.is_up);
@@ -244,9 +247,8 @@ impl View<'_> {
         all.push(lag(rule, &links));
         all.push(stalled(&links));
         all.push(match rule {
-            Some(_) if links.is_empty() || links.iter().any(|l| l.state.is_empty()) => {
-                first_failing(&all).unwrap_or_else(|| verdict("Ready", "Unknown", "Starting", "its links are starting"))
-            }
+            Some(_) if links.is_empty() || links.iter().any(|l| l.state.is_empty()) => first_failing(&all)
+                .unwrap_or_else(|| verdict("Ready", "Unknown", "Starting", "the rule's links are starting")),
             _ => ready(&all, suspended, "Replicating"),
         });
         let in_order = links.iter().filter(|l| is_in_order(l)).count();
@@ -314,17 +316,19 @@ fn connected(shown: Option<&PeerReport>, suspended: bool, is_s3: bool) -> Condit
         Some(p) if p.is_up => verdict(kind, "True", "Connected", ""),
         Some(PeerReport { last_error: Some(why), .. }) => match reason::of_line(why, is_s3) {
             Some(word) => verdict(kind, "False", word, why),
-            None => verdict(kind, "True", "Connected", "it answers; Compatible says what is wrong"),
+            None => {
+                verdict(kind, "True", "Connected", "the peer responds; see the Compatible condition for the problem")
+            }
         },
-        Some(_) => verdict(kind, "Unknown", "Dialling", "it is being dialled"),
-        None => verdict(kind, "Unknown", "NotDialled", "no rule in force needs it, or the document is not accepted"),
+        Some(_) => verdict(kind, "Unknown", "Dialling", "connecting to the peer"),
+        None => verdict(kind, "Unknown", "NotDialled", "no active rule uses this Peer, or the Peer was not accepted"),
     }
 }
 
 fn existing(rule: Option<&Rule>, links: &[&LinkReport]) -> ConditionDraft {
     let kind = "ExistingObjectsCopied";
     match rule {
-        None => verdict(kind, "Unknown", "NotInForce", "the rule is not in force"),
+        None => verdict(kind, "Unknown", "NotInForce", "the rule is not active"),
         Some(r) if !r.replicate.existing_objects => {
             verdict(kind, "False", "Disabled", "replicate.existingObjects is Disabled")
         }
@@ -336,10 +340,10 @@ fn existing(rule: Option<&Rule>, links: &[&LinkReport]) -> ConditionDraft {
             verdict(kind, "False", BUCKET_RECREATED, format!("to {}: {why}", peers.join(", ")))
         }
         Some(_) if links.iter().any(|l| l.existing_versions.is_none()) || links.is_empty() => {
-            verdict(kind, "Unknown", "Counting", "not counted yet")
+            verdict(kind, "Unknown", "Counting", "existing versions have not been counted yet")
         }
         Some(_) if links.iter().all(|l| l.existing_versions == Some(0)) => verdict(kind, "True", "Complete", ""),
-        Some(_) => verdict(kind, "False", "InProgress", "versions older than the rule are on their way"),
+        Some(_) => verdict(kind, "False", "InProgress", "versions older than the rule are being replicated"),
     }
 }
 
@@ -357,10 +361,10 @@ fn lag(rule: Option<&Rule>, links: &[&LinkReport]) -> ConditionDraft {
         Some(lags) if !lags.is_empty() => {
             let late: Vec<&str> =
                 links.iter().filter(|l| l.lag_seconds > Some(objective)).map(|l| l.peer.as_str()).collect();
-            let message = format!("behind by more than the objective of {objective}s: {}", late.join(", "));
+            let message = format!("replication lag exceeds the objective of {objective}s for: {}", late.join(", "));
             verdict(kind, "False", "LagObjectiveExceeded", message)
         }
-        _ => verdict(kind, "Unknown", "LagUnknown", "the lag of a link cannot be known now"),
+        _ => verdict(kind, "Unknown", "LagUnknown", "the lag of at least one link is currently unknown"),
     }
 }
 
@@ -372,29 +376,31 @@ fn stalled(links: &[&LinkReport]) -> ConditionDraft {
         (!names.is_empty()).then(|| names.join(", "))
     };
     if let Some(peers) = named(&|l| l.braked_since.is_some()) {
-        let message =
-            format!("deletes to {peers} came in a mass and are held back; raise spec.brakeRelease to let them go");
+        let message = format!(
+            "the mass-delete brake is holding back deletes to {peers}; increase spec.brakeRelease to replicate them"
+        );
         return verdict(kind, "True", "BrakeEngaged", message);
     }
     if let Some(peers) = named(&LinkReport::waits_for_room) {
         let why = links.iter().find(|l| l.waits_for_room()).and_then(|l| l.last_error.clone()).unwrap_or_default();
-        return verdict(kind, "True", "TargetFull", format!("no room at {peers}; changes wait: {why}"));
+        return verdict(kind, "True", "TargetFull", format!("no free space at {peers}; replication is paused: {why}"));
     }
     if let Some(peers) = named(&|l| l.state == "peer_down") {
         return verdict(
             kind,
             "True",
             "PeerUnreachable",
-            format!("cannot be reached: {peers}; changes wait in the store's feed"),
+            format!("cannot reach {peers}; changes are queued in the change feed"),
         );
     }
     if let Some(peers) = named(&|l| l.compares && l.refills_peer()) {
-        let message = format!("{peers} lost data: every key is compared, and what is missing there is sent again");
+        let message = format!("{peers} lost data; comparing all keys and resending the missing versions");
         return verdict(kind, "True", PEER_LOST_DATA, message);
     }
     if let Some(peers) = named(&|l| l.compares) {
         let message = format!(
-            "the store does not know the place in its feed any more of the links to {peers}: every key is compared with the peer, and until that is through their lag is not known"
+            "the links to {peers} lost their position in the change feed; comparing all keys with the peer, and lag \
+             is unknown until that finishes"
         );
         return verdict(kind, "True", "CursorExpired", message);
     }
@@ -426,7 +432,9 @@ fn ready(all: &[ConditionDraft], suspended: bool, good: &str) -> ConditionDraft 
     let failing = first_failing(all).filter(|v| !suspended || v.status == "False");
     match failing {
         Some(failing) => failing,
-        None if suspended => verdict("Ready", "False", "Suspended", "it sends nothing until it is resumed"),
+        None if suspended => {
+            verdict("Ready", "False", "Suspended", "replication is suspended; nothing is sent until it is resumed")
+        }
         None => verdict("Ready", "True", good, ""),
     }
 }

@@ -77,7 +77,7 @@ fn ready_takes_the_reason_of_what_fails_first() {
     let braked = LinkReport { state: "braked".into(), braked_since: Some(NOW), ..link("a") };
     let held = crate::report::answer::Suspended::default();
     let suspended = LinkReport { state: "suspended".into(), suspended: Some(held), ..link("a") };
-    let there = "bucket logs does not exist at ams; make it there, with versioning enabled".to_string();
+    let there = "bucket logs does not exist at ams; create it there with versioning enabled".to_string();
     let lacks = LinkReport { last_error: Some(there), ..blocked.clone() };
     let condition = |reason: &str| ConditionReport { reason: reason.into(), message: "why".into(), holds: false };
     let refused = LinkReport { conditions: vec![condition("RefusedByPeer")], ..link("a") };
@@ -150,7 +150,7 @@ fn a_peer_says_which_of_its_files_its_line_or_its_build_is_to_be_mended() {
     let list = down("InvalidCRL: read ca.crl: no such file");
     assert_eq!([&list["ResolvedRefs"], &list["Ready"]], ["False InvalidCRL"; 2]);
     assert_eq!(down("InvalidCertificate: tls.crt: no certificate in it")["ResolvedRefs"], "False InvalidCertificate");
-    let old = down("reach ams: it says goodbye: this end speaks protocol version 9 only");
+    let old = down("cannot reach ams: the peer closed the connection: this site supports only protocol version 9");
     assert_eq!(old["Compatible"], "False ProtocolTooOld");
     let skewed = PeerReport { is_up: true, clock_offset_ms: Some(90_000), ..PeerReport::default() };
     let skewed = peer_conditions(skewed);
@@ -446,10 +446,10 @@ fn a_certificate_of_any_listener_is_told_by_name() {
     assert_eq!(condition(Some(3_000), 3_000, 3_000).0, "True Valid");
     let (state, why) = condition(Some(3_000), 200, 3_000);
     assert_eq!(state, "False Expiring");
-    assert!(why.starts_with("the S3 listener's certificate holds until ") && !why.contains("private API"), "{why}");
+    assert!(why.starts_with("the S3 listener's certificate expires at ") && !why.contains("private API"), "{why}");
     let (state, why) = condition(Some(3_000), 200, 0);
     assert_eq!(state, "False Expired", "the worst of them");
-    assert!(why.starts_with("the private API's certificate held until ") && why.contains("the S3 listener's"), "{why}");
+    assert!(why.starts_with("the private API's certificate expired at ") && why.contains("the S3 listener's"), "{why}");
     assert_eq!(condition(None, 3_000, 3_000).0, "Unknown NotRead");
     assert_eq!(condition(None, 3_000, 200).0, "False Expiring");
 }

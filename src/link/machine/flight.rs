@@ -69,7 +69,7 @@ impl Link {
             {
                 return;
             }
-            let item = self.queue.pop().expect("it was just peeked at");
+            let item = self.queue.pop().expect("the queue was just checked to be non-empty");
             if self.settings.by_arrival && self.rows.has_other_of_key(item.key(), item.change.version.id) {
                 self.wait_for_older(now, item);
                 continue;

@@ -86,16 +86,24 @@ fn every_reason_to_send_nothing_is_told_and_is_one() {
         (s(), &*plain, None),
         (s(), &*marker, None),
         (s(), &purged, None),
-        (Settings { prefix: "other".into(), ..s() }, &*plain, Some("the key does not begin with the rule's prefix")),
-        (Settings { tags: filter("", &[("k", "1")]).tags, ..s() }, &*plain, Some("it does not carry the rule's tags")),
-        (Settings { yields_to: vec![filter("key", &[])], ..s() }, &*plain, Some("a rule of higher priority sends it")),
+        (Settings { prefix: "other".into(), ..s() }, &*plain, Some("the key does not match the rule's prefix")),
+        (
+            Settings { tags: filter("", &[("k", "1")]).tags, ..s() },
+            &*plain,
+            Some("the version does not have the tags that the rule filters on"),
+        ),
+        (
+            Settings { yields_to: vec![filter("key", &[])], ..s() },
+            &*plain,
+            Some("a rule with higher priority replicates this version"),
+        ),
         (Settings { yields_to: vec![filter("other", &[])], ..s() }, &*plain, None),
-        (Settings { delete_markers: false, ..s() }, &*marker, Some("the rule sends no delete markers")),
+        (Settings { delete_markers: false, ..s() }, &*marker, Some("the rule does not replicate delete markers")),
         (Settings { delete_markers: false, ..s() }, &*plain, None),
-        (Settings { version_deletes: false, ..s() }, &purged, Some("the rule sends no version deletes")),
+        (Settings { version_deletes: false, ..s() }, &purged, Some("the rule does not replicate permanent deletes")),
         (Settings { version_deletes: false, ..s() }, &*plain, None),
-        (Settings { forward_all: true, ..s() }, &*foreign, Some("it came from the peer")),
-        (s(), &*foreign, Some("nothing of it was made at this site")),
+        (Settings { forward_all: true, ..s() }, &*foreign, Some("the version came from this peer")),
+        (s(), &*foreign, Some("the version was neither created nor changed at this site")),
     ] {
         assert_eq!(why_not(&settings, version), expected);
         assert_eq!(includes(&settings, version), expected.is_none(), "{expected:?}");

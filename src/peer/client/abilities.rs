@@ -17,7 +17,7 @@ pub struct Drilling {
 
 impl Drilling {
     /// The names of drills that older builds do not support, for errors.
-    pub const ONE_WAY: &str = "drills with a cut in one direction";
+    pub const ONE_WAY: &str = "drills with a one-way partition";
     pub const LIVE: &str = "live drills";
 }
 
@@ -51,11 +51,11 @@ impl Abilities {
     pub(super) fn lacks(&self) -> Vec<&'static str> {
         let all = [
             (self.reconciles, "comparisons"),
-            (self.tells_of_buckets, "telling of its buckets"),
-            (self.takes_pieces, "large versions in pieces"),
-            (self.lends, "reads for a peer"),
-            (self.returns, "returning versions after a loss"),
-            (self.tells_of_contents, "comparisons of contents"),
+            (self.tells_of_buckets, "bucket checks"),
+            (self.takes_pieces, "chunked transfer of large versions"),
+            (self.lends, "proxied reads"),
+            (self.returns, "resync after data loss"),
+            (self.tells_of_contents, "content comparisons"),
             (self.encrypts, "encrypted versions"),
             (self.undeletes, "removal of delete markers"),
             (self.protects, "keeping conflicting null versions, and bucket defaults for replicas"),

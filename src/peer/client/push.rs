@@ -86,7 +86,7 @@ impl Drop for OpenBody<'_> {
 impl Shared {
     /// Takes `cost` bytes of a window, in order of arrival. If dropped while waiting, nothing was taken.
     async fn spend(&self, window: &Arc<Semaphore>, cost: usize) -> Result<OwnedSemaphorePermit, Error> {
-        let cost = u32::try_from(cost).expect("a cost is below a window, which is below 1 GiB");
+        let cost = u32::try_from(cost).expect("a flow-control cost is less than the 1 GiB window limit");
         window.clone().acquire_many_owned(cost).await.map_err(|_| self.gone())
     }
 
@@ -183,7 +183,7 @@ impl Shared {
                 break;
             }
             let frame = Frame { stream, message: Message::Data(piece) };
-            let frame = frame.encode().expect("a piece is below the frame limit");
+            let frame = frame.encode().expect("a chunk is smaller than the frame limit");
             let of_stream = self.spend(window, credit_cost(&frame)).await?;
             let cost = if planted::has(Planted::CreditIgnored) { 0 } else { credit_cost(&frame) };
             let of_connection = self.spend(&self.credit, cost).await?;
@@ -204,7 +204,7 @@ fn check_owned(may_send: &MaySend) -> Result<(), Error> {
 
 /// Completes a frame with a body of exactly `size` bytes.
 async fn append_whole(mut frame: BytesMut, mut body: Body, size: usize) -> Result<Bytes, std::io::Error> {
-    let wrong = || std::io::Error::other(format!("the body does not have its {size} bytes"));
+    let wrong = || std::io::Error::other(format!("the object data does not have the expected size of {size} bytes"));
     let end = frame.len() + size;
     while let Some(chunk) = body.next().await {
         let chunk = chunk?;

@@ -97,7 +97,7 @@ impl Connection {
     /// does.
     pub async fn read(&self, read: ReadRequest) -> Result<ReadAnswer, Error> {
         if !self.shared.abilities.lends {
-            return Ok(ReadAnswer::Refused("its build lends nothing".into()));
+            return Ok(ReadAnswer::Refused("the peer does not support proxied reads; upgrade it".into()));
         }
         let turn = self.shared.reads.clone().acquire_owned().await.map_err(|_| self.shared.gone())?;
         let frame = Frame { stream: 0, message: Message::Read(Box::new(read)) }.encode();

@@ -80,6 +80,6 @@ pub(super) fn from_fields(mut f: Fields) -> Result<Ack, Error> {
         outcome::RETRY => Ack::Retry { why: need_why(&mut f)?, after_ms: f.need(3)? },
         outcome::CLOCK_AHEAD => Ack::ClockAhead { after_ms: f.need(3)? },
         outcome::FENCED => Ack::Fenced { highest: f.need(4)? },
-        other => return Err(Error::Malformed(format!("outcome {other} is unknown"))),
+        other => return Err(Error::Malformed(format!("unknown Ack outcome {other}"))),
     })
 }

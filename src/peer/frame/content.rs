@@ -70,7 +70,7 @@ impl ContentAsk {
         let sum = spans.iter().try_fold(0u64, |sum, s| sum.checked_add(s.bytes));
         let is_too_much = |s: &Span| s.bytes > SPAN_BYTES_MAX || s.offset.checked_add(s.bytes).is_none();
         if sum.is_none_or(|sum| sum > ASKED_BYTES_MAX) || spans.iter().any(is_too_much) {
-            return Err(Error::Malformed("more bytes than are read at once".into()));
+            return Err(Error::Malformed("the content hash request covers too many bytes".into()));
         }
         Ok(ContentAsk { bucket: f.need(1)?, spans, unknown: f })
     }
@@ -92,11 +92,11 @@ impl Content {
         Ok(match kind {
             outcome::HASH => {
                 let hash = <[u8; 32]>::try_from(&hash[..]);
-                Content::Hash(hash.map_err(|_| Error::Malformed("a content hash has 32 bytes".into()))?)
+                Content::Hash(hash.map_err(|_| Error::Malformed("a content hash must be 32 bytes long".into()))?)
             }
             outcome::ABSENT => Content::Absent,
             outcome::UNREADABLE => Content::Unreadable(why),
-            other => return Err(Error::Malformed(format!("content {other} is unknown"))),
+            other => return Err(Error::Malformed(format!("unknown content result type {other}"))),
         })
     }
 }

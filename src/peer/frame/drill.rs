@@ -168,7 +168,9 @@ impl DrillAsk {
                     (true, None) => Cut::BOTH,
                     (true, Some(direction::OUTBOUND)) => Cut { outbound: true, inbound: false },
                     (true, Some(direction::INBOUND)) => Cut { outbound: false, inbound: true },
-                    (true, Some(other)) => return Err(Error::Malformed(format!("a cut in direction {other}"))),
+                    (true, Some(other)) => {
+                        return Err(Error::Malformed(format!("unknown partition direction {other}")));
+                    }
                 };
                 Act::Fault { ttl_millis: f.need(3)?, cut, is_fenced: f.need(5)? }
             }

@@ -78,7 +78,7 @@ impl Put {
             flag::PUT_BODY_INLINE => PutBody::Inline(payload.slice_ref(raw)),
             flag::PUT_BODY_STREAMED if raw.is_empty() => PutBody::Streamed,
             0 if raw.is_empty() => PutBody::None,
-            _ => return Err(Error::Malformed("bytes where the flags promise none".into())),
+            _ => return Err(Error::Malformed("the Put frame contains data that its flags do not declare".into())),
         };
         let mut f = Fields::parse(head)?;
         let version = f.take_bytes(4)?.ok_or(wire::Error::Missing(4))?;

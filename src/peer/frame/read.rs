@@ -69,7 +69,7 @@ impl ReadRequest {
         let version_id = f.take_bytes(3)?.map(|bytes| super::reconcile::version_id(&bytes));
         let bytes: u32 = f.need(5)?;
         if bytes > READ_BYTES_MAX {
-            return Err(Error::Malformed(format!("{bytes} bytes asked for at once")));
+            return Err(Error::Malformed(format!("a read of {bytes} bytes exceeds the limit per request")));
         }
         Ok(ReadRequest {
             bucket: f.need(1)?,
@@ -120,7 +120,7 @@ impl ReadAnswer {
             found::NOTHING => ReadAnswer::Nothing,
             found::REFUSED => ReadAnswer::Refused(f.need(3)?),
             found::UNAVAILABLE => ReadAnswer::Unavailable(f.need(3)?),
-            other => return Err(Error::Malformed(format!("answer {other} is unknown"))),
+            other => return Err(Error::Malformed(format!("unknown read response type {other}"))),
         })
     }
 }

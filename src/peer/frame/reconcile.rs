@@ -125,7 +125,8 @@ impl Question {
         let mut ranges: Vec<_> = ranges.into_iter().map(|(after, upto)| KeyRange { after, upto }).collect();
         let ask = if is_items {
             let range = ranges.pop().filter(|_| ranges.is_empty());
-            let range = range.ok_or_else(|| Error::Malformed("items of one range are asked for".into()))?;
+            let range =
+                range.ok_or_else(|| Error::Malformed("an Items request must contain exactly one key range".into()))?;
             let behind = match (f.take::<String>(8)?, f.take_bytes(9)?) {
                 (Some(key), Some(bytes)) => Some((key, version_id(&bytes)?)),
                 _ => None,
@@ -214,7 +215,9 @@ impl Answer {
                 let beside = f.take::<AtMost<ITEMS_MAX, (u32, ByteVec, ByteVec)>>(7)?;
                 for (at, core, gathered) in beside.map(|AtMost(beside)| beside).unwrap_or_default() {
                     let item = items.get_mut(at as usize);
-                    let item = item.ok_or_else(|| Error::Malformed("something beside no item".into()))?;
+                    let item = item.ok_or_else(|| {
+                        Error::Malformed("extra item data refers to an item that does not exist".into())
+                    })?;
                     item.beside =
                         Some(Box::new(Beside { core: core_of(&core)?, gathered: Vec::from(gathered).into() }));
                 }
@@ -233,7 +236,7 @@ impl Answer {
                 let state = f.take_fields(7)?.ok_or(wire::Error::Missing(7))?;
                 Answer::Drill(Box::new(DrillState::from_fields(state)?))
             }
-            other => return Err(Error::Malformed(format!("answer {other} is unknown"))),
+            other => return Err(Error::Malformed(format!("unknown response type {other}"))),
         })
     }
 }
@@ -260,10 +263,10 @@ fn core_of(bytes: &[u8]) -> Result<Core, wire::Error> {
 
 pub(super) fn version_id(bytes: &[u8]) -> Result<VersionId, wire::Error> {
     let id = <[u8; 16]>::try_from(bytes);
-    Ok(VersionId::from_bytes(id.map_err(|_| wire::Error::Malformed("a version id has 16 bytes".into()))?))
+    Ok(VersionId::from_bytes(id.map_err(|_| wire::Error::Malformed("a version ID must be 16 bytes long".into()))?))
 }
 
 fn hash(bytes: &[u8]) -> Result<u128, wire::Error> {
     let hash = <[u8; 16]>::try_from(bytes);
-    Ok(u128::from_be_bytes(hash.map_err(|_| wire::Error::Malformed("a state hash has 16 bytes".into()))?))
+    Ok(u128::from_be_bytes(hash.map_err(|_| wire::Error::Malformed("a state hash must be 16 bytes long".into()))?))
 }

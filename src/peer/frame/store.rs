@@ -54,7 +54,7 @@ impl StoreNews {
         let Some(mut own) = f.take_fields(number)? else { return Ok(StoreNews::default()) };
         let mark = |(loss, at, end): MarkFields| match end.len() <= END_BYTES_MAX {
             true => Ok(StoreMark { loss, at, end: Cursor(Vec::from(end).into()) }),
-            false => Err(Error::Malformed(format!("the end of a store in {} bytes", end.len()))),
+            false => Err(Error::Malformed(format!("a change feed cursor of {} bytes is too long", end.len()))),
         };
         Ok(StoreNews {
             own: own.take::<MarkFields>(1)?.map(mark).transpose()?,

@@ -334,7 +334,7 @@ fn a_frame_full_of_empty_values_is_refused_before_they_are_all_read() {
     let millions = FRAME_BYTES_MAX - 64;
     for (kind, key, value) in [(kind::HELLO, 5, 0x60), (kind::HELLO, 4, 0x60)] {
         let why = said(kind, &crowded(key, millions, value));
-        assert!(why.contains("longer than allowed"), "field {key}: {why}");
+        assert!(why.contains("exceeds its maximum length"), "field {key}: {why}");
     }
     // As many fields as fit, instead of values.
     let mut fields = vec![0xba];

@@ -164,15 +164,15 @@ impl Session {
                     pings += 1;
                     self.outbox.control(&Frame::connection(Message::Ping(pings)));
                     if (self.server.resolver)(&self.uri).as_ref() != Some(&self.known) {
-                        return Ended::Goodbye("this site does not know the peer any more".into());
+                        return Ended::Goodbye("the Peer resource for this connection was removed or changed".into());
                     }
                     None
                 }
                 () = self.over.cancelled() => return Ended::Closed,
-                () = stop.cancelled(), if leaving.is_none() => Some("this site stops"),
+                () = stop.cancelled(), if leaving.is_none() => Some("the site is shutting down"),
                 () = tokio::time::sleep_until(leave_at) => match leaving {
-                    None => Some("the connection is old"),
-                    Some(reason) => return Ended::Goodbye(format!("{reason}; versions under way were cut")),
+                    None => Some("the connection reached its maximum age"),
+                    Some(reason) => return Ended::Goodbye(format!("{reason}; in-flight transfers were aborted")),
                 },
                 () = self.fewer.notified(), if leaving.is_some() => None,
             };
@@ -241,7 +241,7 @@ impl Session {
             }
             Message::Read(read) => self.clone().on_read(stream, *read),
             Message::Ack(_) | Message::Credit(_) | Message::Answer(_) | Message::Found(_) => {
-                Err(Ended::Protocol("a frame only receivers send"))
+                Err(Ended::Protocol("the sender sent a frame that only a receiver may send"))
             }
         }
     }
@@ -262,7 +262,7 @@ impl Session {
         answer: impl Future<Output = Answer> + Send + 'static,
     ) -> Result<(), Ended> {
         if self.questions_waiting.fetch_add(1, Ordering::AcqRel) >= QUESTIONS_MAX {
-            return Err(Ended::Protocol("more questions at once than are answered"));
+            return Err(Ended::Protocol("too many concurrent requests"));
         }
         self.tasks.clone().spawn(async move {
             let answered = async {
@@ -273,7 +273,7 @@ impl Session {
                 let fits = Frame { stream, message: Message::Answer(answer) };
                 let too_large = || Frame {
                     stream,
-                    message: Message::Answer(Answer::Unavailable("the answer fits no frame".into())),
+                    message: Message::Answer(Answer::Unavailable("the response exceeds the maximum frame size".into())),
                 };
                 self.outbox.control(&if fits.encode().is_ok() { fits } else { too_large() });
             }
@@ -285,7 +285,7 @@ impl Session {
     /// Answers a read, on its own task; the answer waits for room among the data frames.
     fn on_read(self: Arc<Self>, stream: u32, read: ReadRequest) -> Result<(), Ended> {
         if self.reads_waiting.fetch_add(1, Ordering::AcqRel) >= READS_MAX {
-            return Err(Ended::Protocol("more reads at once than are answered"));
+            return Err(Ended::Protocol("too many concurrent reads"));
         }
         self.tasks.clone().spawn(async move {
             let lent = async {
@@ -294,7 +294,9 @@ impl Session {
                 let fits = Frame { stream, message: Message::Found(found) }.encode();
                 let too_large = || Frame {
                     stream,
-                    message: Message::Found(ReadAnswer::Unavailable("the answer fits no frame".into())),
+                    message: Message::Found(ReadAnswer::Unavailable(
+                        "the response exceeds the maximum frame size".into(),
+                    )),
                 };
                 let frame = fits.or_else(|_| too_large().encode()).ok()?;
                 let room = self.outbox.room(&frame).await.ok()?;
@@ -323,10 +325,10 @@ impl Session {
         {
             let mut streams = self.streams();
             if stream == 0 || streams.len() >= self.server.settings.windows.streams as usize {
-                return Err(Ended::Protocol("more versions in flight than allowed"));
+                return Err(Ended::Protocol("too many versions in flight"));
             }
             if streams.insert(stream, StreamState { was_acked: false, body: sender }).is_some() {
-                return Err(Ended::Protocol("a stream twice"));
+                return Err(Ended::Protocol("duplicate stream ID"));
             }
         }
         if leaving {
@@ -384,11 +386,11 @@ impl Session {
         let is_wanted = match self.streams().get(&stream) {
             Some(StreamState { body: Some((tell, window)), .. }) => {
                 if !window.arrived(cost) {
-                    return Err(Ended::Protocol("more bytes on a stream than credit"));
+                    return Err(Ended::Protocol("the stream's flow-control window was exceeded"));
                 }
                 tell.send(Piece::Data(bytes, cost)).is_ok()
             }
-            _ => return Err(Ended::Protocol("Data on no open stream")),
+            _ => return Err(Ended::Protocol("Data frame for a stream that is not open")),
         };
         if !is_wanted {
             // The receiver has decided without reading the rest.
@@ -399,8 +401,8 @@ impl Session {
 
     fn on_end(&self, stream: u32, aborted: bool) -> Result<(), Ended> {
         let mut streams = self.streams();
-        let state = streams.get_mut(&stream).ok_or(Ended::Protocol("End on no open stream"))?;
-        let (tell, _) = state.body.take().ok_or(Ended::Protocol("End on no open stream"))?;
+        let state = streams.get_mut(&stream).ok_or(Ended::Protocol("End frame for a stream that is not open"))?;
+        let (tell, _) = state.body.take().ok_or(Ended::Protocol("End frame for a stream that is not open"))?;
         let _ = tell.send(if aborted { Piece::Aborted } else { Piece::End });
         if state.was_acked {
             streams.remove(&stream);
@@ -411,7 +413,11 @@ impl Session {
     }
 
     fn charge(&self, cost: usize) -> Result<(), Ended> {
-        if self.window.arrived(cost) { Ok(()) } else { Err(Ended::Protocol("more bytes than credit")) }
+        if self.window.arrived(cost) {
+            Ok(())
+        } else {
+            Err(Ended::Protocol("the connection's flow-control window was exceeded"))
+        }
     }
 
     fn give_back(&self, cost: usize) {
@@ -448,9 +454,9 @@ impl Stream for ArrivingBody {
                 return Poll::Ready(Some(Ok(bytes)));
             }
             Some(Piece::End) => None,
-            Some(Piece::Aborted) => cut("the sender gave the body up"),
+            Some(Piece::Aborted) => cut("the sender aborted the transfer"),
             None if planted::has(Planted::CutBodyTakenForWhole) => None,
-            None => cut("the connection ended within the body"),
+            None => cut("the connection closed before all object data arrived"),
         };
         self.over = true;
         Poll::Ready(next)

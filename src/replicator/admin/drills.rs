@@ -74,8 +74,10 @@ fn new_id() -> String {
 async fn show(State(replicator): State<Arc<Replicator>>, Query(query): Query<ReportQuery>) -> Response {
     let report = replicator.drill_report(query.id.as_deref()).await;
     let none = || match &query.id {
-        Some(id) => Refused::Unknown(format!("no report of drill {id} here; isthmus drill list shows those there are")),
-        None => Refused::Unknown("this site drove no drill".into()),
+        Some(id) => Refused::Unknown(format!(
+            "no report found for drill {id}; run `isthmus drill list` to see the stored reports"
+        )),
+        None => Refused::Unknown("this site has not run any drill".into()),
     };
     answer(report.ok_or_else(none))
 }

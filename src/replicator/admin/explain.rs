@@ -45,7 +45,7 @@ impl Replicator {
             Err(e) => return Err(Refused::Unavailable(e.to_string())),
         };
         if versions.is_empty() {
-            return Err(Refused::Unknown(format!("no version of {bucket}/{key} at this site")));
+            return Err(Refused::Unknown(format!("no version of {bucket}/{key} exists at this site")));
         }
         versions.truncate(VERSIONS_MAX);
         let mut places: Vec<Vec<Place>> = versions.iter().map(|_| Vec::new()).collect();
@@ -82,16 +82,17 @@ impl Replicator {
         key: &str,
     ) -> Result<PeerItems, String> {
         let line = self.state().links.get(name).map(|l| (l.watch.far_end.borrow().clone(), l.trouble.clone()));
-        let (far_end, trouble) = line.ok_or("there is no line to the peer")?;
+        let (far_end, trouble) = line.ok_or("no connection to the peer")?;
         let Some(far) = far_end else {
             let reason = trouble.borrow().clone();
-            return Err(format!("the peer is unreachable: {}", reason.unwrap_or_else(|| "dialling".into())));
+            return Err(format!("the peer is unreachable: {}", reason.unwrap_or_else(|| "connecting".into())));
         };
         let connection = match far {
             FarEnd::Site(connection) => connection,
             FarEnd::S3(end) => {
                 let items = timeout(PATIENCE, compare::items(&end, key)).await;
-                return items.unwrap_or_else(|_| Err(format!("it does not answer within {}s", PATIENCE.as_secs())));
+                return items
+                    .unwrap_or_else(|_| Err(format!("the S3 target did not respond within {}s", PATIENCE.as_secs())));
             }
         };
         // Only this key: it is the first one with itself as the prefix.
@@ -109,11 +110,11 @@ impl Replicator {
                 Ok(of_key.map(|item| (item.version_id, item)).collect())
             }
             Ok(Ok((Answer::Refused(why) | Answer::Unavailable(why), _))) => {
-                Err(format!("the peer does not say: {why}"))
+                Err(format!("the peer could not answer the request: {why}"))
             }
-            Ok(Ok(_)) => Err("the peer's answer does not fit the question".into()),
+            Ok(Ok(_)) => Err("the peer sent an unexpected response".into()),
             Ok(Err(e)) => Err(e.to_string()),
-            Err(_) => Err(format!("the peer does not answer within {}s", PATIENCE.as_secs())),
+            Err(_) => Err(format!("the peer did not respond within {}s", PATIENCE.as_secs())),
         }
     }
 }
@@ -142,7 +143,10 @@ fn state(
         Ok(at_peer) => {
             let items: Vec<Item> = at_peer.values().cloned().collect();
             if let Some(id) = ours.as_ref().and_then(|ours| ours.twin_in(&items)) {
-                return ("there", format!("as version {id}, because both sites wrote the key before versioning"));
+                return (
+                    "there",
+                    format!("stored as version {id}, because both sites wrote the key before versioning was enabled"),
+                );
             }
             at_peer.get(&version.id)
         }
@@ -154,19 +158,27 @@ fn state(
             let verb = format!("isthmus verify {} --repair --existing", view.rule.name);
             return (
                 "not_in_scope",
-                format!("it was there when it was seen that the bucket had been made again; {verb}"),
+                format!(
+                    "the version was already in the bucket when the bucket was found to be recreated; to replicate \
+                     it, run {verb}"
+                ),
             );
         }
         _ if is_too_old => {
-            return ("not_in_scope", "older than the rule, which leaves existing objects where they are".into());
+            return (
+                "not_in_scope",
+                "the version is older than the rule, and the rule does not replicate existing objects".into(),
+            );
         }
-        _ if !is_sent => return ("not_in_scope", "the rule brings nothing of it as it is now".into()),
+        _ if !is_sent => {
+            return ("not_in_scope", "the rule does not replicate the version in its current state".into());
+        }
         _ => {}
     }
     if let Some(c) = report.and_then(|l| l.conditions.iter().find(|c| c.holds)) {
         return ("blocked", format!("{}: {}", c.reason, c.message));
     }
-    let older = if peer_item.is_some() { "an older state is there; " } else { "" };
+    let older = if peer_item.is_some() { "the peer has an older state of this version; " } else { "" };
     let (state, why) = state_on_link(view, version, standing, at_peer.is_ok(), report);
     match at_peer {
         Ok(_) => (state, format!("{older}{why}")),
@@ -184,23 +196,29 @@ fn state_on_link(
     report: Option<&LinkReport>,
 ) -> (&'static str, String) {
     match (standing, report.and_then(|l| l.suspended.as_ref())) {
-        (Some(Standing::Row(row)), _) if row.state == RowState::Parked => {
-            ("parked", format!("refused {} times: {}; isthmus retry {}", row.attempts, row.last_error, view.rule.name))
-        }
+        (Some(Standing::Row(row)), _) if row.state == RowState::Parked => (
+            "parked",
+            format!(
+                "rejected {} times: {}; fix the cause and run isthmus retry {}",
+                row.attempts, row.last_error, view.rule.name
+            ),
+        ),
         (_, Some(suspended)) => ("suspended", suspended.by.clone()),
-        (Some(Standing::Row(row)), _) if row.reason == Reason::ClockAhead => {
-            ("clock_ahead", "stamped ahead of the peer's clock; goes by itself once that clock is there".into())
-        }
+        (Some(Standing::Row(row)), _) if row.reason == Reason::ClockAhead => (
+            "clock_ahead",
+            "the version's timestamp is ahead of the peer's clock; it is retried when that clock catches up".into(),
+        ),
         (Some(Standing::Row(row)), _) => {
-            ("failed", format!("{} attempts, goes again by itself: {}", row.attempts, row.last_error))
+            ("failed", format!("failed {} times and will be retried automatically: {}", row.attempts, row.last_error))
         }
-        (Some(Standing::Flying), _) => ("flying", "on its way".into()),
-        (Some(Standing::Queued { .. }), _) => ("pending", "waits for its turn".into()),
-        (None, _) => ("unknown", "no link of it is pushed by this process; ask the one that does".into()),
-        (_, _) if is_delete(version) && report.is_some_and(|l| l.braked_since.is_some()) && is_peer_known => {
-            ("braked", format!("held back as part of a mass delete; isthmus release {}", view.rule.name))
-        }
-        (_, _) if is_peer_known => ("pending", "waits in the feed".into()),
+        (Some(Standing::Flying), _) => ("flying", "transfer in progress".into()),
+        (Some(Standing::Queued { .. }), _) => ("pending", "queued for transfer".into()),
+        (None, _) => ("unknown", "this process does not own the link; ask the replicator that does".into()),
+        (_, _) if is_delete(version) && report.is_some_and(|l| l.braked_since.is_some()) && is_peer_known => (
+            "braked",
+            format!("held by the mass-delete brake; to replicate it, run isthmus release {}", view.rule.name),
+        ),
+        (_, _) if is_peer_known => ("pending", "not yet read from the change feed".into()),
         (_, _) => ("unknown", String::new()),
     }
 }

@@ -78,7 +78,7 @@ impl History {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<LinkKey, LinkHistory>> {
-        self.0.lock().expect("no panic while held")
+        self.0.lock().expect("the lock is not poisoned")
     }
 }
 

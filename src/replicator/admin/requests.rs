@@ -89,7 +89,7 @@ async fn explain(State(replicator): State<Arc<Replicator>>, Query(query): Query<
 
 fn version_id(query: &CommandQuery) -> Result<Option<VersionId>, Refused> {
     let id = query.version.as_deref().map(str::parse::<VersionId>).transpose();
-    id.map_err(|_| Refused::Unknown("that is no version id of this store".into()))
+    id.map_err(|_| Refused::Unknown("invalid version ID".into()))
 }
 
 async fn rows(State(replicator): State<Arc<Replicator>>, Query(query): Query<CommandQuery>) -> Response {

@@ -88,7 +88,8 @@ impl Suspensions {
     /// Those of the journal; nothing is suspended then.
     pub async fn suspend(&mut self, journal: &dyn Journal, subject: Subject, now: u64) -> Result<(), journal::Error> {
         if let Entry::Vacant(entry) = self.0.entry(subject) {
-            let state = serde_json::to_string(&SuspensionRow { suspended_at: Some(now) }).expect("it has string keys");
+            let state = serde_json::to_string(&SuspensionRow { suspended_at: Some(now) })
+                .expect("the value serializes to JSON");
             journal.set_verb_state(&entry.key().text(), Some(&state)).await?;
             entry.insert(now);
         }

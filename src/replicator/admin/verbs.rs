@@ -46,7 +46,7 @@ impl From<journal::Error> for Refused {
 }
 
 fn not_pushed_here() -> Refused {
-    Refused::Unavailable("no link of it is pushed by this process now; see isthmus status".into())
+    Refused::Unavailable("this process does not currently own any matching link; see isthmus status".into())
 }
 
 /// One link, with the rule and the destination that define it.
@@ -274,7 +274,7 @@ impl Replicator {
     fn subject(&self, rule: Option<&str>, peer: Option<&str>) -> Result<(Subject, Vec<NamedLink>), Refused> {
         let named = self.named(rule, peer)?;
         let subject = match (rule, peer) {
-            (None, None) => return Err(Refused::Unknown("say what: a rule, a peer, or both".into())),
+            (None, None) => return Err(Refused::Unknown("specify a rule, a peer, or both".into())),
             (None, Some(peer)) => Subject::Peer(peer.into()),
             (Some(rule), peer) => {
                 let uid = self.documents().rules.get(rule).map(|r| r.uid.clone()).unwrap_or_default();
@@ -292,15 +292,15 @@ impl Replicator {
     pub(crate) fn named(&self, rule: Option<&str>, peer: Option<&str>) -> Result<Vec<NamedLink>, Refused> {
         let set = self.documents();
         let existing = |names: Vec<&String>| match names.len() {
-            0 => "there is none".to_string(),
-            _ => format!("there are: {}", names.into_iter().cloned().collect::<Vec<_>>().join(", ")),
+            0 => "none is configured".to_string(),
+            _ => format!("available: {}", names.into_iter().cloned().collect::<Vec<_>>().join(", ")),
         };
         let own_rules = || set.rules.values().filter(|r| r.site == self.site).map(|r| &r.name).collect();
         if let Some(rule) = rule.filter(|name| set.rules.get(*name).is_none_or(|r| r.site != self.site)) {
-            return Err(Refused::Unknown(format!("no rule {rule}; {}", existing(own_rules()))));
+            return Err(Refused::Unknown(format!("rule {rule} not found; {}", existing(own_rules()))));
         }
         if let Some(peer) = peer.filter(|name| set.far(name).is_none()) {
-            return Err(Refused::Unknown(format!("no peer {peer}; {}", existing(set.peer_names().collect()))));
+            return Err(Refused::Unknown(format!("peer {peer} not found; {}", existing(set.peer_names().collect()))));
         }
         let is_meant = |(r, d): &(&Rule, &Destination)| {
             rule.is_none_or(|name| r.name == name) && peer.is_none_or(|name| d.peer == name)
@@ -314,7 +314,7 @@ impl Replicator {
         if let (Some(rule), Some(peer), true) = (rule, peer, links.is_empty()) {
             let rule_doc = &set.rules[rule];
             let peers = existing(rule_doc.destinations.iter().map(|d| &d.peer).collect());
-            return Err(Refused::Unknown(format!("rule {rule} does not send to peer {peer}; {peers}")));
+            return Err(Refused::Unknown(format!("rule {rule} does not replicate to peer {peer}; {peers}")));
         }
         Ok(links)
     }

@@ -28,7 +28,7 @@ pub async fn answer(store: Arc<dyn Store>, own_site: &str, peer: Option<PeerDoc>
     };
     answered.unwrap_or_else(|err| match err {
         Error::NoSuchBucket(name) => {
-            Answer::Refused(format!("bucket {name} does not exist at the peer; make it there"))
+            Answer::Refused(format!("bucket {name} does not exist at the peer; create it there"))
         }
         Error::Invalid(why) => Answer::Refused(why),
         other => Answer::Unavailable(other.to_string()),
@@ -38,10 +38,12 @@ pub async fn answer(store: Arc<dyn Store>, own_site: &str, peer: Option<PeerDoc>
 /// Decides what the peer may learn of each version; `Err` is the answer that says why it may learn nothing.
 fn allowed(own_site: &str, peer: Option<PeerDoc>, question: &Question) -> Result<Project, Answer> {
     let refuse = |why: String| Err(Answer::Refused(why));
-    let Some(peer) = peer else { return refuse("there is no such Peer here any more".into()) };
+    let Some(peer) = peer else {
+        return refuse("the receiving site no longer has a Peer resource for the sender".into());
+    };
     let projection = question.projection.clone();
     if projection.source.as_str() != peer.site_id || projection.target.as_str() != own_site {
-        return refuse(format!("site {} may ask for itself only", peer.site_id));
+        return refuse(format!("site {} may only compare its own replication to this site", peer.site_id));
     }
     if peer.suspend {
         return Err(Answer::Unavailable(Refusal::Suspended.to_string()));
@@ -96,7 +98,7 @@ async fn digests(mut walk: Walk, ranges: &[KeyRange]) -> Result<Vec<Digest>, Err
     let mut last: Option<&str> = None;
     for range in ranges {
         if !digests.is_empty() && (last.is_none() || range.after.as_deref() < last) {
-            return Err(Error::Invalid("ranges ascend and do not meet".into()));
+            return Err(Error::Invalid("key ranges must be in ascending order and must not overlap".into()));
         }
         last = range.upto.as_deref();
         walk.seek(range.after.as_deref());

@@ -68,7 +68,12 @@ impl BucketWatcher {
                 // The last known conditions stay: while a peer is down its bucket does not change for us.
                 Ok(None) => {}
                 Err(why) => {
-                    tracing::debug!(peer = link.peer, bucket = link.bucket, why, "A bucket cannot be looked at.")
+                    tracing::debug!(
+                        peer = link.peer,
+                        bucket = link.bucket,
+                        why,
+                        "Cannot check the link's source and destination buckets."
+                    )
                 }
             }
             tokio::select! {
@@ -111,12 +116,14 @@ impl BucketWatcher {
         if !route.claim.is_held() {
             return Ok(None);
         }
-        let answer = timeout(PATIENCE, line.ask_bucket(ask)).await.map_err(|_| "no answer".to_string())?;
+        let answer = timeout(PATIENCE, line.ask_bucket(ask))
+            .await
+            .map_err(|_| "the peer did not respond in time".to_string())?;
         let there = match answer.map_err(|e| e.to_string())? {
             Answer::Bucket(there) => there,
             Answer::Refused(why) => return Ok(Some(vec![condition("RefusedByPeer", why, false)])),
             Answer::Unavailable(why) => return Err(why),
-            _ => return Err("the peer's answer does not fit the question".into()),
+            _ => return Err("the peer sent an unexpected response".into()),
         };
         if let (Some(there), false) = (&there, is_already_sent) {
             *brought = Some(BroughtDocuments { line, documents, refused: there.refused.clone(), at: Instant::now() });
@@ -150,14 +157,13 @@ impl BucketWatcher {
         self.refill.hear(link.settings.peer_origin.as_str(), &link.bucket, news).await;
         let there = news.own.as_ref().map_or(0, |own| own.loss);
         if let Err(e) = self.refill.follow(route, there).await {
-            tracing::debug!(bucket = link.bucket, error = %e, "The link hears of the loss of data later.");
+            tracing::debug!(bucket = link.bucket, error = %e, "Cannot start the link's resync after data loss; will retry.");
         }
         let has_compared = self.refill.compared(&consumer_name(&route.id)).there >= there;
         (!has_compared || news.is_refilled).then(|| {
             let (peer, at) = (&link.peer, utc(there));
-            let message = format!(
-                "{peer} lost data, noticed {at}; all keys are compared with it, and what it lacks is sent again"
-            );
+            let message =
+                format!("{peer} lost data (detected {at}); comparing all keys and resending the missing versions");
             condition(PEER_LOST_DATA, message, false)
         })
     }
@@ -186,7 +192,7 @@ fn judge(
     bucket: &str,
 ) -> Vec<ConditionReport> {
     let Some(there) = there else {
-        let message = format!("bucket {bucket} does not exist at {peer}; make it there, with versioning enabled");
+        let message = format!("bucket {bucket} does not exist at {peer}; create it there with versioning enabled");
         return vec![condition("BucketNotFound", message, true)];
     };
     let mut conditions = Vec::new();
@@ -197,7 +203,8 @@ fn judge(
     if carries_lock && own.object_lock != there.object_lock {
         let word = |on: bool| if on { "has" } else { "lacks" };
         let message = format!(
-            "bucket {} here {} object lock and bucket {bucket} at {peer} {} it; make them alike, or write replicate.objectLock: Disabled",
+            "local bucket {} {} Object Lock, but bucket {bucket} at {peer} {} it; use the same setting for both, or \
+             set replicate.objectLock: Disabled",
             own.name,
             word(own.object_lock),
             word(there.object_lock)

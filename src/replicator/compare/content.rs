@@ -14,7 +14,9 @@ use storage_engine::version::Version;
 
 /// Answers `peer`, whose certificate has been verified. A version it may not write is reported to it as absent.
 pub async fn answer(store: &dyn Store, own_site: &str, peer: Option<PeerDoc>, ask: ContentAsk) -> Answer {
-    let Some(peer) = peer else { return Answer::Refused("there is no such Peer here any more".into()) };
+    let Some(peer) = peer else {
+        return Answer::Refused("the receiving site no longer has a Peer resource for the sender".into());
+    };
     if peer.suspend {
         return Answer::Unavailable(Refusal::Suspended.to_string());
     }
@@ -68,7 +70,7 @@ pub async fn read(store: &dyn Store, bucket: &str, span: &Span) -> Result<[u8; 3
         tokio::task::yield_now().await;
     }
     if read != *bytes {
-        let why = format!("{read} of {bytes} bytes are there");
+        let why = format!("only {read} of {bytes} bytes could be read");
         return Err(Error::Body(std::io::Error::new(std::io::ErrorKind::UnexpectedEof, why)));
     }
     Ok(hash.finalize().into())

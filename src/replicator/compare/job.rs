@@ -80,7 +80,8 @@ impl Jobs {
                 link.verdict = "unknown".into();
                 let seconds = QUIET_MAX_MS / 1000;
                 link.error = Some(format!(
-                    "no replicator of this site has worked at it for {seconds}s: is the link pushed by any? See isthmus status"
+                    "no replicator has reported progress on this job for {seconds}s; run isthmus status to check that \
+                     the link has an owner"
                 ));
             }
             link
@@ -119,7 +120,8 @@ impl Replicator {
         if current.as_ref() == Some(&request) {
             return Ok(());
         }
-        let request = serde_json::to_string(&JobRequest { asked_at: now, ..request }).expect("it has string keys");
+        let request =
+            serde_json::to_string(&JobRequest { asked_at: now, ..request }).expect("the value serializes to JSON");
         self.write_job(&format!("{ROOT}{job}"), Some(request)).await
     }
 
@@ -168,7 +170,7 @@ impl Replicator {
         }
         if links.is_empty() {
             let peer = request.peer.as_ref().map(|p| format!(" to Peer {p}")).unwrap_or_default();
-            return Err(format!("no link of rule {}{peer} runs here", request.rule));
+            return Err(format!("rule {} has no running link{peer} at this site", request.rule));
         }
         Ok(links)
     }

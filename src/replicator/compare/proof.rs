@@ -137,7 +137,7 @@ impl Proof {
                 && self.show.borrow().as_ref().is_none_or(|shown| shown.last_error != trouble)
             {
                 let LinkLabels { rule, peer, .. } = &self.labels;
-                tracing::warn!(%rule, %peer, error, "The proof that the peer holds everything cannot go on; it is tried again.");
+                tracing::warn!(%rule, %peer, error, "Background verification of the peer failed; will retry.");
             }
             self.update(|shown| shown.last_error = trouble);
         }
@@ -176,7 +176,10 @@ impl Proof {
             Fate::Repaired(difference) => (difference, None),
             Fate::Stands(difference, reason) => (
                 difference,
-                Some(reason.unwrap_or_else(|| "this site lacks it, and fetches only after a loss of data".into())),
+                Some(reason.unwrap_or_else(|| {
+                    "the version is missing at this site, which fetches from peers only after it detects data loss"
+                        .into()
+                })),
             ),
         };
         let kind = match &difference {
@@ -186,7 +189,7 @@ impl Proof {
         };
         let (is_repaired, (key, version_id)) = (reason.is_none(), difference.place());
         let LinkLabels { rule, bucket, peer } = &self.labels;
-        tracing::error!(%rule, %peer, %bucket, key, %version_id, kind, is_repaired, reason, "The peer did not hold what it should.");
+        tracing::error!(%rule, %peer, %bucket, key, %version_id, kind, is_repaired, reason, "Background verification found a version that differs between this site and the peer.");
         self.metrics.differences.get_or_create(&self.labels).inc();
         self.update(|shown| {
             shown.differences += 1;

@@ -38,21 +38,21 @@ const ANSWER_MAX: Duration = Duration::from_secs(120);
 /// Why a comparison did not finish.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("read own store: {0}")]
+    #[error("cannot read the local store: {0}")]
     Store(#[from] store::Error),
     #[error("the peer is down")]
     PeerDown,
     /// Only the process that pushes a link knows what is under way on it.
-    #[error("the link is not pushed by this process; ask the one that does: {0}")]
+    #[error("this process does not own the link; ask the replicator that does: {0}")]
     NotPushedHere(String),
     #[error("{0}")]
     Peer(#[from] client::Error),
-    #[error("the peer gives no answer: {0}")]
+    #[error("no usable response from the peer: {0}")]
     NoAnswer(String),
     /// Outside the grant; a person must look.
-    #[error("the peer refuses: {0}")]
+    #[error("the peer rejected the request: {0}")]
     Refused(String),
-    #[error("the S3 endpoint: {0}")]
+    #[error("S3 target error: {0}")]
     Foreign(#[from] foreign::Error),
     #[error(transparent)]
     Misfit(#[from] Misfit),
@@ -60,7 +60,8 @@ pub enum Error {
     #[error("{0}")]
     PeerLostData(String),
     #[error(
-        "the peer holds more than {SURPLUS_MAX} versions between two keys that this site lacks: did this site lose its data?"
+        "the peer has more than {SURPLUS_MAX} versions in one key range that this site lacks; check whether this site \
+         lost data"
     )]
     Surplus,
 }
@@ -161,7 +162,7 @@ impl Sides {
                     }
                     descent.items(items, is_last)?;
                 }
-                _ => return Err(Error::NoAnswer("it answers another question".into())),
+                _ => return Err(Error::NoAnswer("unexpected response type".into())),
             }
         }
         Ok(descent.differences())
@@ -170,7 +171,7 @@ impl Sides {
     /// The differences of one page from a foreign target, whose keys are listed.
     async fn list(&self, end: &End, mut page: Page) -> Result<Vec<Difference>, Error> {
         let Some(claim) = self.claim.clone() else {
-            return Err(Error::NotPushedHere("it has no claim on the link".into()));
+            return Err(Error::NotPushedHere("this process holds no lease on the link".into()));
         };
         self.questions.fetch_add(1, Ordering::Relaxed);
         page.items.sort();
@@ -227,7 +228,7 @@ impl Sides {
         };
         match self.ask_repeatedly(once).await? {
             Answer::Contents(contents) if contents.len() == ask.spans.len() => Ok(contents),
-            _ => Err(Error::NoAnswer("it answers another question".into())),
+            _ => Err(Error::NoAnswer("unexpected response type".into())),
         }
     }
 
@@ -249,7 +250,7 @@ impl Sides {
     ) -> Result<Answer, Error> {
         let answered = tokio::time::timeout(ANSWER_MAX, asking).await;
         let (answer, bytes) =
-            answered.map_err(|_| Error::NoAnswer(format!("none within {}s", ANSWER_MAX.as_secs())))??;
+            answered.map_err(|_| Error::NoAnswer(format!("timed out after {}s", ANSWER_MAX.as_secs())))??;
         self.wire_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.questions.fetch_add(1, Ordering::Relaxed);
         Ok(answer)

@@ -143,7 +143,7 @@ pub async fn run(links: Vec<Comparison>, show: watch::Sender<VerifyReport>) {
                 differences = report.differences(),
                 repaired = report.repaired,
                 error = report.error,
-                "Compared what the peer holds."
+                "Finished comparing the bucket with the peer."
             );
         });
     }
@@ -310,7 +310,7 @@ impl Comparison {
             Ok(Some(Outcome::AlreadyPresent | Outcome::Superseded)) => Fate::Covered,
             // The peer may hold a newer state, from a third site. Only its answer would tell.
             Ok(None) if matches!(difference, Difference::Unlike { .. }) => Fate::Pending(difference),
-            Ok(None) => Fate::Stands(difference, Some("the peer went away".into())),
+            Ok(None) => Fate::Stands(difference, Some("the connection to the peer was lost".into())),
             Err(reason) => Fate::Stands(difference, Some(reason)),
         })
     }
@@ -323,18 +323,21 @@ impl Comparison {
         }
         let condition =
             self.watch.conditions.borrow().iter().find(|c| c.holds).map(|c| format!("{}: {}", c.reason, c.message));
-        let suspended =
-            "the link is suspended or ends; `isthmus status` says by what, `isthmus resume --rule RULE` lets it go on";
+        let suspended = "the link is suspended or stopping; run `isthmus status` to see why, and `isthmus resume --rule RULE` to resume it";
         Some(condition.unwrap_or_else(|| suspended.into()))
     }
 
     /// Sends one version again under the link's claim, unless the link itself may not send. `None`: the peer went away.
     async fn push(&self, key: &str, id: VersionId) -> Result<Option<Outcome>, String> {
         if let Some(why) = self.hold_reason() {
-            return Err(format!("not sent again: {why}"));
+            return Err(format!("not resent: {why}"));
         }
-        let route =
-            self.watch.route.borrow().clone().ok_or("the link is not pushed by this process; ask the one that does")?;
+        let route = self
+            .watch
+            .route
+            .borrow()
+            .clone()
+            .ok_or("this process does not own the link; ask the replicator that does")?;
         let Some(line) = self.watch.far_end.borrow().clone() else { return Ok(None) };
         let pushed = match route.current(key, id).await {
             Ok(version) if matches!(&line, FarEnd::Site(peer) if is_too_old_for(peer, &self.settings, &version)) => {
@@ -346,9 +349,11 @@ impl Comparison {
         match pushed {
             Pushed::Done(outcome) => Ok(Some(outcome)),
             Pushed::Failed(Failure::Retryable(why) | Failure::Refused(why) | Failure::Denied(why)) => Err(why.message),
-            Pushed::Failed(Failure::ClockAhead { .. }) => Err("stamped ahead of the peer's clock".into()),
+            Pushed::Failed(Failure::ClockAhead { .. }) => {
+                Err("the version's timestamp is ahead of the peer's clock".into())
+            }
             Pushed::Failed(Failure::PeerGone) => Ok(None),
-            Pushed::Fenced { .. } => Err("the link has another owner".into()),
+            Pushed::Fenced { .. } => Err("another replicator owns the link".into()),
         }
     }
 }

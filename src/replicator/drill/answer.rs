@@ -24,19 +24,21 @@ pub(in super::super) async fn answer(receive: &SiteReceiver, peer: &str, ask: Dr
     let refused = |why: String| {
         let labels = RefusedLabels { peer: peer.into(), reason: "drill".into() };
         receive.metrics.frames_refused.get_or_create(&labels).inc();
-        tracing::warn!(peer, drill = ask.id, why, "A step of a drill was refused.");
+        tracing::warn!(peer, drill = ask.id, why, "Rejected a drill step requested by a peer.");
         Answer::Refused(why)
     };
     let doc = receive.rules.borrow().rules.peers.get(peer).cloned();
     let doc = match doc {
         Some(doc) if doc.suspend => return Answer::Unavailable(Refusal::Suspended.to_string()),
         Some(doc) if doc.drills => doc,
-        Some(_) => return refused(format!("Peer {peer} there does not say drills: Enabled")),
-        None => return refused(format!("there is no Peer {peer} there any more")),
+        Some(_) => {
+            return refused(format!("drills are not allowed; set drills: Enabled in Peer {peer} at the remote site"));
+        }
+        None => return refused(format!("Peer {peer} no longer exists at the remote site")),
     };
-    let Some(host) = receive.drills.host() else { return refused("this process carries out no drills".into()) };
+    let Some(host) = receive.drills.host() else { return refused("this process does not run drills".into()) };
     if !is_id(&ask.id) {
-        return refused(format!("{:?} is no id of a drill", ask.id));
+        return refused(format!("invalid drill ID {:?}", ask.id));
     }
     let is_of_peer = receive.drills.parts().get(&ask.id).map(|part| part.peer == doc.name && !part.is_driven_here);
     let result = match (is_of_peer, &ask.act) {
@@ -51,7 +53,7 @@ pub(in super::super) async fn answer(receive: &SiteReceiver, peer: &str, ask: Dr
         }
         (None, Act::End) => Ok(DrillState { is_gone: true, ..DrillState::default() }),
         (Some(true), act) => host.drill_step(&ask.id, act).await,
-        (None | Some(false), _) => Err(format!("no drill {} of Peer {peer} is under way there", ask.id)),
+        (None | Some(false), _) => Err(format!("drill {} of Peer {peer} is not running at the remote site", ask.id)),
     };
     match result {
         Ok(state) => Answer::Drill(Box::new(DrillState { now_millis: receive.clock.now_millis(), ..state })),
@@ -100,27 +102,28 @@ impl Replicator {
                 Ok(DrillState::default())
             }
             Act::Prepare { .. } | Act::Stage { .. } => Err(super::canary::Error::Busy(id.into()).to_string()),
-            Act::Check | Act::Unknown(_) => Err("this build does not know such a step; upgrade it".into()),
+            Act::Check | Act::Unknown(_) => Err("the remote site does not support this drill step; upgrade it".into()),
         }
     }
 
     /// Writes, reads, lists and deletes a key in each place of the drill, as a client of this site's store.
     pub(super) async fn probe(&self, id: &str, key: &str) -> Result<(), String> {
         if self.drills.fault(id).is_none_or(|fault| fault.is_fenced) {
-            return Err("writes are fenced there".into());
+            return Err("the drill is blocking writes at the probed site".into());
         }
         let store = &self.shared.store;
         let client = store.client().ok_or_else(|| super::canary::Error::NoClient.to_string())?;
-        let failed_to = |what: &'static str| move |e: crate::store::Error| format!("{what}: {e}");
+        let failed_to =
+            |what: &'static str| move |e: crate::store::Error| format!("cannot {what} the probe object: {e}");
         for DrillPrefix { bucket, prefix } in &self.drills.places(id) {
             let key = format!("{prefix}{key}");
             let written = client.put(bucket, &key, Bytes::from_static(PROBE)).await.map_err(failed_to("write"))?;
             if client.read(bucket, &key).await.map_err(failed_to("read"))? != PROBE {
-                return Err("what was read is not what was written".into());
+                return Err("the probe object that was read back differs from what was written".into());
             }
             let listed = store.versions_of(bucket, &key).await.map_err(failed_to("list"))?;
             if !listed.iter().any(|version| version.id == written) {
-                return Err("what was written is not listed".into());
+                return Err("the probe object is missing from the version listing".into());
             }
             client.delete(bucket, &key).await.map(drop).map_err(failed_to("delete"))?;
         }
@@ -131,7 +134,7 @@ impl Replicator {
     pub(super) fn compare_drilled(&self, id: &str) -> Result<(), String> {
         for DrilledLink { name, rule } in self.drills.drilled_links(id) {
             self.verify_to(&rule, Some(&name.peer), false, false)
-                .ok_or_else(|| format!("the link of rule {rule} does not run"))?;
+                .ok_or_else(|| format!("the link of rule {rule} is not running"))?;
         }
         Ok(())
     }

@@ -45,11 +45,11 @@ struct DrillRecord {
 /// Why this site could not take part in a drill, or cannot end its part yet.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
-    #[error("drill {0} is under way, or what it left is not removed yet; isthmus drill list shows it")]
+    #[error("drill {0} is still running or has not been cleaned up yet; see isthmus drill list")]
     Busy(String),
-    #[error("the store of this site takes no writes from here")]
+    #[error("this site's store does not support drill writes from the replicator")]
     NoClient,
-    #[error("bucket {0} exists already")]
+    #[error("bucket {0} already exists")]
     Exists(String),
     #[error("store: {0}")]
     Store(#[from] store::Error),
@@ -57,9 +57,9 @@ pub(super) enum Error {
     Journal(#[from] journal::Error),
     #[error(transparent)]
     Removal(#[from] removal::Error),
-    #[error("its link has not ended")]
+    #[error("the drill's link has not stopped yet")]
     LinkRuns,
-    #[error("objects of the drill still come from the peer")]
+    #[error("the drill's test objects are still arriving from the peer")]
     StillComes,
 }
 
@@ -81,7 +81,7 @@ impl Replicator {
         let parts = async {
             loop {
                 if let Err(e) = self.adopt().await {
-                    tracing::debug!(error = %e, "The journal does not tell of drills.");
+                    tracing::debug!(error = %e, "Cannot read the state of drills from the journal.");
                 }
                 for id in self.overdue() {
                     self.remove_or_say(&id).await;
@@ -95,7 +95,7 @@ impl Replicator {
     /// Ends this site's part in a drill. If something is left, it is logged and tried again later.
     pub(super) async fn remove_or_say(&self, id: &str) {
         if let Err(e) = self.remove_part(id).await {
-            tracing::warn!(drill = id, error = %e, "What a drill left is not gone yet; it is tried again.");
+            tracing::warn!(drill = id, error = %e, "Cannot clean up after a drill; will retry.");
         }
     }
 
@@ -105,7 +105,7 @@ impl Replicator {
         for (id, part) in self.drills.parts().iter_mut() {
             if part.fault.until.is_some_and(|until| until <= Instant::now()) {
                 (part.fault, is_lifted) = (Fault::default(), true);
-                tracing::warn!(drill = id, "The fault of a drill ended by its own deadline.");
+                tracing::warn!(drill = id, "Removed a drill's injected fault because its deadline passed.");
             }
         }
         if is_lifted {
@@ -138,7 +138,7 @@ impl Replicator {
                 tracing::info!(
                     drill = id,
                     peer = record.peer,
-                    "A drill of another process, or of a former one, is taken up."
+                    "Found a drill started by another or an earlier process; tracking it for cleanup."
                 );
                 // Even if the clock was set back, a drill is kept no longer than the longest one may last.
                 let left = record.until_millis.saturating_sub(now).min(DEADLINE_MAX_MILLIS);
@@ -178,7 +178,7 @@ impl Replicator {
         self.keep_part(id, peer, ttl, is_driven_here, None).await?;
         client.make_bucket(&bucket).await?;
         self.replan.notify_one();
-        tracing::info!(drill = id, peer, "The canary of a drill was made.");
+        tracing::info!(drill = id, peer, "Created the canary bucket for a drill.");
         Ok(())
     }
 
@@ -214,7 +214,7 @@ impl Replicator {
         }
         let until_millis = self.shared.clock.now_millis() + ttl.as_millis() as u64;
         let record = serde_json::to_string(&DrillRecord { peer: peer.into(), until_millis, places })
-            .expect("it has string keys");
+            .expect("the value serializes to JSON");
         if let Err(e) = self.shared.journal.set_verb_state(&subject(id), Some(&record)).await {
             self.drills.parts().remove(id);
             return Err(e.into());
@@ -238,7 +238,7 @@ impl Replicator {
             return Ok(());
         }
         if let Err(why) = self.fence(id, Fence::None, Duration::ZERO).await {
-            tracing::warn!(drill = id, why, "A fence is not lifted; it ends by its own deadline.");
+            tracing::warn!(drill = id, why, "Cannot remove a drill's write fence; it will expire at its deadline.");
         }
         match places {
             Some(places) => self.clear_places(&places).await?,
@@ -246,7 +246,7 @@ impl Replicator {
         }
         self.shared.journal.set_verb_state(&subject(id), None).await?;
         self.drills.parts().remove(id);
-        tracing::info!(drill = id, "What a drill left here is gone.");
+        tracing::info!(drill = id, "Finished cleaning up after a drill at this site.");
         Ok(())
     }
 

@@ -76,7 +76,7 @@ impl Drop for Client {
 }
 
 fn locked(ledger: &Mutex<Ledger>) -> MutexGuard<'_, Ledger> {
-    ledger.lock().expect("no panic while held")
+    ledger.lock().expect("the lock is not poisoned")
 }
 
 /// One write, and the answer to its client.

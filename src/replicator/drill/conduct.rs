@@ -60,9 +60,9 @@ impl<'a> DrillPeer<'a> {
         loop {
             let failed = match self.ask_once(act.clone(), by).await {
                 Ok(Answer::Drill(state)) => return Ok(*state),
-                Ok(Answer::Refused(why)) => return Err(format!("the peer refuses: {why}")),
+                Ok(Answer::Refused(why)) => return Err(format!("the peer rejected the request: {why}")),
                 Ok(Answer::Unavailable(why)) => why,
-                Ok(_) => return Err("the peer's answer does not fit the question".into()),
+                Ok(_) => return Err("the peer sent an unexpected response".into()),
                 Err(Some(e)) if !e.is_peer_gone() => return Err(e.to_string()),
                 Err(Some(e)) => e.to_string(),
                 Err(None) => "the peer is down".into(),
@@ -126,7 +126,7 @@ impl Replicator {
         let now = self.shared.clock.now_millis();
         let running = self.driven_report().filter(|report| !report.is_over());
         let fits = match running {
-            Some(other) => Err(format!("drill {} is under way", other.plan.id)),
+            Some(other) => Err(format!("drill {} is already running", other.plan.id)),
             None => self.preflight(&plan).await?,
         };
         if let Err(why) = fits {
@@ -137,7 +137,7 @@ impl Replicator {
         {
             let mut driven = self.drills.driven();
             if let Some(other) = driven.as_ref().map(|d| d.shown.borrow().clone()).filter(|r| !r.is_over()) {
-                let why = format!("drill {} is under way", other.plan.id);
+                let why = format!("drill {} is already running", other.plan.id);
                 return Ok(Report::refused(plan, &self.site_id, now, why));
             }
             *driven = Some(DrivenDrill { shown: shown.clone(), abort: abort.clone() });
@@ -190,16 +190,18 @@ impl Replicator {
     pub async fn abort_drill(self: &Arc<Self>) -> Result<String, Refused> {
         if let Some(driven) = self.drills.driven().as_ref().filter(|d| !d.shown.borrow().is_over()) {
             driven.abort.cancel();
-            return Ok(format!("drill {} ends now", driven.shown.borrow().plan.id));
+            return Ok(format!("aborting drill {}", driven.shown.borrow().plan.id));
         }
         let left = self.drills.parts().iter().map(|(id, part)| (id.clone(), part.peer.clone())).next();
-        let Some((id, peer)) = left else { return Err(Refused::Unknown("no drill is under way here".into())) };
+        let Some((id, peer)) = left else { return Err(Refused::Unknown("no drill is running at this site".into())) };
         self.remove_part(&id).await.map_err(|e| Refused::Unavailable(e.to_string()))?;
         let plan = Plan { peer, ..Plan::of_a_former_life(&id) };
         // If the drill belongs to the peer, it ends by itself once this site's part is gone.
         let answer = DrillPeer::new(self, &plan).ask(Act::End, PATIENCE).await;
-        let there = answer.err().map_or(String::new(), |why| format!("; there it goes at its deadline: {why}"));
-        Ok(format!("what drill {id} left is gone here{there}"))
+        let there = answer
+            .err()
+            .map_or(String::new(), |why| format!("; the peer will clean up at the drill's deadline: {why}"));
+        Ok(format!("cleaned up drill {id} at this site{there}"))
     }
 
     fn driven_report(&self) -> Option<Report> {
@@ -223,7 +225,7 @@ pub(super) struct Conductor {
 impl Conductor {
     async fn run(mut self, abort: CancellationToken) {
         let deadline = Instant::now() + Duration::from_millis(self.plan.deadline_millis);
-        tracing::info!(drill = self.plan.id, peer = self.plan.peer, kind = self.plan.kind.name(), "A drill begins.");
+        tracing::info!(drill = self.plan.id, peer = self.plan.peer, kind = self.plan.kind.name(), "Drill started.");
         let mut order = self.machine.step(self.now(), Event::Begin);
         while let Order::Do(step) = order {
             let (machine, counted) = (self.machine.clone(), self.counted());
@@ -248,13 +250,13 @@ impl Conductor {
         if let Some((_, folder)) = self.host.drills.host.get()
             && let Err(e) = folder.keep(&report).await
         {
-            tracing::warn!(drill = self.plan.id, error = %e, "The report of a drill could not be kept; it is shown until the process ends.");
+            tracing::warn!(drill = self.plan.id, error = %e, "Cannot save the drill report; it is available only until this process exits.");
         }
         self.host.drilled(&report);
         let (verdict, reason) = (report.verdict.word(), report.reason.clone());
         match report.verdict {
-            Verdict::Pass => tracing::info!(drill = self.plan.id, verdict, "A drill ended."),
-            _ => tracing::warn!(drill = self.plan.id, verdict, reason, "A drill ended."),
+            Verdict::Pass => tracing::info!(drill = self.plan.id, verdict, "Drill finished."),
+            _ => tracing::warn!(drill = self.plan.id, verdict, reason, "Drill finished."),
         }
         self.show.send_replace(report);
     }
@@ -278,7 +280,7 @@ impl Conductor {
                 self.client = Some(Client::start(self.host.clone(), &self.plan));
                 sleep(BASELINE).await;
                 match self.counted() {
-                    counts if counts.puts == 0 => Err("no write of the workload was acked".into()),
+                    counts if counts.puts == 0 => Err("none of the drill's test writes succeeded".into()),
                     _ => {
                         let [here, there] = self.both().await;
                         self.before = Some([here.judged, there.judged]);
@@ -319,7 +321,7 @@ impl Conductor {
             links.iter().map(|l| DrillPrefix { bucket: l.from.clone(), prefix: place(&l.prefix, id) }).collect();
         let back = self.peer().ask(Act::Stage { ttl_millis, links }, PATIENCE).await?.links;
         let doc = self.host.state().in_force.peers.get(peer).cloned();
-        let doc = doc.ok_or_else(|| format!("Peer {peer} is not in force any more"))?;
+        let doc = doc.ok_or_else(|| format!("Peer {peer} is no longer active"))?;
         for link in &back {
             self.host.accepts(&doc, id, link).await?;
         }
@@ -332,7 +334,10 @@ impl Conductor {
     async fn prepare_canary(&self) -> Result<Found, String> {
         let (id, peer) = (&self.plan.id, &self.plan.peer);
         let ttl = Duration::from_millis(self.plan.deadline_millis);
-        self.host.make_canary(id, peer, ttl, true).await.map_err(|e| format!("make the canary here: {e}"))?;
+        self.host
+            .make_canary(id, peer, ttl, true)
+            .await
+            .map_err(|e| format!("cannot create the canary bucket at this site: {e}"))?;
         let ttl_millis = self.plan.deadline_millis;
         self.peer().ask(Act::Prepare { ttl_millis }, PATIENCE).await?;
         let up = async {
@@ -343,7 +348,7 @@ impl Conductor {
             }
             Ok(())
         };
-        let late = |_| "the canary's links do not run within 30s".to_string();
+        let late = |_| "the links of the canary bucket did not start within 30s".to_string();
         timeout(LINKS_UP, up).await.map_err(late)?.map(|()| Found::Nothing)
     }
 
@@ -465,7 +470,7 @@ impl Conductor {
             }
             sleep(CHECK_EVERY).await;
         }
-        unreachable!("the deadline ends it")
+        unreachable!("the drill deadline cancels this loop")
     }
 
     /// Probes the peer once; returns whether it served the request.
@@ -503,7 +508,9 @@ impl Conductor {
             Direction::Inbound => Side::Here,
         };
         let began = Instant::now();
-        let late = |_| format!("the {} cut stops the other way too", self.plan.direction.name());
+        let late = |_| {
+            format!("the {} partition also stopped replication in the opposite direction", self.plan.direction.name())
+        };
         timeout(OTHER_WAY, self.brought_since(began, side)).await.map_err(late)??;
         Ok(Some(began.elapsed().as_millis() as u64))
     }
@@ -537,7 +544,7 @@ impl Conductor {
             tracing::warn!(
                 drill = self.plan.id,
                 why,
-                "The fault of a drill is not lifted; it ends by its own deadline."
+                "Cannot remove a drill's injected fault; it will expire at its deadline."
             );
         }
     }
@@ -561,10 +568,10 @@ impl Conductor {
             }
             sleep(CHECK_EVERY).await;
         };
-        for (state, whose) in [(&here, "from here"), (&there, "from there")] {
+        for (state, whose) in [(&here, "from this site"), (&there, "from the peer")] {
             if !matches!(state.verdict.as_deref(), Some("equal" | "different" | "behind")) {
                 let verdict = state.verdict.as_deref().unwrap_or("none");
-                return Err(format!("the comparison {whose} has no verdict: {verdict}"));
+                return Err(format!("the comparison {whose} was inconclusive: {verdict}"));
             }
         }
         let versions = here.versions + there.versions;
@@ -590,7 +597,11 @@ impl Conductor {
             if self.cost.is_none() {
                 self.count_cost().await;
             }
-            cleared = self.host.clear_places(&places).await.map_err(|e| format!("objects of the drill here: {e}"));
+            cleared = self
+                .host
+                .clear_places(&places)
+                .await
+                .map_err(|e| format!("cannot remove the drill's test objects at this site: {e}"));
         }
         let there = async {
             while !self.peer().ask(Act::End, PATIENCE).await?.is_gone {
@@ -598,8 +609,9 @@ impl Conductor {
             }
             Ok(())
         };
-        let there = timeout(GONE, there).await.unwrap_or_else(|_| Err("the peer has not removed it yet".to_string()));
-        let here = self.host.remove_part(&self.plan.id).await.map_err(|e| format!("here: {e}"));
+        let there =
+            timeout(GONE, there).await.unwrap_or_else(|_| Err("the peer has not finished cleaning up".to_string()));
+        let here = self.host.remove_part(&self.plan.id).await.map_err(|e| format!("cleanup failed at this site: {e}"));
         cleared.and(there).and(here)?;
         match places.is_empty() {
             true => Ok(Found::Nothing),

@@ -47,8 +47,8 @@ impl Replicator {
         for rule in &plan.rules {
             let view = views.values().find(|view| view.rule.name == *rule && view.peer.name() == plan.peer);
             let view = view.ok_or_else(|| match views.values().any(|view| view.rule.name == *rule) {
-                true => format!("rule {rule} sends nothing to peer {}", plan.peer),
-                false => format!("no rule {rule} is in force at this site"),
+                true => format!("rule {rule} does not replicate to peer {}", plan.peer),
+                false => format!("rule {rule} is not active at this site"),
             })?;
             self.check_drillable(view).map_err(|why| format!("rule {rule} {why}"))?;
             all.push(self.own_link(view)?);
@@ -81,29 +81,31 @@ impl Replicator {
     fn check_drillable(&self, view: &LinkView) -> Result<(), String> {
         let report = self.report();
         let is_this_link = |rule: &str, peer: &str| rule == view.rule.name && peer == view.peer.name();
-        let link = report.links.iter().find(|l| is_this_link(&l.rule, &l.peer)).ok_or("has no link that runs")?;
+        let link = report.links.iter().find(|l| is_this_link(&l.rule, &l.peer)).ok_or("has no running link")?;
         if let Some(suspended) = &link.suspended {
             return Err(format!("is suspended by {}", suspended.by));
         }
         if link.state != "live" {
-            return Err(format!("is {}, not live", link.state));
+            return Err(format!("is in state {}, but must be live", link.state));
         }
         match link.lag_seconds {
-            None => return Err("has a lag that is not known now".into()),
+            None => return Err("has an unknown lag at the moment".into()),
             Some(lag) if link.is_late() => {
                 let most = link.objective_seconds();
-                return Err(format!("is behind its objective already: {lag:.1}s, objective {most:.0}s"));
+                return Err(format!("already lags by {lag:.1}s, more than its objective of {most:.0}s"));
             }
             Some(_) => {}
         }
         if !view.rule.filter.tags.is_empty() {
-            return Err("selects by tags, and the objects of a drill bear none: they would not be replicated".into());
+            return Err("filters by tags, so it would not replicate the drill's untagged test objects".into());
         }
         let prefix = &view.rule.filter.prefix;
         let is_covered = |higher: &&Filter| higher.tags.is_empty() && place(prefix, "").starts_with(&higher.prefix);
         if let Some(higher) = view.yields_to.iter().find(is_covered) {
             let by = &higher.prefix;
-            return Err(format!("leaves keys that begin with {by:?} to a rule of higher priority; name that one"));
+            return Err(format!(
+                "is overridden for prefix {by:?} by a rule with higher priority; run the drill on that rule"
+            ));
         }
         Ok(())
     }
@@ -115,13 +117,14 @@ impl Replicator {
         let route = self.state().links.get(&name).and_then(|link| link.watch.route.borrow().clone());
         let route = route.ok_or_else(|| {
             let site = &self.site_id;
-            format!("rule {rule} of site {site} is not pushed by the process that is asked; ask the one that pushes it")
+            format!("the contacted replicator at site {site} does not own the link of rule {rule}; use the replicator that does")
         })?;
         let sends_deletes = replicate.delete_markers || replicate.version_deletes;
         if sends_deletes && view.rule.brake.versions_min < LIVE_DELETES_MAX {
             let most = view.rule.brake.versions_min;
             return Err(format!(
-                "the brake of rule {rule} engages at {most} deletes, and a live drill removes up to {LIVE_DELETES_MAX} objects of its own: raise brake.minVersions, or drill a canary"
+                "the brake of rule {rule} engages at {most} deletes, and a live drill deletes up to \
+                 {LIVE_DELETES_MAX} test objects; raise brake.minVersions, or run a canary drill"
             ));
         }
         let live_link = LiveLink {
@@ -140,17 +143,19 @@ impl Replicator {
     pub(super) async fn accepts(&self, peer: &PeerDoc, id: &str, link: &LiveLink) -> Result<(), String> {
         let (site, bucket) = (&self.site_id, &link.to);
         let grant = peer.inbound.iter().find(|grant| grant.bucket == *bucket);
-        let grant = grant.ok_or_else(|| format!("Peer {} at site {site} may not write bucket {bucket}", peer.name))?;
+        let grant = grant
+            .ok_or_else(|| format!("Peer {} at site {site} has no inbound grant for bucket {bucket}", peer.name))?;
         if !place(&link.prefix, id).starts_with(&grant.prefix) {
             let (peer, granted) = (&peer.name, &grant.prefix);
             return Err(format!(
-                "Peer {peer} at site {site} may write only keys of {bucket} that begin with {granted:?}"
+                "Peer {peer} at site {site} may write to bucket {bucket} only under prefix {granted:?}"
             ));
         }
         if link.markers && !grant.deletes || link.purges && !grant.version_deletes {
             let peer = &peer.name;
             return Err(format!(
-                "Peer {peer} at site {site} may not delete in bucket {bucket} what the rule brings: the drill's own deletes would be parked"
+                "Peer {peer} at site {site} does not allow the deletes that the rule replicates to bucket {bucket}, \
+                 so the drill's deletes would be parked"
             ));
         }
         let info =
@@ -206,10 +211,10 @@ impl Replicator {
         for place in &live.places {
             // There is nothing to remove yet. This finds out whether the store is able to remove objects.
             let cleared = client.clear(&place.bucket, &place.prefix).await;
-            cleared.map_err(|e| format!("the store could not remove objects of a drill: {e}"))?;
+            cleared.map_err(|e| format!("the store cannot remove a drill's test objects: {e}"))?;
         }
         self.keep_part(id, peer, ttl, is_driven_here, Some(live)).await.map_err(|e| e.to_string())?;
-        tracing::info!(drill = id, peer, "This site takes part in a live drill.");
+        tracing::info!(drill = id, peer, "This site is taking part in a live drill.");
         Ok(())
     }
 
@@ -220,7 +225,7 @@ impl Replicator {
     /// A sentence for people: the drill is ending, or the store cannot set the fence.
     pub(super) async fn inject(&self, id: &str, cut: Cut, fence: Fence, ttl: Duration) -> Result<(), String> {
         if !self.drills.set_fault(id, cut, fence, ttl) {
-            return Err("it is being ended".into());
+            return Err("the drill is being stopped".into());
         }
         self.fence(id, fence, ttl).await
     }
@@ -242,7 +247,8 @@ impl Replicator {
         let client = self.shared.store.client().ok_or_else(|| super::canary::Error::NoClient.to_string())?;
         for bucket in &buckets {
             let fenced = client.fence(bucket, id, fence == Fence::All, ttl).await;
-            fenced.map_err(|e| format!("the fence of bucket {bucket} at site {}: {e}", self.site_id))?;
+            fenced
+                .map_err(|e| format!("cannot set the write fence of bucket {bucket} at site {}: {e}", self.site_id))?;
         }
         Ok(())
     }

@@ -23,18 +23,19 @@ const READ_AT_ONCE: usize = 16;
 impl Conductor {
     /// What would have been lost if this site had disappeared at the fault.
     pub(super) async fn measure(&self) -> Result<Found, String> {
-        let Some(fault_at) = self.machine.figures.fault_at else { return Err("there was no fault".into()) };
+        let Some(fault_at) = self.machine.figures.fault_at else { return Err("no fault was injected".into()) };
         let until = fault_at.max(self.acked_until());
         if self.plan.is_live() {
             // Only while the fault lasts does nothing of what is missing arrive.
             let passed = Duration::from_millis(self.now().saturating_sub(fault_at));
             let left = self.fault_ttl().saturating_sub(passed);
             let at_risk = timeout(left, self.at_risk_live(until)).await;
-            let late = "the buckets were not compared while the fault stood; let it last longer (--duration)";
+            let late = "the fault ended before the buckets were compared; increase --duration";
             return Ok(Found::AtRisk(at_risk.map_err(|_| late)??));
         }
-        let missing = timeout(PATIENCE, self.missing()).await.map_err(|_| "the peer does not compare in time")??;
-        let client = self.client.as_ref().ok_or("there was no workload")?;
+        let missing =
+            timeout(PATIENCE, self.missing()).await.map_err(|_| "the comparison with the peer timed out")??;
+        let client = self.client.as_ref().ok_or("the drill's workload did not start")?;
         Ok(Found::AtRisk(client.ledger().at_risk(until, &missing)))
     }
 
@@ -98,9 +99,9 @@ impl Conductor {
     fn sides(&self, drilled: &DrilledLink) -> Result<Sides, String> {
         let (rule, state) = (&drilled.rule, self.host.state());
         let views = plan::links(&state.in_force, &self.host.site);
-        let view = views.get(&drilled.name).ok_or_else(|| format!("rule {rule} is not in force"))?;
-        let link = state.links.get(&drilled.name).ok_or_else(|| format!("the link of rule {rule} does not run"))?;
-        let line = state.lines.get(&self.plan.peer).ok_or("there is no line to the peer")?;
+        let view = views.get(&drilled.name).ok_or_else(|| format!("rule {rule} is not active"))?;
+        let link = state.links.get(&drilled.name).ok_or_else(|| format!("the link of rule {rule} is not running"))?;
+        let line = state.lines.get(&self.plan.peer).ok_or("no connection to the peer")?;
         // The line of the link appears cut; the drill's own does not.
         let link = LinkWatch { far_end: line.watch(), ..link.watch.clone() };
         Ok(self.host.comparison(view, link, false).sides())

@@ -35,9 +35,9 @@ impl Replicator {
         match far_end {
             Some(FarDoc::Site(_)) => {}
             Some(FarDoc::S3(_)) => {
-                return Err(format!("{peer} is a bare S3 endpoint: nobody there takes part in a drill"));
+                return Err(format!("{peer} is an external S3 target; a drill needs an isthmus site as its peer"));
             }
-            None => return Err(format!("Peer {peer} is not in force yet")),
+            None => return Err(format!("Peer {peer} is not active yet")),
         }
         if far_end.is_some_and(|far_end| far_end.is_suspended()) {
             return Err(format!("Peer {peer} is suspended"));
@@ -63,7 +63,9 @@ impl Replicator {
         let apart = (asked_at.saturating_sub(there.now_millis)).max(there.now_millis.saturating_sub(answered_at));
         if apart > CLOCK_MILLIS_MAX {
             let apart = apart as f64 / 1000.0;
-            return Err(format!("the clocks of the two sites are {apart:.1}s apart; mend the time service first"));
+            return Err(format!(
+                "the clocks of the two sites are {apart:.1}s apart; fix time synchronization (NTP) first"
+            ));
         }
         check_certificate(there.certificate_millis, plan, &format!("peer {peer}"))
     }
@@ -72,7 +74,7 @@ impl Replicator {
     fn check_lags(&self, peer: &str) -> Result<(), String> {
         let report = self.report();
         if let Some(down) = report.peers.iter().find(|p| p.peer == peer && !p.is_up) {
-            let why = down.last_error.as_deref().unwrap_or("it has not answered yet");
+            let why = down.last_error.as_deref().unwrap_or("it has not responded yet");
             return Err(format!("peer {peer} is down: {why}"));
         }
         for link in report.links.iter().filter(|l| l.peer == peer && l.state != "standby") {
@@ -81,9 +83,9 @@ impl Replicator {
                 Some(lag) if lag <= rpo => {}
                 Some(lag) => {
                     let rule = &link.rule;
-                    return Err(format!("rule {rule} is behind its objective already: {lag:.1}s, objective {rpo:.0}s"));
+                    return Err(format!("rule {rule} already lags by {lag:.1}s, more than its objective of {rpo:.0}s"));
                 }
-                None => return Err(format!("the lag of rule {} is not known now", link.rule)),
+                None => return Err(format!("the lag of rule {} is currently unknown", link.rule)),
             }
         }
         Ok(())

@@ -15,7 +15,7 @@ use storage_engine::version::{Origin, Version, VersionKind};
 /// there were none.
 pub async fn lend(store: &dyn Store, reader: Option<PeerReader>, peer: &str, read: ReadRequest) -> ReadAnswer {
     let Some(reader) = reader.filter(|reader| reader.may_ask(&read.bucket, &read.key)) else {
-        return ReadAnswer::Refused(format!("{peer} may read nothing there of bucket {}", read.bucket));
+        return ReadAnswer::Refused(format!("{peer} is not allowed to read this key of bucket {}", read.bucket));
     };
     let found = match read.returns {
         true => reader.own_version(store, &read).await,
@@ -108,7 +108,8 @@ async fn bytes(store: &dyn Store, read: &ReadRequest, version: Version) -> Resul
     let end = read.offset.saturating_add(read.bytes.into()).min(size);
     let mut bytes = BytesMut::new();
     if read.offset < end {
-        let ranges = store.pieces().ok_or_else(|| Error::Unavailable("this store reads no ranges".into()))?;
+        let ranges =
+            store.pieces().ok_or_else(|| Error::Unavailable("this store does not support range reads".into()))?;
         let mut body = ranges.read_range(&read.bucket, &read.key, version.id, read.offset..end).await?;
         while let Some(chunk) = body.next().await {
             bytes.extend_from_slice(&chunk.map_err(Error::Body)?);

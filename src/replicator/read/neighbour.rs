@@ -72,7 +72,11 @@ impl Neighbour for Neighbours {
                 }
                 Ok(Ok(ReadAnswer::Nothing)) => _ = unasked.remove(&site),
                 Ok(Ok(ReadAnswer::Refused(reason) | ReadAnswer::Unavailable(reason))) => {
-                    tracing::debug!(site, reason, "A peer does not lend a version that is not here.");
+                    tracing::debug!(
+                        site,
+                        reason,
+                        "A peer declined a proxied read of a version that has not replicated here yet."
+                    );
                 }
                 // The peer is gone, or is too slow.
                 _ => {}
@@ -96,7 +100,7 @@ pub(crate) fn body(line: &Arc<Connection>, read: &ReadRequest, range: Range<u64>
         async move {
             match line.read(read).await {
                 Ok(ReadAnswer::Version { bytes: found, .. }) if found.len() == bytes as usize => Ok(found),
-                Ok(_) => Err(io::Error::other("the peer does not have the version any more")),
+                Ok(_) => Err(io::Error::other("the peer no longer has the version")),
                 Err(e) => Err(io::Error::other(e)),
             }
         }

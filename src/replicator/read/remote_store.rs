@@ -46,7 +46,7 @@ pub async fn answer(store: Arc<dyn Store>, neighbours: Arc<Neighbours>) {
             }
             Ok(None) => told_incomplete = is_incomplete,
             Err(e) => {
-                tracing::debug!(error = %e, "The store cannot say what its readers want.");
+                tracing::debug!(error = %e, "Cannot fetch pending proxied read requests from the store.");
                 sleep(PAUSE).await;
             }
         }
@@ -66,6 +66,6 @@ async fn answer_one(readers: &dyn Readers, neighbours: &Neighbours, question: Re
         (Ok(Some(found)), Some(range)) => (RemoteAnswer::Bytes, (found.read)(range)),
     };
     if let Err(e) = readers.lend(number, found, body).await {
-        tracing::debug!(bucket, error = %e, "A reader does not get what a peer lends.");
+        tracing::debug!(bucket, error = %e, "Cannot pass the result of a proxied read to the store.");
     }
 }

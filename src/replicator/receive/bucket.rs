@@ -14,7 +14,7 @@ use storage_engine::s3::check_document;
 /// Describes a bucket to `peer`, after joining the documents it sent.
 pub(super) async fn answer(receive: &SiteReceiver, site: &str, peer: &str, ask: BucketAsk) -> Answer {
     let Some(doc) = receive.rules.borrow().rules.peers.get(peer).cloned() else {
-        return Answer::Refused(format!("there is no Peer {peer} here any more"));
+        return Answer::Refused(format!("Peer {peer} no longer exists at the receiving site"));
     };
     let doc = receive.drills.granting(doc, &ask.bucket);
     if doc.suspend {
@@ -24,12 +24,12 @@ pub(super) async fn answer(receive: &SiteReceiver, site: &str, peer: &str, ask: 
         return Answer::Refused(Refusal::Bucket { bucket: ask.bucket }.to_string());
     }
     if receive.drills.is_refused(peer, &ask.link, &ask.bucket) {
-        return Answer::Unavailable("cut by a drill".into());
+        return Answer::Unavailable("disconnected by a failover drill".into());
     }
     match receive.check_epoch(format!("{site}/{}", ask.link), ask.epoch).await {
         Ok(()) => {}
         Err(Ack::Retry { why, .. }) => return Answer::Unavailable(why.message),
-        Err(_) => return Answer::Unavailable("a newer owner of the link was seen".into()),
+        Err(_) => return Answer::Unavailable("the sender is no longer the owner of the link".into()),
     }
     if !is_canary(&ask.bucket) {
         receive.refill.hear(site, &ask.bucket, &ask.stores).await;
@@ -49,11 +49,13 @@ pub(super) async fn answer(receive: &SiteReceiver, site: &str, peer: &str, ask: 
         let joined = match allowed {
             Err(refusal) => Err(refusal.to_string()),
             Ok(()) if ahead > DATE_AHEAD_MAX_MILLIS => {
-                Err(format!("clock_ahead: stamped {ahead} ms ahead of this clock"))
+                Err(format!("clock_ahead: the timestamp is {ahead} ms ahead of the receiving site's clock"))
             }
-            Ok(()) if let Some(Err(why)) = form_check => {
-                Err(format!("{} of bucket {}, written at {origin}: {why}", document.kind.name(), ask.bucket))
-            }
+            Ok(()) if let Some(Err(why)) = form_check => Err(format!(
+                "invalid {} configuration for bucket {}, written at {origin}: {why}",
+                document.kind.name(),
+                ask.bucket
+            )),
             Ok(()) => match receive.store.join_document(&ask.bucket, document).await {
                 Ok(_) => Ok(()),
                 Err(Error::Invalid(why)) => Err(why),

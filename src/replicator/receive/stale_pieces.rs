@@ -29,8 +29,10 @@ pub async fn forget(store: Arc<dyn Store>, rules: watch::Receiver<Snapshot>, clo
             let before = clock.now_millis().saturating_sub(AGE_MAX_MS);
             match pieces.forget_pieces(&bucket, before).await {
                 Ok(0) => {}
-                Ok(count) => tracing::info!(bucket, count, "Pieces of versions that never came were forgotten."),
-                Err(e) => tracing::warn!(bucket, error = %e, "Old pieces could not be looked for; another time."),
+                Ok(count) => tracing::info!(bucket, count, "Removed stale chunks of incomplete transfers."),
+                Err(e) => {
+                    tracing::warn!(bucket, error = %e, "Cannot remove stale chunks of incomplete transfers; will retry.")
+                }
             }
         }
     }

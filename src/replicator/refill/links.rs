@@ -78,11 +78,7 @@ impl Refill {
         let is_told = link.heard.borrow().as_ref().is_some_and(|(heard, _)| heard.includes(losses));
         if !is_told {
             let head = route.store.head(&route.bucket).await?;
-            tracing::warn!(
-                bucket = route.bucket,
-                link = name,
-                "Data was lost at one end of the link; everything is compared."
-            );
+            tracing::warn!(bucket = route.bucket, link = name, "One side of the link lost data; comparing all keys.");
             link.heard.send_replace(Some((losses, head)));
         }
         Ok(())

@@ -121,7 +121,9 @@ impl Replicator {
         let mut behind: Vec<_> = down.map(|line| format!("{} is down", line.doc.name)).collect();
         let links = self.refill.incoming_behind(loss).len();
         if links > 0 {
-            behind.push(format!("{links} links of peers still compare, are held, or run an older build"));
+            behind.push(format!(
+                "{links} incoming links are still comparing keys, are paused, or come from an older isthmus version"
+            ));
         }
         behind
     }
@@ -134,17 +136,18 @@ impl Replicator {
         let FarDoc::Site(peer) = &view.peer else { return Ok(()) };
         let (bucket, name) = (view.rule.bucket.clone(), &peer.name);
         if link.route.borrow().is_none() {
-            return Err(format!("bucket {bucket} is not fetched from {name} by this process"));
+            return Err(format!("this process does not own the link that resyncs bucket {bucket} from {name}"));
         }
         if !peer.inbound.iter().any(|grant| grant.bucket == bucket) {
             return Err(format!(
-                "Peer {name} may not bring bucket {bucket} back: add it to its inbound, at least until this is done"
+                "cannot resync bucket {bucket} from Peer {name}; add the bucket to that Peer's inbound list, at least \
+                 until the resync finishes"
             ));
         }
         let far_end = link.far_end.borrow().clone();
         let Some(FarEnd::Site(line)) = far_end else { return Err(format!("{name} is down")) };
         if !line.returns_versions() {
-            return Err(format!("the build of {name} returns no versions; upgrade it"));
+            return Err(format!("{name} does not support resync after data loss; upgrade it"));
         }
         let own = Origin::new(&self.site_id);
         let comparison = self.comparison(view, link, false);
@@ -159,7 +162,7 @@ impl Replicator {
             bucket,
             peer_bucket: view.destination.bucket.clone(),
         };
-        fetcher.all(&sides).await.map_err(|why| format!("bucket {} from {name}: {why}", fetcher.bucket))
+        fetcher.all(&sides).await.map_err(|why| format!("cannot resync bucket {} from {name}: {why}", fetcher.bucket))
     }
 }
 
@@ -201,7 +204,8 @@ impl Fetcher<'_> {
         let (bucket, unknown) = (self.peer_bucket.clone(), Fields::default());
         let read =
             ReadRequest { bucket, key, version_id: Some(id), offset: 0, bytes: READ_BYTES_MAX, returns: true, unknown };
-        let found = timeout(PATIENCE, self.line.read(read.clone())).await.map_err(|_| "no answer in time")?;
+        let found =
+            timeout(PATIENCE, self.line.read(read.clone())).await.map_err(|_| "the peer did not respond in time")?;
         let (version, bytes) = match found.map_err(|e| e.to_string())? {
             ReadAnswer::Version { version, bytes } => (*version, bytes),
             // Deleted there in the meantime, or written in part only by others.
@@ -233,7 +237,7 @@ impl Fetcher<'_> {
                 None
             }
             Ok(Applied::AlreadyPresent | Applied::Superseded) => None,
-            Ok(Applied::NeedsBody) => Some(format!("{} came without its bytes", read.key)),
+            Ok(Applied::NeedsBody) => Some(format!("the peer returned {} without its object data", read.key)),
             Err(e) => Some(format!("{}: {e}", read.key)),
         })
     }

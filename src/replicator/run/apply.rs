@@ -23,7 +23,7 @@ impl RunningLink<'_> {
     pub(super) fn apply(&mut self, occurrence: Occurrence) -> Result<(), Ended> {
         let event = match occurrence {
             Occurrence::ClaimLost => {
-                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, "The claim on the link is over; its pushes stop.");
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, "Lost the lease on the link; this process stops sending.");
                 return Err(Ended::Lost);
             }
             Occurrence::CalledBack => self.start_draining(Ended::CalledBack),
@@ -81,7 +81,7 @@ impl RunningLink<'_> {
                 Ok(Event::PushFailed { id, failure })
             }
             Pushed::Fenced { highest } => {
-                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, highest, "The peer has seen a newer owner of this link.");
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, highest, "The peer reports a newer owner of this link; this process stops sending.");
                 Err(Ended::Fenced { highest })
             }
         }
@@ -104,7 +104,7 @@ impl RunningLink<'_> {
             }
             Err(journal::Error::Fenced { current, .. }) => Err(Ended::Fenced { highest: current }),
             Err(e) => {
-                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "The journal did not take a checkpoint; intake waits.");
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "Cannot write a checkpoint to the journal; reading of the change feed is paused.");
                 self.troubles.journal = Some(e.to_string());
                 Ok(Event::RecordFailed { seq })
             }
@@ -133,12 +133,12 @@ impl RunningLink<'_> {
                 Event::Tick
             }
             FeedTrouble::PlaceLost { head } => {
-                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, bucket = %self.route.bucket, "The own store does not know the link's place in its feed any more; everything is compared with the peer.");
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, bucket = %self.route.bucket, "The link's position in the change feed is no longer available; comparing all keys with the peer.");
                 self.place.pause = Duration::ZERO;
                 Event::Expired { head }
             }
             FeedTrouble::Error(e) => {
-                tracing::warn!(bucket = %self.route.bucket, error = %e, "The own store's feed stalls.");
+                tracing::warn!(bucket = %self.route.bucket, error = %e, "Cannot read the change feed of the local store; will retry.");
                 self.troubles.feed = Some((e.to_string(), Instant::now()));
                 Event::Tick
             }
@@ -159,7 +159,7 @@ impl RunningLink<'_> {
             }
             Err(SurveyError::Compare(e)) => {
                 let e = existing::Error::Compare(e);
-                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "A page of keys is compared again.");
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "Failed to compare a page of keys with the peer; will retry.");
                 self.troubles.survey = Some(e.to_string());
                 self.survey_again(COMPARE_PAUSE);
                 Event::Tick

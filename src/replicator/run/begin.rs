@@ -97,7 +97,7 @@ async fn begin_anew(
     let wants_existing = view.rule.replicate.existing_objects;
     let (cursor, reach, committed_through) = match floor {
         Some(floor) if wants_existing => {
-            tracing::warn!(bucket, rule = %view.rule.name, peer = view.peer.name(), "The journal does not know a link that its store knows; everything is compared with the peer.");
+            tracing::warn!(bucket, rule = %view.rule.name, peer = view.peer.name(), "The journal has no checkpoint for a link that ran before; comparing all keys with the peer.");
             let pass = ExistingPass { cursor: None, until: floor.clone(), except: None, compares: true };
             (floor, Reach { covered: Some(scope), since: None, existing: Some(pass) }, 0)
         }

@@ -25,10 +25,10 @@ pub struct Surveyed {
 /// Why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("read own store: {0}")]
+    #[error("cannot read the local store: {0}")]
     Store(#[from] store::Error),
     /// The position stays, and the same page is compared again.
-    #[error("compare with the peer: {0}")]
+    #[error("cannot compare with the peer: {0}")]
     Compare(#[from] reconcile::Error),
 }
 

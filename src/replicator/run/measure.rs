@@ -98,7 +98,7 @@ impl BacklogQuestion {
         match self.route.store.backlog(&self.route.bucket, cursor, &self.interest).await {
             Ok(backlog) => Some(backlog),
             Err(e) => {
-                tracing::debug!(bucket = %self.route.bucket, error = %e, "The backlog cannot be counted now.");
+                tracing::debug!(bucket = %self.route.bucket, error = %e, "Cannot measure the replication backlog.");
                 None
             }
         }
@@ -150,7 +150,11 @@ impl RunningLink<'_> {
         let recreated_bucket = recreated::condition(&self.view.rule, self.link.remade(), figures.copies_since);
         let mut report = LinkReport::new(&self.labels, at, figures, behind, existing);
         report.conditions.extend(recreated_bucket);
-        let feed = self.troubles.feed.as_ref().map(|(why, _)| format!("the own store's feed stalls: {why}"));
+        let feed = self
+            .troubles
+            .feed
+            .as_ref()
+            .map(|(why, _)| format!("cannot read the change feed of the local store: {why}"));
         report.feed_stalls = behind.is_none() || feed.is_some();
         let trouble = self.troubles.journal.clone().or(self.troubles.survey.clone()).or(feed);
         report.last_error = trouble.or(report.last_error);

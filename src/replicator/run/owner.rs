@@ -44,9 +44,9 @@ pub struct LinkPath {
 /// Why a link could not start. It is tried again until it starts or its rule changes.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Blocked {
-    #[error("bucket {0} does not exist at this site; make it, with versioning enabled")]
+    #[error("bucket {0} does not exist at this site; create it with versioning enabled")]
     MissingBucket(String),
-    #[error("bucket {0} is not versioned; enable versioning, an unversioned bucket is not replicated")]
+    #[error("bucket {0} is not versioned; enable versioning to replicate it")]
     Unversioned(String),
     #[error("store: {0}")]
     Store(#[from] store::Error),
@@ -164,20 +164,20 @@ async fn release(
         Ended::Removed => {
             removal::give_up_uploads(far_end, claim.epoch).await;
             if let Err(e) = removal::forget(shared, &labels.bucket, id, claim.epoch).await {
-                tracing::warn!(rule = %labels.rule, peer = %labels.peer, error = %e, "The place of a link that is gone stays behind.");
+                tracing::warn!(rule = %labels.rule, peer = %labels.peer, error = %e, "Cannot delete the saved position of a removed link.");
             }
             shared.claims.free(id, claim).await;
             return Next::Stop;
         }
         Ended::BucketGone => {
             shared.claims.free(id, claim).await;
-            tracing::warn!(rule = %labels.rule, peer = %labels.peer, bucket = %labels.bucket, "The bucket was deleted; the link begins anew should there be one of its name again.");
+            tracing::warn!(rule = %labels.rule, peer = %labels.peer, bucket = %labels.bucket, "The source bucket was deleted; the link will restart if the bucket is recreated.");
             return Next::Restart;
         }
         Ended::CalledBack => shared.claims.free(id, claim).await,
         Ended::Lost | Ended::Fenced { .. } => shared.claims.forget(id, claim.epoch),
     }
-    tracing::info!(rule = %labels.rule, peer = %labels.peer, ?ended, "The link is not pushed from here any more.");
+    tracing::info!(rule = %labels.rule, peer = %labels.peer, ?ended, "This process stopped running the link.");
     Next::StandBy
 }
 
@@ -185,7 +185,7 @@ async fn release(
 fn report_blocked(labels: &LinkLabels, now: u64, blocked: &Blocked, shown: &watch::Sender<LinkReport>) -> LinkReport {
     let reason = blocked.to_string();
     if shown.borrow().last_error.as_ref() != Some(&reason) {
-        tracing::warn!(rule = %labels.rule, peer = %labels.peer, reason, "The link cannot start.");
+        tracing::warn!(rule = %labels.rule, peer = %labels.peer, reason, "Cannot start the replication link.");
     }
     LinkReport::blocked(labels, now, reason, blocked.word())
 }

@@ -145,7 +145,7 @@ impl RunningLink<'_> {
                 match route.store.backlog(&route.bucket, None, &Interest::default()).await {
                     Ok(all) => return all.versions,
                     Err(e) => {
-                        tracing::warn!(bucket = %route.bucket, error = %e, "The bucket cannot be counted; deletes wait for it.");
+                        tracing::warn!(bucket = %route.bucket, error = %e, "Cannot count the bucket's versions for the mass-delete brake; deletes wait until the count succeeds.");
                         tokio::time::sleep(PAUSE).await;
                     }
                 }

@@ -122,7 +122,7 @@ async fn send(
             Ok(()) => Outcome::Accepted(progress),
             Err(store::Error::Invalid(_)) => Outcome::Unsupported,
             Err(e) => {
-                tracing::debug!(bucket, error = %e, "The store did not accept the link's progress; it is sent again.");
+                tracing::debug!(bucket, error = %e, "The store did not accept the link's progress; will retry.");
                 Outcome::Failed
             }
         };
@@ -132,10 +132,10 @@ async fn send(
     if let Some((cursor, floor)) = place.filter(|_| is_unsupported)
         && let Err(e) = store.commit(bucket, &consumer, &cursor, &floor).await
     {
-        tracing::debug!(bucket, error = %e, "The store did not take the floor; it comes again.");
+        tracing::debug!(bucket, error = %e, "Cannot save the link's change feed position in the store; will retry.");
     }
 }
 
 fn lock(last: &Mutex<Option<LastReport>>) -> MutexGuard<'_, Option<LastReport>> {
-    last.lock().expect("no panic while held")
+    last.lock().expect("the lock is not poisoned")
 }

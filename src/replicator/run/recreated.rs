@@ -40,9 +40,11 @@ pub(crate) fn condition(rule: &Rule, remade: Option<u64>, at: Option<u64>) -> Op
     if !is_withheld(rule, remade) || !rule.replicate.existing_objects {
         return None;
     }
-    let (name, bucket, at) = (&rule.name, &rule.bucket, at.map_or("then".into(), utc));
+    let (name, bucket, at) = (&rule.name, &rule.bucket, at.map_or("time unknown".into(), utc));
     let message = format!(
-        "bucket {bucket} was deleted and made again; what it held when that was seen ({at}) is not copied, what is written since is. To have it copied run a ReplicationJob of type Backfill (isthmus verify {name} --repair --existing), or change the rule's spec"
+        "bucket {bucket} was deleted and recreated; objects that it held when this was detected ({at}) are not \
+         replicated, but later writes are. To replicate them, run a ReplicationJob of type Backfill (isthmus verify \
+         {name} --repair --existing), or change the rule's spec"
     );
     Some(ConditionReport { reason: BUCKET_RECREATED.into(), message, holds: false })
 }
@@ -71,12 +73,12 @@ pub(crate) async fn begin(
     let contents = shared.store.backlog(bucket, None, &Interest::default()).await?;
     let (scope, at) = (view.settings().scope(), shared.clock.now_millis());
     let checkpoint = if contents.versions == 0 && floor.is_none() {
-        tracing::info!(bucket, rule = %view.rule.name, peer = view.peer.name(), "The bucket was deleted and made again, and is empty: the link goes on with it.");
+        tracing::info!(bucket, rule = %view.rule.name, peer = view.peer.name(), "The bucket was deleted and recreated, and is empty; replication continues with the new bucket.");
         Checkpoint { reach: Some(Reach { covered: Some(scope), ..Reach::default() }), ..Checkpoint::default() }
     } else {
         let cursor = floor.unwrap_or(head);
         shared.store.commit(bucket, &consumer_name(id), &cursor, &cursor).await?;
-        tracing::warn!(bucket, rule = %view.rule.name, peer = view.peer.name(), versions = contents.versions, "The bucket was deleted and made again; what it holds is left where it is until a person wants it copied.");
+        tracing::warn!(bucket, rule = %view.rule.name, peer = view.peer.name(), versions = contents.versions, "The bucket was deleted and recreated; its existing objects are not replicated until an operator requests a backfill.");
         let since = Since { at, scope, remade: Some(view.rule.generation) };
         Checkpoint {
             cursor: Some(cursor.clone()),
@@ -104,7 +106,7 @@ pub(crate) enum Begin {
 pub(super) async fn retire(shared: &SiteResources, bucket: &str, gone: Vec<LinkId>) {
     for id in gone {
         if let Err(e) = claim_and_forget(shared, bucket, &id).await {
-            tracing::debug!(bucket = id.bucket, error = %e, "The journal still knows the link of a bucket that is gone; another time.");
+            tracing::debug!(bucket = id.bucket, error = %e, "Cannot remove the link of a deleted bucket from the journal; will retry later.");
         }
     }
 }

@@ -27,7 +27,7 @@ pub(super) async fn give_up_uploads(far_end: &Far, epoch: u64) {
     if let Some(FarEnd::S3(end)) = far
         && let Err(e) = foreign::give_up(&end, epoch).await
     {
-        tracing::warn!(error = %e, "An upload of a removed link stays at the S3 endpoint; a lifecycle rule for incomplete uploads removes it.");
+        tracing::warn!(error = %e, "Cannot abort a removed link's multipart upload at the S3 target; use a lifecycle rule there to remove incomplete uploads.");
     }
 }
 
@@ -68,6 +68,6 @@ pub(super) async fn forget_stopped(shared: &SiteResources, view: &LinkView) {
         Ok::<_, Error>(())
     };
     if let Err(e) = forgotten.await {
-        tracing::warn!(rule = %view.rule.name, peer = view.peer.name(), error = %e, "The place of a link that is gone stays behind.");
+        tracing::warn!(rule = %view.rule.name, peer = view.peer.name(), error = %e, "Cannot delete the saved position of a removed link.");
     }
 }

@@ -92,7 +92,7 @@ impl Attempts {
     }
 
     fn known(&self, key: &str, version: VersionId) -> Option<EarlierAttempts> {
-        let known = self.0.lock().expect("no panic while held");
+        let known = self.0.lock().expect("the lock is not poisoned");
         if known.is_empty() { None } else { known.get(&(key.to_owned(), version)).cloned() }
     }
 }
@@ -100,31 +100,31 @@ impl Attempts {
 impl Attempt {
     /// The traceparent that the peer continues.
     pub(crate) fn traceparent(&self) -> String {
-        self.work.as_ref().expect("it ends once, by value").traceparent()
+        self.work.as_ref().expect("the attempt has not ended yet").traceparent()
     }
 
     /// The span for log lines during the attempt.
     pub(crate) fn in_log(&self) -> tracing::Span {
-        self.work.as_ref().expect("it ends once, by value").in_log()
+        self.work.as_ref().expect("the attempt has not ended yet").in_log()
     }
 
     /// Ends the attempt with its result. Returns the id of its trace if it succeeded.
     pub(crate) fn ended(mut self, pushed: &Pushed) -> Option<String> {
-        let work = self.work.take().expect("it ends once, by value");
+        let work = self.work.take().expect("the attempt has not ended yet");
         let (outcome, failure) = match pushed {
             Pushed::Done(outcome) => {
                 let trace = work.trace_id();
                 work.ended(outcome.word(), None);
-                self.of.0.lock().expect("no panic while held").remove(&self.name);
+                self.of.0.lock().expect("the lock is not poisoned").remove(&self.name);
                 return Some(trace);
             }
             Pushed::Failed(Failure::Retryable(why)) => ("retryable", why.to_string()),
             Pushed::Failed(Failure::Refused(why) | Failure::Denied(why)) => ("refused", why.to_string()),
             Pushed::Failed(Failure::ClockAhead { .. }) => {
-                ("clock_ahead", "the version is stamped too far ahead for the peer".into())
+                ("clock_ahead", "the version's timestamp is too far ahead of the peer's clock".into())
             }
-            Pushed::Failed(Failure::PeerGone) => ("peer_gone", "the peer went away".into()),
-            Pushed::Fenced { .. } => ("fenced", "the peer has seen a newer owner of the link".into()),
+            Pushed::Failed(Failure::PeerGone) => ("peer_gone", "the connection to the peer was lost".into()),
+            Pushed::Fenced { .. } => ("fenced", "the peer reports a newer owner of the link".into()),
         };
         work.ended(outcome, Some(failure));
         self.remember();
@@ -132,7 +132,7 @@ impl Attempt {
     }
 
     fn remember(&self) {
-        let mut known = self.of.0.lock().expect("no panic while held");
+        let mut known = self.of.0.lock().expect("the lock is not poisoned");
         if known.len() >= REMEMBERED_MAX && !known.contains_key(&self.name) {
             known.pop_first();
         }
@@ -143,7 +143,7 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         if let Some(work) = self.work.take() {
-            work.ended("cut", Some("the peer went away, or the link ended".into()));
+            work.ended("cut", Some("the connection to the peer was lost, or the link stopped".into()));
             self.remember();
         }
     }

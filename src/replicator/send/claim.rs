@@ -159,7 +159,7 @@ impl Claims {
         lease.lost.cancel();
         self.forget(link, lease.epoch);
         if let Err(e) = self.journal.free(link, lease.epoch).await {
-            tracing::debug!(error = %e, "A claim could not be given back; it ends by itself.");
+            tracing::debug!(error = %e, "Cannot release the lease on a link; it will expire on its own.");
         }
     }
 
@@ -181,12 +181,14 @@ impl Claims {
             let renewed = tokio::time::timeout(self.terms.renew, self.renew()).await;
             match renewed {
                 Ok(Ok(())) => self.call_back(),
-                Ok(Err(e)) => tracing::warn!(error = %e, "The claims on the links were not renewed; trying again."),
-                Err(_) => tracing::warn!("The journal does not answer; the claims on the links were not renewed."),
+                Ok(Err(e)) => {
+                    tracing::warn!(error = %e, "Cannot renew the leases on this process's links; will retry.")
+                }
+                Err(_) => tracing::warn!("Timed out renewing the leases on this process's links in the journal."),
             }
         }
         if let Err(e) = self.journal.renew(&self.holder, 0, &[], self.terms.lease).await {
-            tracing::debug!(error = %e, "The journal was not told that this process leaves.");
+            tracing::debug!(error = %e, "Cannot deregister this process from the journal.");
         }
     }
 
@@ -220,7 +222,7 @@ impl Claims {
     }
 
     fn state(&self) -> MutexGuard<'_, ClaimsState> {
-        self.state.lock().expect("nothing panics while it holds the lock")
+        self.state.lock().expect("the lock is not poisoned")
     }
 }
 

@@ -56,10 +56,10 @@ enum Failed {
     S3(#[from] s3::Error),
     #[error(transparent)]
     Journal(#[from] journal::Error),
-    #[error("read own store: {0}")]
+    #[error("cannot read the local store: {0}")]
     Store(#[from] store::Error),
     /// The claim on the link has ended.
-    #[error("the link is not pushed by this process any more")]
+    #[error("this process no longer owns the link")]
     NotOwned,
 }
 
@@ -74,14 +74,14 @@ impl End {
     /// Has the target probed at once, since a request failed for this reason.
     fn suspect(&self, error: &s3::Error) {
         if matches!(error, s3::Error::Unfit { .. } | s3::Error::Denied(_)) {
-            *self.found.lock().expect("no panic while held") = Some(error.clone());
+            *self.found.lock().expect("the lock is not poisoned") = Some(error.clone());
         }
         self.suspect.notify_one();
     }
 
     /// What requests found out since the last call.
     fn take_found(&self) -> Option<s3::Error> {
-        self.found.lock().expect("no panic while held").take()
+        self.found.lock().expect("the lock is not poisoned").take()
     }
 }
 
@@ -91,7 +91,7 @@ pub async fn push(end: &End, route: &Route, settings: &Settings, version: &Versi
     match send_or_update(end, route, settings, version).await {
         Ok(outcome) => Pushed::Done(outcome),
         Err(Failed::S3(e)) if e.is_of_target() => {
-            tracing::debug!(key = version.key, error = %e, "The S3 endpoint failed during a push; it is probed.");
+            tracing::debug!(key = version.key, error = %e, "A request to the S3 target failed; checking whether the target is available.");
             end.suspect(&e);
             match e {
                 // Perhaps only the answer for this version gets lost, every time. So it counts as an attempt.
@@ -178,7 +178,7 @@ async fn in_order(
     known: &mut Known<'_>,
     version: &Version,
 ) -> Result<(), Failed> {
-    let birth = version.birth.as_ref().expect("a live version was born");
+    let birth = version.birth.as_ref().expect("a live version has a creation record");
     let follows = birth.base.as_ref().is_none_or(|base| known.of(base.version_id).is_some());
     // If the rule leaves existing objects where they are, they must not be sent as predecessors either.
     if follows && known.is_newest(birth.order.hlc.bits()) || !settings.existing_objects {
@@ -218,7 +218,7 @@ async fn update(
     version: &Version,
     part: &Version,
 ) -> Result<Outcome, Failed> {
-    let row = known.of(version.id).cloned().expect("the caller found it");
+    let row = known.of(version.id).cloned().expect("the caller checked that the version is mapped");
     let state = state(settings, version);
     let mut outcome = Outcome::AlreadyPresent;
     let sent = Version { tags: version.tags.clone().filter(|_| settings.object_tags), ..version.clone() };

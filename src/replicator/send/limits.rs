@@ -42,7 +42,7 @@ impl Drop for InteractiveWait<'_> {
 
 impl Limit {
     fn bucket(&self) -> MutexGuard<'_, TokenBucket> {
-        self.bucket.lock().expect("no panic while held")
+        self.bucket.lock().expect("the lock is not poisoned")
     }
 
     /// Waits until this many bytes may be sent. If the future is dropped while waiting, nothing was charged.
@@ -132,14 +132,14 @@ pub struct LinkLimits {
 impl SiteLimits {
     /// Takes over the limits of the documents and removes those of rules and peers that are gone.
     pub fn set(&self, set: &RuleSet, site: &str) {
-        let mut rules = self.rules.lock().expect("no panic while held");
+        let mut rules = self.rules.lock().expect("the lock is not poisoned");
         rules.retain(|uid, _| set.rules.values().any(|rule| rule.uid == *uid));
         for rule in set.rules.values() {
             let limits = rules.entry(rule.uid.clone()).or_default();
             limits.limit.bucket().set(rule.bandwidth);
             limits.is_bulk.store(rule.is_bulk, Ordering::Relaxed);
         }
-        let mut peers = self.peers.lock().expect("no panic while held");
+        let mut peers = self.peers.lock().expect("the lock is not poisoned");
         peers.retain(|name, _| set.far(name).is_some());
         let sites = set.peers.iter().map(|(name, peer)| (name, peer.bandwidth));
         for (name, bandwidth) in sites.chain(set.foreign.iter().map(|(name, target)| (name, target.bandwidth))) {
@@ -148,7 +148,7 @@ impl SiteLimits {
         let Some(own) = set.sites.get(site) else { return };
         self.site.bucket().set(own.bandwidth);
         let most = own.transfers_max.unwrap_or(Semaphore::MAX_PERMITS).clamp(1, Semaphore::MAX_PERMITS);
-        let mut permits = self.flights.permits.lock().expect("no panic while held");
+        let mut permits = self.flights.permits.lock().expect("the lock is not poisoned");
         if permits.0 != most {
             // Versions in flight under the former number finish beside the new ones, once.
             *permits = (most, Arc::new(Semaphore::new(most)));
@@ -157,8 +157,8 @@ impl SiteLimits {
 
     /// The limits that apply to the link of a rule to a peer.
     pub fn of(&self, rule: &str, peer: &str) -> LinkLimits {
-        let rule = self.rules.lock().expect("no panic while held").entry(rule.into()).or_default().clone();
-        let peer = self.peers.lock().expect("no panic while held").entry(peer.into()).or_default().clone();
+        let rule = self.rules.lock().expect("the lock is not poisoned").entry(rule.into()).or_default().clone();
+        let peer = self.peers.lock().expect("the lock is not poisoned").entry(peer.into()).or_default().clone();
         LinkLimits { rule, peer, site: self.site.clone(), flights: self.flights.clone(), waited: Arc::default() }
     }
 }
@@ -204,8 +204,8 @@ impl LinkLimits {
     pub async fn take_off(&self) -> OwnedSemaphorePermit {
         let began = Instant::now();
         let _turn = self.flights.lanes[usize::from(self.class() == Class::Bulk)].lock().await;
-        let permits = self.flights.permits.lock().expect("no panic while held").1.clone();
-        let permit = permits.acquire_owned().await.expect("it is never closed");
+        let permits = self.flights.permits.lock().expect("the lock is not poisoned").1.clone();
+        let permit = permits.acquire_owned().await.expect("the semaphore is never closed");
         self.add_waited(TRANSFERS, began.elapsed());
         permit
     }

@@ -57,7 +57,7 @@ async fn load(line: &Line) -> Identity {
             Err(e) => {
                 let why = format!("{}: {e}", unusable(&line.files, &e));
                 if line.trouble.borrow().as_deref() != Some(&why) {
-                    tracing::error!(peer = line.peer, error = %e, "The certificates for a peer cannot be used; put them right.");
+                    tracing::error!(peer = line.peer, error = %e, "Cannot load the certificates for a peer; fix the certificate files.");
                 }
                 line.trouble.send_replace(Some(why));
                 tokio::time::sleep(PAUSE_MAX).await;
@@ -87,12 +87,12 @@ async fn dial(line: &Line, identity: &Identity, stop: &CancellationToken) {
                 };
                 standing.send_replace(None);
                 ended_at.send_replace(Some(Instant::now()));
-                tracing::warn!(peer, endpoint = target.endpoint, reason = %ended, "The connection ended; dialling again.");
+                tracing::warn!(peer, endpoint = target.endpoint, reason = %ended, "The connection to the peer closed; reconnecting.");
                 trouble.send_replace(Some(ended.to_string()));
             }
             Err(e) => {
                 if trouble.borrow().as_deref() != Some(&e.to_string()) {
-                    tracing::warn!(peer, error = %e, "The peer cannot be reached; its changes wait in the feed.");
+                    tracing::warn!(peer, error = %e, "Cannot reach the peer; changes are queued in the change feed.");
                 }
                 trouble.send_replace(Some(e.to_string()));
             }

@@ -118,7 +118,8 @@ impl Route {
         }
         let is_encrypted = version.birth.as_ref().is_some_and(|birth| birth.encryption.is_some());
         if is_encrypted && !line.encrypts() {
-            let message = "it must be encrypted, and the peer's version of isthmus cannot encrypt; upgrade the peer";
+            let message =
+                "the version must be encrypted, but the peer's isthmus release cannot encrypt; upgrade the peer";
             return Pushed::Failed(Failure::Retryable(Why::new(Reason::Unavailable, message)));
         }
         let has_bytes = version.is_live()
@@ -190,7 +191,7 @@ pub(crate) fn is_too_old_for(line: &Connection, settings: &Settings, version: &V
 fn push_error(e: Error) -> Pushed {
     match e {
         e if e.is_peer_gone() => {
-            tracing::debug!(error = %e, "The peer went away during a push.");
+            tracing::debug!(error = %e, "Lost the connection to the peer while sending a version.");
             Pushed::Failed(Failure::PeerGone)
         }
         // The link's loop ends with the claim, so nobody counts this as an attempt.
@@ -209,13 +210,13 @@ pub fn link_name(id: &LinkId) -> String {
 /// deletion leaves at least a tombstone. After a few attempts the version is parked: a store that was restored from a
 /// backup will not find it again by itself.
 fn not_found() -> Pushed {
-    let message = "the own store does not hold the version it announced: was it restored?";
+    let message = "the version is in the change feed but missing from the local store; check whether the store was restored from a backup";
     Pushed::Failed(Failure::Refused(Why::new(Reason::OwnStore, message)))
 }
 
 /// The own store does not answer at the moment.
 fn own_store_error(e: &store::Error) -> Why {
-    Why::new(Reason::OwnStore, format!("read own store: {e}"))
+    Why::new(Reason::OwnStore, format!("cannot read the local store: {e}"))
 }
 
 /// The peer reports that something it was sent is missing.
@@ -228,8 +229,8 @@ fn push_result(ack: Ack) -> Pushed {
         Ack::Applied => Pushed::Done(Outcome::Applied),
         Ack::AlreadyPresent => Pushed::Done(Outcome::AlreadyPresent),
         Ack::Superseded => Pushed::Done(Outcome::Superseded),
-        Ack::NeedsBody => lacks("the peer needs the bytes"),
-        Ack::NeedsPieces { .. } => lacks("the peer lacks pieces"),
+        Ack::NeedsBody => lacks("the peer does not have the object data yet"),
+        Ack::NeedsPieces { .. } => lacks("the peer is missing chunks of the object"),
         Ack::Refused(why) => Pushed::Failed(Failure::Refused(why)),
         Ack::Retry { why, .. } => Pushed::Failed(Failure::Retryable(why)),
         Ack::ClockAhead { after_ms } => Pushed::Failed(Failure::ClockAhead { after_ms }),

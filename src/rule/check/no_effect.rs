@@ -119,8 +119,7 @@ pub(super) fn in_job(job: &ReplicationJobSpec) -> Vec<Warning> {
 pub(super) fn in_drill(drill: &FailoverDrillSpec, plan: &Plan) -> Vec<Warning> {
     // A workload must state a rate, so the lowest one is never reported.
     let rate_max = (1_000_000 / plan.write_every_micros()).max(1);
-    let too_fast =
-        format!("a Live drill limits the number of its writes; with this deadline, write at most {rate_max}");
+    let too_fast = format!("a Live drill limits the number of its writes; with this deadline, set at most {rate_max}");
     select([
         (
             drill.scope == DrillScope::Canary && drill.confirm.is_some(),

@@ -102,7 +102,7 @@ fn what_holds_is_named_with_what_it_says() {
         assert_eq!(
             rows,
             [
-                "site.yaml:1 Site/fra: site fra, reached at fra.example.org:8443",
+                "site.yaml:1 Site/fra: site fra, advertised at fra.example.org:8443",
                 "peers.yaml:1 Peer/ams: site ams at ams.example.org:8443",
                 "peers.yaml:13 Peer/cold: S3 at https://s3.example.org",
                 "rule.yaml:1 ReplicationRule/orders: orders/eu/ to ams, cold/orders-archive",
@@ -242,8 +242,8 @@ fn an_api_server_holds_other_kinds_and_carries_jobs_and_drills_out() {
     assert_eq!(diagnostics(&checked), Vec::<String>::new());
     let skipped: Vec<_> = checked.skipped.iter().map(|s| (s.line, s.kind.as_str())).collect();
     assert_eq!(skipped, [(1, "ConfigMap"), (5, "Site")]);
-    assert_eq!(checked.documents[4].says, "Verify of orders, under Kubernetes alone");
-    assert_eq!(checked.documents[5].says, "Partition with ams, under Kubernetes alone");
+    assert_eq!(checked.documents[4].says, "Verify of orders, runs only on Kubernetes");
+    assert_eq!(checked.documents[5].says, "Partition with ams, runs only on Kubernetes");
     let folder = diagnostics(&check(&with(&[other, JOB].join("---\n")), &Source::Folder));
     assert_eq!(folder.iter().filter(|s| s.ends_with("UnknownKind")).count(), 2, "{folder:?}");
     assert!(folder.iter().any(|s| s.ends_with("KindUnsupported")), "{folder:?}");
@@ -323,9 +323,9 @@ fn a_list_is_its_items() {
 #[test]
 fn a_set_without_a_site_has_nobody_to_serve_it() {
     let checked = check(&base()[1..], &SERVER);
-    assert!(checked.without_site(None).unwrap().contains("there is no Site document"));
+    assert!(checked.without_site(None).unwrap().contains("no Site resource found"));
     let whole = check(&base(), &Source::Folder);
-    assert!(whole.without_site(Some("waw")).unwrap().contains("there are: fra"));
+    assert!(whole.without_site(Some("waw")).unwrap().contains("available: fra"));
     let broken = check(&instead("site.yaml", "siteID", "siteId"), &SERVER);
     assert_eq!(broken.without_site(None), None, "a broken Site has a diagnostic of its own");
 }

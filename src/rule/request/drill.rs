@@ -41,7 +41,10 @@ pub fn plan(object: &Object, spec: &FailoverDrillSpec) -> Result<Plan, Obstacle>
     };
     let millis = |field: &str, duration: &Duration| {
         let wrong = || {
-            Obstacle::Refused("InvalidSpec", format!("{field}: {} is no duration; write for example 30s", duration.0))
+            Obstacle::Refused(
+                "InvalidSpec",
+                format!("{field}: {} is not a valid duration; use a value such as 30s", duration.0),
+            )
         };
         accept::parse_duration(duration).ok_or_else(wrong)
     };
@@ -83,11 +86,11 @@ pub fn find_obstacle(spec: &FailoverDrillSpec, rules: &RuleSet) -> Option<Obstac
     for (place, rule) in spec.rule_refs.iter().enumerate() {
         let name = &rule.name;
         let Some(rule) = rules.rules.get(name) else {
-            let why = format!("spec.ruleRefs[{place}]: no ReplicationRule {name} is in force");
+            let why = format!("spec.ruleRefs[{place}]: ReplicationRule {name} does not exist or was not accepted");
             return Some(Obstacle::Waiting("RuleNotFound", why));
         };
         if !rule.destinations.iter().any(|d| d.peer == *peer) {
-            let why = format!("spec.ruleRefs[{place}]: ReplicationRule {name} sends nothing to Peer {peer}");
+            let why = format!("spec.ruleRefs[{place}]: ReplicationRule {name} does not replicate to Peer {peer}");
             return Some(Obstacle::Refused("PeerNotOfRule", why));
         }
     }

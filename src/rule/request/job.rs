@@ -15,7 +15,8 @@ pub fn read_spec(object: &Object) -> Option<ReplicationJobSpec> {
 fn refusal(spec: &ReplicationJobSpec, s3: &[String]) -> Option<Obstacle> {
     (spec.compare == Compare::Content && !s3.is_empty()).then(|| {
         let message = format!(
-            "spec.compare: Content asks the far end to read its bytes, and Peer {} is of type S3, from which every byte would have to be fetched; use Checksum, or name another peer in spec.peer",
+            "spec.compare: Content is not supported for Peer {} of type S3, because every object would have to be \
+             downloaded; use Checksum, or select another peer in spec.peer",
             s3.join(", ")
         );
         Obstacle::Refused("CompareUnsupported", message)
@@ -29,12 +30,15 @@ pub fn find_obstacle(spec: &ReplicationJobSpec, rules: &RuleSet) -> Option<Obsta
     }
     let name = &spec.rule_ref.name;
     let Some(rule) = rules.rules.get(name) else {
-        return Some(Obstacle::Waiting("RuleNotFound", format!("spec.ruleRef: no ReplicationRule {name} is in force")));
+        return Some(Obstacle::Waiting(
+            "RuleNotFound",
+            format!("spec.ruleRef: ReplicationRule {name} does not exist or was not accepted"),
+        ));
     };
     let is_selected = |peer: &&String| spec.peer.as_ref().is_none_or(|selected| selected == *peer);
     let peers: Vec<&String> = rule.destinations.iter().map(|d| &d.peer).filter(is_selected).collect();
     if let (Some(peer), []) = (&spec.peer, peers.as_slice()) {
-        let why = format!("spec.peer: ReplicationRule {name} sends nothing to Peer {peer}");
+        let why = format!("spec.peer: ReplicationRule {name} does not replicate to Peer {peer}");
         return Some(Obstacle::Waiting("NothingToCompare", why));
     }
     if let Err(why) = narrow_prefix(&rule.filter.prefix, spec.prefix.as_deref().unwrap_or_default()) {
@@ -52,7 +56,7 @@ pub fn narrow_prefix(own: &str, wanted: &str) -> Result<String, String> {
     match () {
         () if wanted.starts_with(own) => Ok(wanted.into()),
         () if own.starts_with(wanted) => Ok(own.into()),
-        () => Err(format!("spec.prefix: `{wanted}` lies outside the rule's own prefix `{own}`")),
+        () => Err(format!("spec.prefix: `{wanted}` is outside the rule's prefix `{own}`")),
     }
 }
 

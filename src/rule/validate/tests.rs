@@ -69,7 +69,7 @@ fn a_destination_that_cannot_be_used_is_left_out_alone() {
     assert_eq!(peers, ["ams", "cold"]);
     assert_eq!(problems.iter().map(|p| p.reason).collect::<Vec<_>>(), ["PeerNotFound"]);
     assert_eq!(problems[0].place, "r.yaml:1 spec.destinations[1].peer");
-    assert!(problems[0].message.ends_with("there are: ams, nyc, cold"), "{problems:?}");
+    assert!(problems[0].message.ends_with("available: ams, nyc, cold"), "{problems:?}");
 }
 
 #[test]

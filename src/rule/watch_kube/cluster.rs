@@ -70,7 +70,7 @@ pub enum Error {
     #[error("{}", .0.join("; "))]
     Lacking(Vec<String>),
     /// The server does not answer now.
-    #[error("the API server does not answer: {0}")]
+    #[error("the Kubernetes API server is unavailable: {0}")]
     Away(String),
 }
 
@@ -110,14 +110,15 @@ impl Cluster {
                 Config::from_custom_kubeconfig(kubeconfig, &options).await.map_err(|e| wrong(&e))?
             }
             None => {
-                let wrong = unusable("no kubeconfig is named, and this process runs in no pod".into());
+                let wrong = unusable("no kubeconfig is configured, and this process is not running in a pod".into());
                 Config::incluster().map_err(|e| wrong(&e))?
             }
         };
         config.connect_timeout = Some(PATIENCE);
         config.read_timeout = Some(SILENCE);
         let namespace = settings.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
-        let client = Client::try_from(config).map_err(|e| unusable("the API server's address".into())(&e))?;
+        let client =
+            Client::try_from(config).map_err(|e| unusable("cannot create a client for the API server".into())(&e))?;
         Ok(Cluster::new(client, &namespace))
     }
 
@@ -129,7 +130,7 @@ impl Cluster {
 
     /// The kinds to watch.
     pub fn kinds(&self) -> Vec<&'static str> {
-        self.kinds.lock().expect("no panic while held").clone()
+        self.kinds.lock().expect("the lock is not poisoned").clone()
     }
 
     /// Also watches users if the server has their kind and lets them be read.
@@ -140,12 +141,13 @@ impl Cluster {
         for right in &reads {
             is_there = is_there && self.lacks(right).await?.is_none();
         }
-        let mut kinds = self.kinds.lock().expect("no panic while held");
+        let mut kinds = self.kinds.lock().expect("the lock is not poisoned");
         kinds.retain(|kind| *kind != USERS);
         match is_there {
             true => kinds.push(USERS),
             false => tracing::info!(
-                "StoreUser objects are not read: apply anew what `isthmus install` prints, or crds/ and manifests/base/role.yaml."
+                "StoreUser resources are ignored because their CRD or RBAC permissions are missing; reapply the \
+                 output of `isthmus install`, or crds/ and manifests/base/role.yaml."
             ),
         }
         Ok(())
@@ -153,7 +155,7 @@ impl Cluster {
 
     /// Notes whether the watch of a kind works: `failed` is its last error, or `None` after an event.
     pub fn heard(&self, kind: &'static str, failed: Option<&dyn StdError>) {
-        let mut failing = self.failing.lock().expect("no panic while held");
+        let mut failing = self.failing.lock().expect("the lock is not poisoned");
         let was_up = failing.is_empty();
         match failed {
             Some(e) => drop(failing.insert(kind, chain(e))),
@@ -161,9 +163,13 @@ impl Cluster {
         }
         match (was_up, failed) {
             (true, Some(e)) => {
-                tracing::warn!(kind, error = chain(e), "The API server cannot be watched; links run on as they are.");
+                tracing::warn!(
+                    kind,
+                    error = chain(e),
+                    "Cannot watch the Kubernetes API server; replication continues with the current rules."
+                );
             }
-            (false, None) if failing.is_empty() => tracing::info!("The API server is watched again."),
+            (false, None) if failing.is_empty() => tracing::info!("Resumed watching the Kubernetes API server."),
             _ => {}
         }
     }
@@ -171,7 +177,8 @@ impl Cluster {
     /// Lists the kinds whose watch failed, to find out whether the server is back. The watch itself would not tell:
     /// once resumed it is silent until an object changes.
     pub async fn ask_again(&self) {
-        let failing: Vec<&'static str> = self.failing.lock().expect("no panic while held").keys().copied().collect();
+        let failing: Vec<&'static str> =
+            self.failing.lock().expect("the lock is not poisoned").keys().copied().collect();
         let ask = |kind| async move {
             let listed = tokio::time::timeout(ASK, self.api(kind).list(&ListParams::default().limit(1))).await;
             if matches!(listed, Ok(Ok(_))) {
@@ -183,7 +190,7 @@ impl Cluster {
 
     /// Whether every kind is watched.
     pub fn is_up(&self) -> bool {
-        self.failing.lock().expect("no panic while held").is_empty()
+        self.failing.lock().expect("the lock is not poisoned").is_empty()
     }
 
     /// Checks that the definitions and rights are there.
@@ -196,12 +203,13 @@ impl Cluster {
             let listed = self.within(self.api(kind).list(&ListParams::default().limit(1))).await?;
             match listed.map(drop) {
                 Err(kube::Error::Api(status)) if status.code == 404 => lacking.push(format!(
-                    "kind {kind} of {GROUP}/v1alpha1 is not installed: isthmus crds && kubectl apply --server-side -f crds/"
+                    "the CRD for {kind} ({GROUP}/v1alpha1) is not installed; run: isthmus crds && kubectl apply \
+                     --server-side -f crds/"
                 )),
                 // The missing right is found with the others below.
                 Err(kube::Error::Api(status)) if status.code == 403 => {}
                 Err(kube::Error::Api(status)) if status.code == 401 => {
-                    return Err(Error::Lacking(vec![format!("the API server does not know who asks: {status}")]));
+                    return Err(Error::Lacking(vec![format!("authentication to the API server failed: {status}")]));
                 }
                 Err(e) => return Err(Error::Away(chain(&e))),
                 Ok(()) => {}
@@ -243,14 +251,15 @@ impl Cluster {
         Ok((!answer.status.is_some_and(|s| s.allowed)).then(|| {
             let of = if group.is_empty() { String::new() } else { format!(".{group}") };
             format!(
-                "no right to {verb} {resource}{of}{sub}{named} in namespace {}: apply anew what `isthmus install` prints, or manifests/base/role.yaml",
+                "missing RBAC permission to {verb} {resource}{of}{sub}{named} in namespace {}; reapply the output of \
+                 `isthmus install`, or manifests/base/role.yaml",
                 self.namespace
             )
         }))
     }
 
     async fn within<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Result<kube::Result<T>, Error> {
-        let late = |_| Error::Away(format!("no answer within {}s", PATIENCE.as_secs()));
+        let late = |_| Error::Away(format!("no response within {}s", PATIENCE.as_secs()));
         tokio::time::timeout(PATIENCE, request).await.map_err(late)
     }
 }

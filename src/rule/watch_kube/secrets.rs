@@ -77,15 +77,19 @@ impl Secrets {
         let (is_secret, name) = id;
         let kind = if is_secret { "Secret" } else { "ConfigMap" };
         let Some(data) = data else {
-            tracing::warn!(kind, name, "A document refers to it and it is not there; files of it that are here stay.");
+            tracing::warn!(
+                kind,
+                name,
+                "A referenced Secret or ConfigMap does not exist; keeping any files already loaded from it."
+            );
             return;
         };
         let Ok(folder) = self.refs.folder(is_secret, &name) else { return };
         self.writing = Some(tokio::task::spawn_blocking(move || match write(&folder, &data) {
-            Ok(true) => tracing::info!(kind, name, "Read it from the API server."),
+            Ok(true) => tracing::info!(kind, name, "Loaded a Secret or ConfigMap from the API server."),
             Ok(false) => {}
             Err(e) => {
-                tracing::error!(kind, name, error = %e, "It cannot be written below refs_dir; make room or give the right.")
+                tracing::error!(kind, name, error = %e, "Cannot write a Secret or ConfigMap to refs_dir; check free space and permissions.")
             }
         }));
     }
@@ -95,7 +99,7 @@ impl Secrets {
 fn stream(cluster: &Cluster, id: RefId) -> BoxStream<'static, (RefId, Data)> {
     let (is_secret, name) = id.clone();
     let report = move |e: kube::runtime::watcher::Error| {
-        tracing::debug!(error = %e, "A Secret or ConfigMap cannot be watched now.");
+        tracing::debug!(error = %e, "Cannot watch a Secret or ConfigMap; will retry.");
     };
     let (client, namespace) = (cluster.client.clone(), &cluster.namespace);
     if is_secret {
@@ -127,7 +131,7 @@ pub(super) fn write(folder: &Path, data: &BTreeMap<String, Vec<u8>>) -> std::io:
     if std::fs::read_dir(folder).is_ok_and(|files| files.count() == data.len()) && data.iter().all(is_same) {
         return Ok(false);
     }
-    let parent = folder.parent().ok_or_else(|| std::io::Error::other("the folder has no parent"))?;
+    let parent = folder.parent().ok_or_else(|| std::io::Error::other("the directory has no parent"))?;
     let name = folder.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
     let version = format!(".{name}.{}", storage_engine::entropy::id().as_simple());

@@ -20,14 +20,18 @@ pub async fn apply(cluster: &Cluster, file: &Path) -> Result<(), Error> {
     };
     let documents = document::parse(&text).map_err(|e| wrong(format!("line {}: {}", e.line, e.message)))?;
     let site = documents.iter().find(|document| document.text("kind") == Some("Site"));
-    let site = site.ok_or_else(|| wrong("it has no Site".into()))?;
+    let site = site.ok_or_else(|| wrong("the file contains no Site resource".into()))?;
     let name = site.get("metadata").and_then(|metadata| metadata.text("name"));
-    let name = name.ok_or_else(|| wrong("its Site has no name".into()))?;
+    let name = name.ok_or_else(|| wrong("the Site resource has no metadata.name".into()))?;
     let sent = cluster.api("Site").patch(name, &PatchParams::apply(MANAGER), &Patch::Apply(site.to_json())).await;
     match sent {
         Ok(_) => Ok(()),
         Err(kube::Error::Api(status)) if status.code == 409 => {
-            tracing::info!(name, why = status.message, "The Site was changed by others and stays as it is.");
+            tracing::info!(
+                name,
+                why = status.message,
+                "The Site resource was modified by another client; leaving it unchanged."
+            );
             Ok(())
         }
         Err(kube::Error::Api(status)) if status.code < 500 => Err(wrong(status.message)),

@@ -167,7 +167,7 @@ async fn a_server_without_definitions_or_rights_is_told_apart_from_one_that_is_a
     mock.deny("update", "leases");
     let Err(Error::Lacking(lacking)) = cluster.check(&rights).await else { panic!("it lacks three things") };
     assert_eq!(lacking.len(), 3, "{lacking:#?}");
-    assert!(lacking[0].contains("kind Peer") && lacking[0].contains("kubectl apply"), "{lacking:#?}");
+    assert!(lacking[0].contains("CRD for Peer") && lacking[0].contains("kubectl apply"), "{lacking:#?}");
     assert!(lacking[1].contains("patch replicationrules.replication.isthmus.dev/status"), "{lacking:#?}");
     assert!(lacking[2].contains("update leases.coordination.k8s.io named isthmus-controller"), "{lacking:#?}");
 

@@ -62,7 +62,7 @@ impl NetworkStore {
         stop: CancellationToken,
     ) -> NetworkStore {
         let endpoint = target.endpoint.clone();
-        let (tell, line) = watch::channel(Line::Down("not dialled yet".into()));
+        let (tell, line) = watch::channel(Line::Down("not connected yet".into()));
         tasks.spawn(line::keep(target, identity, tell, tasks.clone(), stop));
         NetworkStore { endpoint, line }
     }
@@ -101,7 +101,7 @@ impl NetworkStore {
     /// Sends a request with one short time limit for everything together.
     async fn ask_briefly(&self, call: ApiCall) -> Result<ApiAnswer, Error> {
         let answered = tokio::time::timeout(BRIEF, self.ask(call, BRIEF)).await;
-        Ok(answered.unwrap_or_else(|_| Err(self.away("no answer in time")))?.0)
+        Ok(answered.unwrap_or_else(|_| Err(self.away("the request timed out")))?.0)
     }
 
     /// Waits for a connection that is up and is not the one that broke.
@@ -121,7 +121,9 @@ impl NetworkStore {
             Ok(Err(_)) => Err(self.away("this process is stopping")),
             Err(_) => {
                 let why = self.trouble().or(broken.map(|(_, why)| why));
-                Err(Error::Unavailable(why.unwrap_or_else(|| format!("the store at {} was away", self.endpoint))))
+                Err(Error::Unavailable(
+                    why.unwrap_or_else(|| format!("the store at {} was unreachable", self.endpoint)),
+                ))
             }
         }
     }
@@ -137,15 +139,19 @@ async fn exchange(
     operation: &str,
     body: AskBody,
 ) -> Result<Result<Answered, Error>, ConnectionBroken> {
-    let broken = |err: &dyn std::fmt::Display| ConnectionBroken(format!("the line to the store broke: {err}"));
+    let broken = |err: &dyn std::fmt::Display| ConnectionBroken(format!("the connection to the store failed: {err}"));
     let request = hyper::Request::post(format!("https://store{PATH_PREFIX}{operation}")).body(body);
-    let request = request.expect("an operation's name is a path");
+    let request = request.expect("an operation name is a valid URL path");
     let response = sender.send_request(request).await.map_err(|err| broken(&err))?;
     let status = response.status();
     let mut reader = MessageReader::new(response.into_body());
     let message = match reader.message().await {
         Ok(Some(message)) => message,
-        Ok(None) => return Ok(Err(Error::Unavailable(format!("{operation}: an empty answer, status {status}")))),
+        Ok(None) => {
+            return Ok(Err(Error::Unavailable(format!(
+                "{operation}: empty response from the store, HTTP status {status}"
+            ))));
+        }
         Err(err) => return Err(broken(&err)),
     };
     if !status.is_success() {
@@ -153,14 +159,14 @@ async fn exchange(
     }
     Ok(match ApiReply::from_bytes(&message) {
         Ok(reply) => Ok((reply.answer, reader)),
-        Err(err) => Err(Error::Invalid(format!("{operation}: the store's answer cannot be read: {err}"))),
+        Err(err) => Err(Error::Invalid(format!("{operation}: cannot decode the store's response: {err}"))),
     })
 }
 
 /// The error for an answer of the wrong kind. It should not happen, because `network/line.rs` compares protocol
 /// versions.
 fn unexpected(answer: &ApiAnswer) -> Error {
-    Error::Invalid(format!("the store answered something else: {answer:?}"))
+    Error::Invalid(format!("unexpected response from the store: {answer:?}"))
 }
 
 /// Reads all messages after an answer.
@@ -171,7 +177,7 @@ async fn messages<T>(
     let mut out = Vec::new();
     while let Some(message) = reader.message().await.map_err(|err| Error::Unavailable(err.to_string()))? {
         let one = read(&message);
-        out.push(one.map_err(|err| Error::Invalid(format!("the store's answer cannot be read: {err}")))?);
+        out.push(one.map_err(|err| Error::Invalid(format!("cannot decode the store's response: {err}")))?);
     }
     Ok(out)
 }

@@ -96,7 +96,7 @@ async fn the_fields_of_an_s3_peer_decide_how_it_is_reached_and_probed() {
     }
 
     ams.signal("-STOP").await;
-    fails_with(fra, "timeout", "did not answer within 0s").await;
+    fails_with(fra, "timeout", "no response within 0s").await;
     until("one failed probe marks the Peer as down", fra, async || !is_up("base").await).await;
     assert!(is_up("interval").await, "it is not probed within the hour");
     assert!(is_up("threshold").await, "it tolerates more failed probes");

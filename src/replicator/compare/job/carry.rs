@@ -63,7 +63,7 @@ impl Replicator {
             if let Err(e) = &reported
                 && !has_failed
             {
-                tracing::warn!(error = %e, "How far a job is cannot be told; it goes on, and is told later.");
+                tracing::warn!(error = %e, "Cannot save job progress in the journal; the job continues and saving will be retried.");
             }
             has_failed = reported.is_err();
             // The sender lives as long as the replicator, so this ends only by a change or the timeout.
@@ -128,7 +128,7 @@ impl Replicator {
         for ((uid, name), part) in parts {
             let Some(link) = part.due_report().filter(|_| part.claim.is_held()) else { continue };
             let progress = LinkProgress { at: self.shared.clock.now_millis(), link };
-            let state = serde_json::to_string(&progress).expect("it has string keys");
+            let state = serde_json::to_string(&progress).expect("the value serializes to JSON");
             let subject = format!("{ROOT}{uid}/{}/{}", name.peer, part.claim.epoch);
             self.write_job(&subject, Some(state)).await?;
             part.reported = Some((Instant::now(), progress.link));

@@ -24,7 +24,7 @@ impl Sides {
     pub async fn is_alike(&self, page: &Page) -> Result<bool, Error> {
         match self.ask(&RangeQuestion::Digests(vec![page.range.clone()])).await? {
             Answer::Digests(digests) => Ok(digests == [Digest::of(&page.items)]),
-            _ => Err(Error::NoAnswer("it answers another question".into())),
+            _ => Err(Error::NoAnswer("unexpected response type".into())),
         }
     }
 
@@ -35,12 +35,12 @@ impl Sides {
     pub async fn lacking(&self, page: &Page, behind: Option<VersionPlace>) -> Result<Lacking, Error> {
         let ask = RangeQuestion::Items { range: page.range.clone(), behind };
         let Answer::Items { items, is_last } = self.ask(&ask).await? else {
-            return Err(Error::NoAnswer("it answers another question".into()));
+            return Err(Error::NoAnswer("unexpected response type".into()));
         };
         let place = |item: &Item| (item.key.clone(), item.version_id);
         let behind = items.last().map(place).filter(|_| !is_last);
         if behind.is_none() && !is_last {
-            return Err(Error::NoAnswer("an empty answer that is not the last".into()));
+            return Err(Error::NoAnswer("received an empty page that is not the last".into()));
         }
         // Seen from the peer: what only it holds, or holds more of.
         let lacks = between(&items, &page.items).into_iter().filter_map(|difference| match difference {

@@ -91,6 +91,6 @@ impl Walk {
             items.sort();
             items
         });
-        hashed.await.expect("projecting does not panic, and nothing aborts it")
+        hashed.await.expect("the hashing task neither panics nor is aborted")
     }
 }

@@ -129,12 +129,16 @@ fn verdict(here: Result<[u8; 32], String>, there: Content) -> Option<String> {
         (Ok(here), Content::Hash(there)) if here == there => None,
         // Deleted at the peer in the meantime; the next comparison of records will show it.
         (_, Content::Absent) => None,
-        (Err(e), _) => Some(format!("its bytes cannot be read at this site, which a peer never mends: {e}")),
+        (Err(e), _) => {
+            Some(format!("the object data is unreadable at this site, and replication cannot repair it: {e}"))
+        }
         (Ok(_), Content::Unreadable(e)) => Some(format!(
-            "its bytes cannot be read at the peer: {e}; bring the drives there back, or write the object anew"
+            "the object data is unreadable at the peer: {e}; restore the peer's drives, or upload the object again"
         )),
         (Ok(_), Content::Hash(_)) => Some(
-            "its bytes are others at the peer, under the same record; read both ends and write the object anew".into(),
+            "the object data differs at the peer although the metadata matches; check both copies and upload the \
+             correct one again"
+                .into(),
         ),
     }
 }
@@ -149,7 +153,7 @@ mod tests {
         let lost = || Content::Unreadable("too few shards".into());
         assert_eq!(verdict(Ok(one), Content::Hash(one)), None);
         assert_eq!(verdict(Ok(one), Content::Absent), None);
-        assert!(verdict(Ok(one), Content::Hash(two)).is_some_and(|why| why.contains("others at the peer")));
+        assert!(verdict(Ok(one), Content::Hash(two)).is_some_and(|why| why.contains("differs at the peer")));
         assert!(verdict(Ok(one), lost()).is_some_and(|why| why.contains("at the peer: too few shards")));
         assert!(verdict(Err("gone".into()), Content::Hash(one)).is_some_and(|why| why.contains("at this site")));
     }

@@ -26,7 +26,7 @@ pub enum Error {
     #[error("{0}")]
     Failed(String),
     /// The target holds far more than this site between two keys.
-    #[error("the target holds more than {PAGE_MAX} versions between two keys")]
+    #[error("cannot compare: the S3 target has more than {PAGE_MAX} versions in one key range")]
     Surplus,
 }
 

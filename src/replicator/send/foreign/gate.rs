@@ -74,7 +74,7 @@ impl Gate {
                         peer = settings.doc.name,
                         bucket = settings.bucket,
                         dialect = end.target.dialect().name(),
-                        "The S3 endpoint is fit."
+                        "The S3 target passed its checks and is ready for replication."
                     );
                     self.trouble.send_replace(None);
                     self.unfit.send_replace(Vec::new());
@@ -92,7 +92,7 @@ impl Gate {
             let text = trouble.to_string();
             if self.trouble.borrow().as_ref() != Some(&text) {
                 let view = self.view.borrow();
-                tracing::warn!(rule = %view.rule.name, peer = view.peer.name(), bucket = %view.destination.bucket, error = text, "Nothing can be sent to the S3 endpoint; changes wait in the feed.");
+                tracing::warn!(rule = %view.rule.name, peer = view.peer.name(), bucket = %view.destination.bucket, error = text, "Cannot replicate to the S3 target; changes are queued in the change feed.");
             }
             self.trouble.send_replace(Some(text));
             self.unfit.send_replace(condition(&trouble).into_iter().collect());
@@ -127,7 +127,7 @@ impl Gate {
     async fn settings(&self) -> Result<GateSettings, Error> {
         let view = self.view.borrow().clone();
         let FarDoc::S3(doc) = view.peer.clone() else {
-            return Err(Error::Unreachable("the Peer is no S3 endpoint".into()));
+            return Err(Error::Unreachable("the Peer is not of type S3".into()));
         };
         let bucket = match self.store.bucket(&view.rule.bucket).await {
             Ok(bucket) => bucket,
@@ -168,7 +168,7 @@ impl Gate {
         let missing = |message: String| Error::Unfit { reason: "CredentialsMissing", message };
         let path = self.refs.file(reference).map_err(|e| missing(e.to_string()))?;
         let read = tokio::fs::read_to_string(&path).await;
-        let text = read.map_err(|e| missing(format!("{}: {e}; put it there", path.display())))?;
+        let text = read.map_err(|e| missing(format!("cannot read {}: {e}; create the file", path.display())))?;
         Ok(text.trim().to_string())
     }
 
@@ -187,7 +187,7 @@ impl Gate {
         let opened =
             tokio::time::timeout(patience, probe::open(&settings.endpoint, &settings.bucket, want, &canary)).await;
         let target =
-            opened.map_err(|_| Error::Unreachable(format!("it did not answer within {}s", patience.as_secs())))??;
+            opened.map_err(|_| Error::Unreachable(format!("no response within {}s", patience.as_secs())))??;
         self.fits(target.has_lock()).await?;
         target.sweep(&settings.prefix, canary.now_millis).await;
         let end = End::new(target, settings.link.clone(), self.journal.clone(), self.clock.clone());
@@ -208,10 +208,12 @@ impl Gate {
         let here = self.store.bucket(&rule.bucket).await.map_err(|e| Error::Body(e.to_string()))?;
         let message = match (here.object_lock, has_lock_there) {
             (true, false) => {
-                "the bucket here has object lock and the one at the endpoint has not: retention and legal hold would be lost; make that bucket with object lock, or write replicate.objectLock: Disabled"
+                "the local bucket has Object Lock but the target bucket does not, so retention and legal holds would \
+                 be lost; create the target bucket with Object Lock, or set replicate.objectLock: Disabled"
             }
             (false, true) => {
-                "the bucket at the endpoint has object lock and the one here has not: its default retention could refuse deletes; use a bucket without it, or write replicate.objectLock: Disabled"
+                "the target bucket has Object Lock but the local bucket does not, so its default retention could \
+                 block deletes; use a target bucket without Object Lock, or set replicate.objectLock: Disabled"
             }
             _ => return Ok(()),
         };
@@ -252,7 +254,7 @@ impl Gate {
                 Err(_) => continue,
             }
             let checked = tokio::time::timeout(patience, end.target.check()).await;
-            let checked = checked.unwrap_or_else(|_| Err(Error::Unreachable("a probe got no answer".into())));
+            let checked = checked.unwrap_or_else(|_| Err(Error::Unreachable("the health check timed out".into())));
             match checked {
                 Ok(has_lock) if has_lock == end.target.has_lock() => {
                     if let Err(e @ Error::Unfit { .. }) = self.fits(has_lock).await {

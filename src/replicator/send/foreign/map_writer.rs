@@ -23,7 +23,7 @@ impl MapWriter {
     /// # Errors
     /// Those of [`Journal::remap`].
     pub async fn write(&self, journal: &dyn Journal, link: &LinkId, epoch: u64, row: &Mapped) -> Result<(), Error> {
-        let waiting = || self.waiting.lock().expect("no panic while held");
+        let waiting = || self.waiting.lock().expect("the lock is not poisoned");
         let (written, mut was_written) = oneshot::channel();
         waiting().push(WaitingRow { epoch, row: row.clone(), written });
         let _turn = self.turn.lock().await;

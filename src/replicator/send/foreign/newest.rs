@@ -16,7 +16,7 @@ pub struct NewestSent(Mutex<HashMap<String, (u64, Mapped)>>);
 
 impl NewestSent {
     pub fn keep(&self, epoch: u64, row: Mapped) {
-        let mut all = self.0.lock().expect("no panic while held");
+        let mut all = self.0.lock().expect("the lock is not poisoned");
         if all.len() >= KEYS_MAX {
             all.clear();
         }
@@ -25,7 +25,7 @@ impl NewestSent {
 
     /// Takes the entry of a key, and returns it if this version is live and follows it directly.
     pub fn take_before(&self, epoch: u64, version: &Version) -> Option<Mapped> {
-        let (kept_under, row) = self.0.lock().expect("no panic while held").remove(&version.key)?;
+        let (kept_under, row) = self.0.lock().expect("the lock is not poisoned").remove(&version.key)?;
         let birth = version.birth.as_ref().filter(|_| version.is_live() && !version.id.is_null())?;
         let follows = birth.base.as_ref()?.version_id == row.version_id && birth.order.hlc.bits() > row.born;
         (follows && kept_under == epoch).then_some(row)

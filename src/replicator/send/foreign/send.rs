@@ -22,10 +22,10 @@ pub(crate) async fn version(
     known: &mut Known<'_>,
     version: &Version,
 ) -> Result<(), Failed> {
-    let birth = version.birth.as_ref().expect("only what was born is sent");
+    let birth = version.birth.as_ref().expect("only versions with a creation record are sent");
     known.allow()?;
     if birth.encryption.is_some() && !birth.is_sealed_by_store() {
-        let why = "only its client has the key (SSE-C), and no other store may get it; exclude it from the rule";
+        let why = "objects encrypted with a customer-provided key (SSE-C) cannot be sent to an external S3 target; exclude this object from the rule";
         return Err(s3::Error::Refused(why.into()).into());
     }
     if version.id.is_null() && end.target.dialect().keeps_ids() {
@@ -68,8 +68,8 @@ pub(crate) async fn version(
 async fn check_overwrites_nothing(end: &End, key: &str, birth: &Birth) -> Result<(), s3::Error> {
     match end.target.head(key, NULL).await? {
         Some(own) if own.identity.is_none() && own.etag != birth.etag => Err(s3::Error::Refused(
-            "it would overwrite the target's own null version of this key; copy that one elsewhere, delete it there by the \
-             version ID null, and run `isthmus retry`"
+            "replicating this version would overwrite the target's own null version of this key; copy that version \
+             elsewhere, delete it at the target with version ID null, and run `isthmus retry`"
                 .into(),
         )),
         _ => Ok(()),

@@ -86,7 +86,7 @@ impl InPieces<'_> {
     /// Reads a piece and its checksum, which must be sent first. The bytes read for the checksum are kept and sent.
     /// Only a piece larger than [`PIECE_BYTES`], of a version above 78 GiB, is read a second time instead.
     async fn read(&self, version: &Version, number: u32) -> Result<(Body, u64), io::Error> {
-        let range = self.layout.range(number).expect("the number is one of the cut");
+        let range = self.layout.range(number).expect("the chunk number is within the layout");
         let (size, mut read) = (range.end - range.start, 0);
         let (mut chunks, mut crc) = (Vec::new(), Digest::new(CrcAlgorithm::Crc64Nvme));
         let mut bytes = self.range(version, range.clone()).await?;
@@ -99,7 +99,7 @@ impl InPieces<'_> {
             }
         }
         if read != size {
-            return Err(io::Error::other(format!("piece {number} has {read} bytes of {size}")));
+            return Err(io::Error::other(format!("chunk {number} has {read} bytes instead of {size}")));
         }
         let body = if chunks.is_empty() { self.range(version, range).await? } else { stream::iter(chunks).boxed() };
         Ok((body, crc.finalize()))

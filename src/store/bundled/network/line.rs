@@ -94,20 +94,24 @@ pub async fn keep(
                     ended = &mut running => ended,
                 };
                 let why = match ended {
-                    Ok(Ok(())) => "it closed the connection".to_owned(),
+                    Ok(Ok(())) => "the store closed the connection".to_owned(),
                     Ok(Err(err)) => err.to_string(),
                     Err(err) => err.to_string(),
                 };
                 tracing::warn!(
                     endpoint = target.endpoint,
                     reason = why,
-                    "The line to the store ended; dialling again."
+                    "The connection to the store closed; reconnecting."
                 );
                 why
             }
             Err(why) => {
                 if !matches!(&*line.borrow(), Line::Down(before) if *before == why) {
-                    tracing::warn!(endpoint = target.endpoint, error = why, "The store cannot be reached; links wait.");
+                    tracing::warn!(
+                        endpoint = target.endpoint,
+                        error = why,
+                        "Cannot reach the store; replication is paused."
+                    );
                 }
                 why
             }
@@ -128,22 +132,25 @@ async fn dial(
     tasks: &TaskTracker,
 ) -> Result<(Sender, JoinHandle<hyper::Result<()>>), String> {
     let connecting = tokio::time::timeout(HANDSHAKE_MAX, connect(target, identity));
-    let (sender, connection) = connecting.await.map_err(|_| "the handshake took too long")??;
+    let (sender, connection) = connecting.await.map_err(|_| "the handshake timed out")??;
     let running = tasks.spawn(connection);
     let hello = framed(&ApiRequest::from(ApiCall::Hello).to_bytes());
     let body = Full::new(hello).map_err(|never| match never {}).boxed_unsync();
     let asked = tokio::time::timeout(HANDSHAKE_MAX, exchange(sender.clone(), ApiCall::Hello.operation(), body));
-    let answered = asked.await.map_err(|_| "no answer to Hello")?.map_err(|broken| broken.0)?;
+    let answered =
+        asked.await.map_err(|_| "the store did not respond to the Hello request")?.map_err(|broken| broken.0)?;
     match answered.map_err(|err| err.to_string())?.0 {
-        ApiAnswer::Hello { protocol, .. } if protocol != PROTOCOL_VERSION => {
-            Err(format!("it speaks protocol version {protocol}, this process {PROTOCOL_VERSION}; bring both to one"))
-        }
+        ApiAnswer::Hello { protocol, .. } if protocol != PROTOCOL_VERSION => Err(format!(
+            "the store uses protocol version {protocol}, but this process uses {PROTOCOL_VERSION}; run the same \
+             isthmus version for both"
+        )),
         ApiAnswer::Hello { origin, .. } if origin.as_str() != target.origin => Err(format!(
-            "it is the store of site {origin}, this replicator serves {}; mend origin there or apiEndpoint here",
+            "the store belongs to site {origin}, but this replicator serves {}; fix origin in the store's \
+             configuration or apiEndpoint in the Site resource",
             target.origin
         )),
         ApiAnswer::Hello { .. } => Ok((sender, running)),
-        _ => Err("it answers Hello with something else".into()),
+        _ => Err("unexpected response to the Hello request".into()),
     }
 }
 
@@ -157,7 +164,7 @@ async fn connect(target: &Target, identity: &Identity) -> Result<(Sender, Connec
     let line = connector.connect(name, tcp).await.map_err(|err| format!("TLS: {err}"))?;
     let named = identity::subject_of(line.get_ref().1.peer_certificates()).map_err(|err| err.to_string())?;
     if named.uri != target.identity {
-        return Err(format!("its certificate names {}, not {}", named.uri, target.identity));
+        return Err(format!("the store's certificate was issued for {}, expected {}", named.uri, target.identity));
     }
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder

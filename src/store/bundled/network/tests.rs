@@ -88,7 +88,7 @@ impl Served {
 
 /// Why there is no connection, after at least one attempt.
 async fn trouble(store: &NetworkStore) -> String {
-    let has_failed = |line: &Line| matches!(line, Line::Down(why) if why != "not dialled yet");
+    let has_failed = |line: &Line| matches!(line, Line::Down(why) if why != "not connected yet");
     within(store.line.clone().wait_for(has_failed)).await.unwrap();
     store.trouble().unwrap()
 }
@@ -142,10 +142,10 @@ async fn nobody_but_the_named_replicator_may_ask() {
 async fn a_store_that_is_not_ours_is_not_asked() {
     let served = Served::start().await;
     let other = served.dial("here", |t| t.identity = certificate::store_id(TRUST, "there")).await;
-    assert!(trouble(&other).await.contains("names spiffe://test.example/site/here/store"));
+    assert!(trouble(&other).await.contains("issued for spiffe://test.example/site/here/store"));
     let other = served.dial("here", |t| t.origin = "there".into()).await;
     let why = trouble(&other).await;
-    assert!(why.contains("it is the store of site here"), "{why}");
+    assert!(why.contains("the store belongs to site here"), "{why}");
     let other = served.dial("here", |t| t.server_name = "elsewhere.example".into()).await;
     assert!(trouble(&other).await.contains("TLS"));
 }
