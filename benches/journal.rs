@@ -1,7 +1,7 @@
-//! Measures the journal on SQLite and on PostgreSQL: rows a second by the size of a record, checkpoints a second, and
-//! the time to find the 100 rows that are due first among a million. Prints the figures and asserts nothing about them.
+//! Benchmarks the SQLite and PostgreSQL journals: retry rows per second by batch size, checkpoints per second, and the
+//! time to find the next 100 due rows among a million. It only prints the results.
 //!
-//! `cargo bench --bench journal [-- --dir DIR] [--rows N]`. It starts its own PostgreSQL, with fsync on.
+//! `cargo bench --bench journal [-- --dir DIR] [--rows N]`. It starts its own PostgreSQL server, with fsync on.
 use isthmus::journal::postgres::{PostgresJournal, Settings, Tls};
 use isthmus::journal::sqlite::SqliteJournal;
 use isthmus::journal::{Claim, ClaimTerms, Journal, LinkId};

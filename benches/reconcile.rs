@@ -1,10 +1,9 @@
-//! Measures what it costs to compare two sites by digests of key ranges: a million equal versions, ten differences
-//! among them, and the same with stores on real drives. Prints the figures with their conditions.
+//! Benchmarks comparing two sites by key range digests: a million equal versions, the same with ten differences, and
+//! stores on real drives.
 //!
-//! `cargo bench --bench reconcile [-- --versions N] [--stored N] [--dir DIR]`. The million versions are made up when
-//! they are read, so only hashing, comparing and the network (mutual TLS on loopback) are measured. The stores on
-//! drives (4 drives, 2+2, fsync on) add the time for reading. Goals: a million equal versions in 30 s, ten differences
-//! with 2 MB sent.
+//! `cargo bench --bench reconcile [-- --versions N] [--stored N] [--dir DIR]`. The million versions are generated on
+//! demand, so only hashing, comparison and mutual TLS on loopback are measured. The run on drives (4 drives, 2+2, fsync
+//! on) adds read time. Targets: a million equal versions in 30 s, and ten differences found with 2 MB of traffic.
 use futures::{StreamExt, TryStreamExt};
 use isthmus::store::bundled::BundledStore;
 use isthmus::store::{Body, Store};

@@ -1,7 +1,5 @@
-//! Makes a CA and certificates for the demo, for tests and for trying out, and defines the identities in the
-//! certificates of sites. In production certificates come from a real CA.
-//!
-//! Called by `setup.rs`, `cli/certs.rs`, `cli/demo/sites.rs` and tests.
+//! Generates a CA and site certificates for demos, tests and evaluation, and defines the SPIFFE IDs that identify a
+//! site's replicator and store. In production, certificates come from your own CA.
 use anyhow::Context;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,

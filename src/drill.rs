@@ -1,9 +1,9 @@
-//! The model of a failover drill: its plan, the order of its steps, what its client was answered, and what its
-//! figures mean. Pure: no clock, dice or I/O; times and answers are parameters.
+//! The model of a failover drill: its plan, its steps, the writes of its test client and its RPO and RTO results. This
+//! module is pure: callers pass in times and responses.
 //!
-//! A drill acts on a canary: a bucket of its own at two sites with a link each way, made for the drill and removed
-//! after it. A live drill acts on the links of the rules it names, and writes objects of its own into their buckets.
-//! `replicator/drill.rs` carries the steps out; the command line and the admin socket show [`report::Report`].
+//! A canary drill uses a temporary bucket at two sites, replicated in both directions and removed afterwards. A live
+//! drill uses the links of existing rules and writes test objects into their buckets. `replicator/drill.rs` runs the
+//! steps, and the CLI and admin socket show the resulting [`report::Report`].
 pub mod cost;
 pub mod ledger;
 pub mod machine;

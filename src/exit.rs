@@ -1,4 +1,4 @@
-//! Exit codes. They mean the same for every verb, so that scripts can rely on them.
+//! Process exit codes. Each code has the same meaning for every command, so scripts can rely on it.
 
 /// Healthy, equal, pass.
 pub const OK: u8 = 0;

@@ -1,9 +1,9 @@
-//! The durable memory of a replicator: the trait, its types, and why it stores so little.
+//! The journal is the replicator's database. This module defines the [`Journal`] trait and its types.
 //!
-//! The progress of a link is one checkpoint, advanced in batches; a row is written only for a version that failed
-//! while the peer answered. Objects and feeds live elsewhere and are never copied here. Of each document only the
-//! last accepted form is kept, for a restart while its file is broken. Called by `replicator.rs` and the files beside
-//! it.
+//! The journal stays small because a link's progress is a single checkpoint, advanced in batches. A retry row is
+//! written only for a version that failed while the peer was reachable. Object data and the change feed stay in the
+//! store. The journal also keeps the last accepted version of each resource, so that a process can restart while a
+//! resource file is invalid.
 mod brake;
 #[cfg(test)]
 pub mod conformance;

@@ -1,8 +1,8 @@
-//! The duties of a site's leader under Kubernetes: writes status, keeps deleted objects until their work has ended,
-//! and runs jobs and drills. It uses the objects that the watcher saw and the replicator's report. It decides nothing
-//! about links, and no link waits for it.
+//! The Kubernetes controller, which runs in the replicator that holds the leader Lease. It writes resource status,
+//! manages finalizers, and runs jobs and drills. Its inputs are the watched resources and the replicator's report.
+//! Replication never waits for it.
 //!
-//! Only the leader does any of this, and a process that loses the lead stops at once. Started by `role/watching.rs`.
+//! A process that loses leadership stops this work immediately. `role/watching.rs` starts the controller.
 mod drill;
 pub mod lease;
 pub mod status;

@@ -1,9 +1,9 @@
-//! isthmus replicates buckets between sites. On each site a replicator reads the change feed of its own store and
-//! pushes versions to other sites over mutual TLS, as the rules say.
+//! isthmus replicates S3 buckets between sites. At each site, a replicator reads the local store's change feed and
+//! sends object versions to other sites over mutual TLS, according to replication rules.
 //!
-//! From the top: `main` and `cli` start a role. `role` runs a store node and a replicator in one process, or either by
-//! itself. `replicator` does the I/O for the pure state machine in `link`, through `journal`, `peer`, `store` and the
-//! watchers of `rule`, which do not know each other. ARCHITECTURE.md has the details.
+//! `main` and `cli` start a role. `role` runs a store, a replicator, or both in one process. `link` is a pure state
+//! machine that makes the replication decisions, and `replicator` performs its I/O through `journal`, `peer` and
+//! `store`, with rules loaded by `rule`. See ARCHITECTURE.md for details.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 // Fixtures that tests share with benchmarks refer to this crate as `isthmus`.

@@ -1,11 +1,17 @@
-//! One rule to one peer, as a pure state machine: `step(now, Event) -> Vec<Action>`.
+//! A link replicates one rule to one peer. It is a pure (sans-I/O) state machine: `step(now, Event) -> Vec<Action>`.
 //!
-//! It decides which versions may be in flight together, when to retry, what to park, how far the checkpoint and the
-//! floor may move, and what lag to report. It knows no runtime, journal, network, clock or dice: the production shell
-//! (`replicator/run.rs`) and the simulator (`e2e/src/sim`) drive the same code.
+//! The link decides which versions may be in flight together, when to retry or park a version, how far its checkpoint
+//! may advance, and what lag to report. It uses no runtime, database, network, clock or randomness, so production
+//! (`replicator/run.rs`) and the deterministic simulation (`e2e/src/sim`) run the same code.
 //!
-//! This file holds the types: events in, actions out, and what the journal keeps. `link/machine.rs` is the state
-//! machine; the other files hold one part of its state each.
+//! This file defines the events, actions and journal records. `link/machine.rs` implements the state machine, and each
+//! other file holds one part of its state.
+//!
+//! Terms used in this module:
+//! - A *retry row* is the journal's record of a version that failed while the peer was reachable.
+//! - The *cursor* is the change feed position before which every change is replicated or has a retry row.
+//! - The *floor* is the change feed position before which every change is replicated (a low-water mark).
+//! - A *backfill* sends versions that existed before the rule covered them.
 mod brake;
 mod delivery;
 mod existing;

@@ -1,6 +1,8 @@
-//! The connection between two replicators: versions go one way as frames over mutual TLS, and acks stream back.
-//! `peer/client.rs` is the sending end, `peer/server.rs` the receiving end, `peer/frame.rs` the wire format. It never
-//! decides what is sent or accepted: links and the [`Receiver`] do.
+//! The protocol between two replicators. The sender streams versions as frames over mutual TLS, and the receiver
+//! streams acknowledgements back.
+//!
+//! `peer/client.rs` is the sender, `peer/server.rs` is the receiver and `peer/frame.rs` is the wire format. Links
+//! decide what to send, and the [`Receiver`] decides what to accept.
 pub mod client;
 pub mod connection;
 pub mod frame;

@@ -1,8 +1,8 @@
-//! Replicates the buckets of one site. It takes each new rule set, starts, alters and stops one link per rule and
-//! peer, keeps one connection (a "line") to each peer, and reports on all of it.
+//! The replicator of one site. For each new rule set it starts, updates and stops one link per rule and peer. It also
+//! keeps one connection (called a "line" in the code) to each peer, and reports the site's status.
 //!
-//! It owns the tasks of links and lines. What happens to a version is decided by `crate::link`, never here, and no
-//! report waits for a peer. Built and run by `role/replication.rs`.
+//! This module owns the tasks and performs the I/O; `crate::link` makes the decisions about each version. Status
+//! reports never wait for a peer. `role/replication.rs` creates and runs the replicator.
 pub mod accepted_documents;
 pub mod admin;
 pub mod compare;

@@ -1,5 +1,5 @@
-//! The roles a process can have, one file each, and what they share: exit codes, listeners, and the file of bound
-//! ports. Started by `main.rs`. Each role opens, binds, runs and stops in one flat function.
+//! The roles that a process can run (site, store or replicator), and their shared code for exit codes, listeners and
+//! the file of bound ports. Each role has one file, with one function that covers startup, running and shutdown.
 mod audit_webhook;
 mod event_receivers;
 mod issuer_keys;

@@ -1,9 +1,9 @@
-//! Which bucket is replicated where, and how: the documents of a site as plain values.
+//! A site's replication configuration: its Site, Peer, ReplicationRule and StoreUser resources (called documents in the
+//! code) as plain values, without Kubernetes types or I/O.
 //!
-//! This file is pure: no Kubernetes types, clock or I/O. `rule/watch_folder.rs` and `rule/watch_kube.rs` read the
-//! documents, `rule/accept.rs` turns each into one of these values, and `rule/validate.rs` checks them against each
-//! other. `rule/plan.rs` says which links change, `rule/allow.rs` what a peer may do here, and `rule/check.rs` checks
-//! documents before they are applied. A [`RuleSet`] is always the whole set, never a difference.
+//! `rule/watch_folder.rs` and `rule/watch_kube.rs` load resources, `rule/accept.rs` converts each one, and
+//! `rule/validate.rs` checks them against each other. `rule/plan.rs` computes link changes, `rule/allow.rs` authorizes
+//! peers, and `rule/check.rs` validates offline. A [`RuleSet`] is always a complete snapshot, never a delta.
 pub mod accept;
 pub mod allow;
 pub mod check;

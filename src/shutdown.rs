@@ -1,7 +1,7 @@
-//! Signals that stop a process, and how long stopping may take.
+//! Signal handling and the time limits for graceful shutdown.
 //!
-//! The roles (`role.rs`) stop in this order: readiness, intake, links, the last checkpoint, listeners, the store node.
-//! What still runs at the deadline is logged and ended.
+//! Each role (`role.rs`) shuts down in this order: report not ready, stop reading the change feed, drain links, write
+//! the last checkpoint, close listeners, stop the store. Anything still running at the deadline is logged and aborted.
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;

@@ -1,5 +1,4 @@
-//! Trait [`Store`]: everything a replicator asks of a store. It hides drives, quorums and S3 requests. Called by
-//! `replicator.rs` and the files beside it.
+//! The [`Store`] trait: the replicator's interface to its local store. It hides drives, quorums and S3 requests.
 pub mod bundled;
 #[cfg(test)]
 pub(crate) mod conformance;

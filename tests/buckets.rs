@@ -1,5 +1,5 @@
-//! Two sites whose buckets do not fit each other, and documents of a bucket on their way: two replicators with their
-//! stores and real TLS.
+//! Tests incompatible source and destination buckets and the replication of bucket configuration, with two replicators
+//! and real TLS.
 use isthmus::journal::Journal;
 use isthmus::journal::memory::MemoryJournal;
 use isthmus::journal::sqlite::SqliteJournal;

@@ -1,5 +1,5 @@
-//! `isthmus check` from outside: documents and configurations that are right, and each way to be wrong; what the documentation
-//! and the manifests show is right; nothing is written.
+//! Black-box tests of `isthmus check`: valid and invalid resources and configurations, the examples in the docs and
+//! manifests, and that it writes nothing.
 use serde_json::Value as Json;
 use std::fs;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! The command line from outside: the demo's whole scenario on real processes, and what bad input gets.
+//! Black-box tests of the CLI: the complete demo with real processes, and the handling of invalid input.
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};

@@ -1,5 +1,5 @@
-//! A peer that lies: it has a good certificate and speaks the protocol, and sends what it may not. Every lie is refused
-//! with a reason, counted, and leaves nothing to be seen; the connection lives on, and what is honest still arrives.
+//! Tests a malicious peer that has a valid certificate but sends forbidden or malformed versions. Each must be rejected
+//! with a reason, counted and not stored, while the connection stays open and valid versions still arrive.
 use bytes::Bytes;
 use futures::StreamExt;
 use isthmus::certificate;

@@ -1,5 +1,5 @@
-//! The first hour of a new user, on real processes: a site of his own from an empty folder, the same line the next day, and
-//! what he sees when he mistypes.
+//! Tests a new user's first steps with real processes: creating a site in an empty directory, restarting it with the
+//! same command, and the errors for typing mistakes.
 use isthmus::joining::token::Token;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;

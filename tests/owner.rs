@@ -1,5 +1,5 @@
-//! Who pushes a link: two replicators of one site share its store and its journal, and push to another site over
-//! real TLS. Each runs on a thread and a runtime of its own, so that it can be killed or paused as a process can.
+//! Tests link ownership with two replicators that share a store and a journal and replicate over real TLS. Each has its
+//! own thread and runtime, so it can be killed or paused like a process.
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;

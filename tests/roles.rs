@@ -1,5 +1,5 @@
-//! Roles apart on real processes: site `a` is a store and a replicator, site `b` both in one. Objects travel
-//! both ways, at `a` over TLS, each half of `a` is killed while the other lives, and nothing is lost.
+//! Tests separate roles with real processes: site `a` runs its store and replicator as two processes connected over
+//! TLS, and site `b` runs both in one. Objects replicate both ways, and killing either process of `a` loses nothing.
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::RequestChecksumCalculation::WhenSupported;
 use aws_sdk_s3::config::retry::RetryConfig;

@@ -1,5 +1,5 @@
-//! What a rule promises while it comes, changes and goes: one site's replicator over its documents and its journal,
-//! pushing to another site over real TLS.
+//! Tests replication while a rule is created, changed and deleted, with one replicator sending to another site over
+//! real TLS.
 use async_trait::async_trait;
 use isthmus::journal::Journal;
 use isthmus::journal::memory::MemoryJournal;

@@ -1,7 +1,7 @@
-//! Checks the architecture in the source text: which module may use which, how long a file may be, and that every file
-//! says what it owns.
+//! Checks the source tree against the architecture: allowed dependencies between modules, maximum file length, and a
+//! module comment in every file.
 //!
-//! A room is a module at the root of a package, with everything below it.
+//! "Module" here means a top-level module of a package, including its submodules.
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};

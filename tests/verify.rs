@@ -1,4 +1,4 @@
-//! `verify` over everything: two replicators with their stores and real TLS, and a feed that loses changes.
+//! Tests `isthmus verify` with two replicators, real TLS and a change feed that drops changes.
 use async_trait::async_trait;
 use isthmus::journal::Journal;
 use isthmus::journal::memory::MemoryJournal;

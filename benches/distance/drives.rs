@@ -1,6 +1,6 @@
-//! Two sites with stores on drives (8 drives, 4+4, fsync on). Measures how fast a backlog is sent over a distance, and
-//! how late changes become readable at `b` while clients write to `a` at half of its full speed. Reads the feed of `b`
-//! to know when.
+//! Benchmarks two sites with real drives (8 drives, 4+4, fsync on) and simulated network latency. It measures how fast
+//! a backlog drains, and the replication lag while clients write to site `a` at half of its maximum rate. Arrival times
+//! come from the change feed of site `b`.
 use crate::pair::{BUCKET, Pair, until};
 use crate::wire::LineState;
 use anyhow::ensure;

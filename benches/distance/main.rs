@@ -1,15 +1,14 @@
-//! Measures what distance costs: replication between two sites with a round trip between them. Prints the figures with
-//! their conditions and asserts only that everything arrives.
+//! Benchmarks replication between two sites at different round-trip times. It prints the results and test conditions,
+//! and asserts only that every version arrives.
 //!
 //! `cargo bench --bench distance [-- --only NAME] [--queued N] [--dir DIR]`
-//! - `rate`: versions of 4 KiB pushed and acked a second, without drives.
-//! - `stored`: the same with stores on drives, at 0 and 200 ms.
-//! - `lag`: how late versions are at half load, at 20 and 200 ms.
-//! - `queue`: many changes wait for a peer that is down: memory, how soon it is noticed, how soon and fast sending
-//!   resumes.
+//! - `rate`: 4 KiB versions replicated per second, without drives.
+//! - `stored`: the replication rate with real drives, at 0 and 200 ms.
+//! - `lag`: replication lag at half load, at 20 and 200 ms.
+//! - `queue`: a large backlog for an unreachable peer: memory use, time to detect the outage, and recovery speed.
 //!
-//! The round trip comes from a proxy in this process, which delays bytes and never limits their number. The effects of
-//! TCP on a long line are missing: its window (`net.ipv4.tcp_rmem`, `tcp_wmem`) and loss.
+//! An in-process proxy adds the latency without limiting bandwidth. It does not model TCP window limits
+//! (`net.ipv4.tcp_rmem`, `tcp_wmem`) or packet loss.
 mod drives;
 #[path = "../../tests/pair/mod.rs"]
 mod fixture;

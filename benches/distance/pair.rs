@@ -1,5 +1,5 @@
-//! Two replicators in this process, each with the store it is given. `fra` sends to `ams` over mutual TLS through a
-//! [`Wire`], with a journal in SQLite as in production.
+//! A fixture with two replicators in one process. `fra` replicates to `ams` over mutual TLS through a [`Wire`], with a
+//! SQLite journal as in production.
 use crate::fixture::{Folder, claims, document, shared};
 use crate::wire::{LineState, Wire};
 use isthmus::journal;

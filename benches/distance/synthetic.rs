@@ -1,5 +1,5 @@
-//! Stores without drives, so that a measurement shows only the replicators and the line. [`SyntheticStore`] makes up
-//! versions when they are read, and [`Sink`] throws them away and remembers only which ones have come.
+//! Stores without drives, so that a benchmark measures only the replicators and the network. [`SyntheticStore`]
+//! generates versions on demand, and [`Sink`] discards them and records which ones arrived.
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;

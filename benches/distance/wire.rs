@@ -1,5 +1,5 @@
-//! Simulates the distance between two sites: a proxy that forwards every byte half a round trip later. As on a real
-//! line, many bytes are under way at once. The line can be cut in two ways.
+//! A proxy that simulates network latency by delaying every byte by half a round trip, with many bytes in flight at
+//! once. It can also simulate two kinds of outage.
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! A server that does only what no store over 4+4 drives can leave out, to show what the machine allows.
+//! A minimal baseline server that does only the work any 4+4 store must do, to show the machine's upper limit.
 //!
-//! A PUT is received, hashed with MD5, written twice and synced: a large one past the kernel's cache, a small one to
-//! `logs`. A GET is read and sent. There are no signatures, coding, checksums or records.
+//! A PUT is received, hashed with MD5, written twice and synced. Large objects bypass the page cache, and small ones go
+//! to `logs`. A GET is read and sent. There are no signatures, erasure coding, checksums or metadata.
 mod logs;
 
 use bytes::Bytes;

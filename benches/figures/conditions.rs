@@ -1,4 +1,4 @@
-//! The conditions of a run: cores, disk, the time of a sync, and how busy the machine was before.
+//! Records the conditions of a benchmark run: cores, disk, fsync latency and the machine's load beforehand.
 use crate::process;
 use anyhow::{Context, ensure};
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! What encryption costs: a site that encrypts and one that does not take the same requests in turns.
+//! Measures the overhead of encryption by sending the same requests alternately to a site with and a site without it.
 use crate::client::Connection;
 use crate::store::{self, Objects, WORKLOADS};
 use crate::table::Row;

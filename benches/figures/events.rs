@@ -1,4 +1,4 @@
-//! How long the event of a new object takes to reach a webhook, counted from the start of its PUT.
+//! Measures notification latency, from the start of a PUT until its event reaches a webhook.
 use crate::Args;
 use crate::client::Connection;
 use crate::load::{self, Content, Latencies, Work};

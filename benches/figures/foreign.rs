@@ -1,5 +1,5 @@
-//! A bucket is copied to a bare S3 endpoint, by a rule and by `rclone sync`. The endpoint is a site of ours with one drive,
-//! which leaves most of the cores to the sender and counts the requests.
+//! Compares replication to an external S3 target with `rclone sync`. The target is a single-drive isthmus site, which
+//! leaves most of the CPU to the sender and counts the requests.
 use crate::Args;
 use crate::metrics::scrape;
 use crate::others::is_installed;

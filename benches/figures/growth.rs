@@ -1,4 +1,4 @@
-//! The figures of one store while it grows: in objects, in connections and in buckets.
+//! Measures how one store scales with the number of objects, connections and buckets.
 use crate::Args;
 use crate::client::Connection;
 use crate::load::{self, Content, Work};

@@ -1,5 +1,4 @@
-//! Generates load, either as fast as the answers come or at a fixed rate, and measures latencies. Also makes the bytes
-//! that are written. It knows nothing of the figures.
+//! A load generator that runs either closed-loop or at a fixed rate, generates object data and measures latencies.
 use crate::client::{Connection, Server};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};

@@ -1,8 +1,9 @@
-//! Measures `docs/reference/benchmarks.md` on real processes, beside other stores: `just bench`, or `cargo bench --bench figures`.
+//! Runs the benchmarks in `docs/reference/benchmarks.md` against real processes, including other object stores:
+//! `just bench`, or `cargo bench --bench figures`.
 //!
-//! Starts `isthmus site` (8 drives, 4+4, in one directory on disk, fsync on) and sends it S3 requests. The client uses
-//! little CPU, because it shares the cores with the server. Prints the figures with their goals and conditions, and
-//! asserts only that every byte read is the byte written.
+//! It starts `isthmus site` (8 drives, 4+4, in one directory, fsync on) and sends it S3 requests from a lightweight
+//! client, which shares the cores with the server. It prints results, targets and conditions, and asserts only that the
+//! data read equals the data written.
 mod bare;
 mod client;
 mod conditions;

@@ -1,4 +1,4 @@
-//! Reads the metrics of a site from its admin port, and finds the few that the figures need.
+//! Scrapes a site's metrics from its admin port and extracts the values that the benchmarks need.
 use crate::sites::Site;
 use anyhow::{Context, ensure};
 use bytes::Bytes;

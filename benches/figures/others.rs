@@ -1,5 +1,5 @@
-//! Starts other stores to be measured beside ours, on the same disk and with their syncs on: MinIO and Garage where they
-//! are on the path, Ceph's gateway where its folder is named, and the bare server.
+//! Starts other object stores for comparison, on the same disk and with fsync on: MinIO and Garage if they are on the
+//! `PATH`, Ceph RGW if its directory is given, and the baseline server.
 use crate::client::{Connection, Server};
 use crate::sites::{ACCESS_KEY, SECRET_KEY, free_ports};
 use anyhow::{Context, ensure};

@@ -1,4 +1,5 @@
-//! A store that is 80 % full is overwritten at half of what it takes when empty: its speed, and the space it holds.
+//! Measures throughput and disk usage when a store that is 80 % full is overwritten at half of its empty-store write
+//! rate.
 use crate::Args;
 use crate::client::Connection;
 use crate::load::{self, Content, Work};

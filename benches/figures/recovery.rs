@@ -1,5 +1,4 @@
-//! The figures after a misfortune: a site that was killed answers again, and a site whose drives are lost gets everything
-//! back from its peer.
+//! Measures recovery time: restarting a killed site, and resyncing a site from its peer after losing all drives.
 use crate::Args;
 use crate::client::Connection;
 use crate::load::Content;

@@ -1,7 +1,7 @@
-//! The figures of two sites with a rule from A to B: whether B keeps up with A, and how late it is.
+//! Measures replication throughput and lag from site A to site B.
 //!
-//! B's rate is counted from its acks while clients write to A at full speed. Then they write at half of that rate, and
-//! the lag is measured in three ways: a prober that reads written keys on B, A's own gauge, and A's commit-to-ack
+//! Throughput is counted from B's acknowledgements while clients write to A at full speed. Lag is then measured at half
+//! that rate in three ways: by reading new keys from B, from A's lag gauge, and from A's commit-to-acknowledgement
 //! histogram.
 use crate::client::Connection;
 use crate::load::{self, Content, Latencies, Work};

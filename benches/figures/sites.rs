@@ -1,5 +1,5 @@
-//! Starts and stops real `isthmus site` processes, with their certificates, configuration and documents in one
-//! directory. If there are two sites, the first has a rule to the second.
+//! Starts and stops real `isthmus site` processes, with their certificates, configuration and resources in one
+//! directory. With two sites, the first replicates to the second.
 use crate::Args;
 use crate::client::Server;
 use anyhow::{Context, bail};

@@ -1,4 +1,4 @@
-//! The figures of one store: small and large objects, written, read and listed.
+//! Benchmarks a single store: writing, reading and listing small and large objects.
 use crate::Figure;
 use crate::client::{Connection, Server};
 use crate::load::{self, Content, Latencies, Work};

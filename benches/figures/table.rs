@@ -1,4 +1,4 @@
-//! The table that is printed, with a row for each figure.
+//! Formats benchmark results as a table with one row per measurement.
 use crate::load::Latencies;
 use crate::process::{Memory, Used};
 use comfy_table::{Table, presets};

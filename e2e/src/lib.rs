@@ -1,4 +1,4 @@
-//! Simulations of isthmus through its public items: `sim` runs the pure code of links between sites with a bad
-//! network, `wire` runs the real replicators over a simulated network. The tests in `e2e/tests` call both.
+//! Deterministic simulation tests built on the public API of isthmus. `sim` runs the links' pure state machines over a
+//! faulty network, and `wire` runs complete replicators over a simulated network. The tests are in `e2e/tests`.
 pub mod sim;
 pub mod wire;

@@ -1,10 +1,9 @@
-//! A seeded simulation of sites, their links and a bad network, on a simulated clock.
+//! A seeded, deterministic simulation of sites, links and a faulty network, with a simulated clock.
 //!
-//! A run calls the pure code of isthmus: the link with its passes, the questions and answers of a comparison, the
-//! choice of what a link sends, grants, joins, and the store in memory. The journal and the network are simulated
-//! here. `sim/fault.rs` names the faults, `sim/operation.rs` plans them, and `sim/check.rs` checks what must hold at
-//! any time. At the end everything is healed, and an oracle that saw every ack checks what the sites hold. A seed
-//! decides everything: nothing here uses the real clock, random numbers, threads or sockets.
+//! A run uses the production code for links, backfills, comparisons, grants and version merging, with in-memory stores
+//! and a simulated journal and network. `sim/fault.rs` lists the faults, `sim/operation.rs` plans them, and
+//! `sim/check.rs` checks invariants along the way. At the end all faults are removed, and an oracle checks every site
+//! against the acknowledged writes. The seed determines the whole run: there are no real clocks, threads or sockets.
 mod away;
 mod check;
 mod client;

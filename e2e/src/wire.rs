@@ -1,11 +1,10 @@
-//! The simulation of the wire: the real replicators, frames and TLS of two or three sites, over a simulated network
-//! and clock, with stores and journals in memory.
+//! The network simulation: two or three real replicators, with real frames and TLS, over a simulated network and clock.
+//! Stores and journals are in memory.
 //!
-//! A seed decides the faults (`wire/storm.rs`) and what clients write (`wire/site.rs`). Afterwards everything is
-//! healed. Then all sites must hold the same versions, with their bytes and every acked change; no link may have
-//! anything left to send or send anything more; and no end may ever have reported the other for breaking the
-//! protocol. `wire/line.rs` tests a single connection, ack by ack. What a seed does not decide is described in
-//! docs/decisions/simulations.md.
+//! A seed determines the faults (`wire/storm.rs`) and client writes (`wire/site.rs`). After the faults are removed, all
+//! sites must have the same versions and data, including every acknowledged change. All links must be idle, and no side
+//! may have reported a protocol violation. `wire/line.rs` tests a single connection in detail. See
+//! docs/decisions/simulations.md for what the seed does not control.
 pub mod ground;
 pub mod line;
 mod log;

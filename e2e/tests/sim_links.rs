@@ -1,4 +1,4 @@
-//! Runs many seeds of the simulation of links: every acked change must arrive everywhere, whatever breaks.
+//! Runs the link simulation with many seeds. Every acknowledged change must reach every site, despite the faults.
 use e2e::sim::fault::{Fault, Faults};
 use e2e::sim::{Options, Report, run, shrink};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Proves that the simulation of links finds the bugs it is made for: each one is planted and must be found.
+//! Mutation tests for the link simulation: each injected bug must make the simulation fail.
 #![cfg(debug_assertions)]
 use e2e::sim::{Bug, Options, Planted, run};
 

@@ -1,5 +1,5 @@
-//! Runs many seeds of the simulation of the wire, with the real replicators, frames and TLS: every acked change must
-//! arrive everywhere, whatever breaks.
+//! Runs the network simulation, with real replicators, frames and TLS, with many seeds. Every acknowledged change must
+//! reach every site, despite the faults.
 use e2e::wire::ground::Ground;
 use e2e::wire::{Failure, Options, Report, line, run};
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! Proves that the simulation of the wire finds bugs in frames, credit and bodies: each one is planted and must be
-//! found.
+//! Mutation tests for the network simulation: each bug injected into framing, flow control or body handling must make
+//! the simulation fail.
 #![cfg(debug_assertions)]
 use e2e::wire::ground::Ground;
 use e2e::wire::{Failure, Options, Planted, Report, line, run};

@@ -1,8 +1,8 @@
-//! What a drill cost in service level: of the versions that were due while it ran, how many reached the other site
-//! too late, and how long the longest waited. Pure; `replicator/drill/conduct.rs` collects the numbers.
+//! Calculates how much of the replication SLO's error budget a drill used: how many versions reached the other site
+//! late, and the longest wait. `replicator/drill/conduct.rs` collects the input.
 //!
-//! How many versions a site writes in 30 days is not known here. So the cost is given in versions, next to how many
-//! of them the objective allows to be late, and never as a share of a month.
+//! The number of versions that a site writes in 30 days is unknown here. The cost is therefore reported as a number of
+//! versions, next to the number that the SLO allows to be late, and not as a share of the monthly budget.
 use crate::report::lateness::{IN_TIME_MS, Judged};
 use serde::{Deserialize, Serialize};
 

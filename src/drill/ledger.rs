@@ -1,5 +1,6 @@
-//! What the drill's own client was answered: every write that was acked, and how many were not. From it, and from
-//! what the peer lacks at the fault, comes the recovery point. Pure; `replicator/drill/client.rs` fills it.
+//! Records the outcome of each request made by a drill's test client. The measured recovery point (RPO) is derived from
+//! the acknowledged writes that the peer did not have when the fault was injected. `replicator/drill/client.rs` adds
+//! the entries.
 use super::WRITES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

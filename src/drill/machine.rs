@@ -1,8 +1,8 @@
-//! The order of a drill's steps, and what follows when one fails: `step(now, Event) -> Order`. Pure;
+//! A pure state machine that chooses the next step of a drill, including after a failure: `step(now, Event) -> Order`.
 //! `replicator/drill/conduct.rs` performs the steps.
 //!
-//! Invariant: whatever happens, the last step is [`Step::CleanUp`], which lifts the fault at both sites before it
-//! removes the canary. If the process dies first, each site cleans up at its own deadline.
+//! Invariant: the last step is always [`Step::CleanUp`], which removes the injected fault at both sites before it
+//! deletes the canary bucket. If the process dies first, each site cleans up when its own deadline expires.
 use super::ledger::AtRisk;
 use super::{Plan, Type};
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,5 @@
-//! The report of a drill: verdict, timeline, figures against objectives, and what is left to a person. Pure. The same
-//! value is printed, kept as JSON and Markdown, and shown in the status of a FailoverDrill.
+//! The report of a drill: verdict, timeline, results compared with objectives, and remaining manual actions. The same
+//! report is printed, saved as JSON and Markdown, and shown in the status of a FailoverDrill.
 use super::cost::Cost;
 use super::ledger::ClientCounts;
 use super::machine::{Figures, Machine, StepRun, Stopped};

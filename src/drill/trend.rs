@@ -1,5 +1,5 @@
-//! How a drill compares with earlier ones of the same type, direction, peer and rules. Pure; the caller hands in the
-//! earlier reports.
+//! Compares a drill's results with those of earlier drills that had the same type, direction, peer and rules. The
+//! caller supplies the earlier reports.
 use super::report::{Report, Verdict};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

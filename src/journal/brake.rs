@@ -1,4 +1,5 @@
-//! The state of a link's brake as JSON text: all SQL journals store it in one column, because no query looks inside.
+//! Serializes the state of a link's mass-delete brake as JSON. The SQL journals store it in a single column because no
+//! query needs its fields.
 use super::Error;
 use crate::link::BrakeState;
 

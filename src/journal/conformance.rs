@@ -1,8 +1,8 @@
-//! The test suite that every journal must pass: memory, SQLite and PostgreSQL. [`run_shared`] tests what journals
-//! must also do if several processes share them.
+//! The conformance suite for all journal backends: memory, SQLite and PostgreSQL. [`run_shared`] adds tests for
+//! journals that several processes share.
 //!
-//! `open` returns the same journal again each time, as after a crash: whatever returned `Ok` before must be there,
-//! and nothing may rely on the earlier handle having been closed.
+//! Each call to `open` reopens the same journal, as after a crash. Every write that returned `Ok` must still be there,
+//! even if the previous handle was never closed.
 use super::sql::GROWING_TABLES;
 use super::{CONFLICTS_MAX, Claim, ClaimTerms, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Upload};
 use crate::link::{BrakeState, Checkpoint, ExistingPass, Filter, Reach, Reason, Record, Row, RowState, Scope, Since};

@@ -1,7 +1,8 @@
-//! What a journal stores about a foreign target: which of its versions is which of ours, and unfinished uploads.
+//! Journal records for external S3 targets: the mapping from local version IDs to the target's version IDs, and
+//! incomplete multipart uploads.
 //!
-//! Both can be found again at the target itself (`replicator/send/foreign/known.rs`): losing them costs one request
-//! per version, and sends nothing twice.
+//! Both can be rebuilt from the target (`replicator/send/foreign/known.rs`). Losing them costs one request per version
+//! and does not create duplicates.
 use storage_engine::version::VersionId;
 
 /// One of our versions at a foreign target.

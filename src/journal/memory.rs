@@ -1,5 +1,5 @@
-//! A journal in memory, for tests and the simulator. It behaves like the others except that nothing is durable.
-//! Clones share one state, so a simulated crash drops the owner and opens a clone.
+//! An in-memory journal for tests and simulations. Clones share their state, so a test simulates a crash by dropping
+//! the replicator and giving a clone to a new one.
 use super::sql::GROWING_TABLES;
 use super::{CONFLICTS_MAX, Claim, ClaimTerms, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Renewed, Upload};
 use crate::link::{Checkpoint, Record, Row, RowState};

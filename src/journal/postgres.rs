@@ -1,9 +1,9 @@
-//! The journal in one PostgreSQL database, shared by the replicators of a site: a bounded pool, statements for many
-//! rows at once, and retries if transactions collide. Opened by `journal::open`.
+//! The PostgreSQL journal, which the replicators of one site can share. It uses a bounded connection pool, batched
+//! statements, and retries when transactions conflict.
 //!
-//! The database's clock decides who owns a link (`postgres/owner.rs`). Every write of a link locks the owner's row in
-//! share mode, so a claim and a write never overlap (`postgres/rows.rs`). A future that is dropped halfway rolls its
-//! transaction back. The password comes from a file, which is read again when the database refuses a connection.
+//! Link ownership is a lease that expires by the database's clock (`postgres/owner.rs`). Every write takes a share lock
+//! on the link's owner row, so it cannot overlap a change of owner (`postgres/rows.rs`). Cancelling a future rolls back
+//! its transaction. The password is read from a file, which is reloaded when the database rejects a connection.
 mod foreign;
 mod owner;
 mod rows;

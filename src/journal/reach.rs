@@ -1,6 +1,6 @@
-//! Which older versions a link has sent, as JSON text: all SQL journals store it in one column, because no query
-//! looks inside. Unknown fields, written by a newer version, are an error and not ignored: what was already sent must
-//! not be misread.
+//! Serializes a link's backfill state (which existing versions it has replicated) as JSON. The SQL journals store it in
+//! a single column because no query needs its fields. Unknown fields from a newer release are an error, because
+//! ignoring them could misrepresent what has been replicated.
 use super::Error;
 use crate::link::{ExistingPass, Reach, Scope, Since};
 use bytes::Bytes;

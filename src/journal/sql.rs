@@ -1,5 +1,4 @@
-//! What the two SQL journals share: migrations for sqlx, the mapping of database errors to the journal's, and integer
-//! conversion. Called by `journal/sqlite.rs` and `journal/postgres.rs`.
+//! Helpers shared by the SQLite and PostgreSQL journals: sqlx migrations, error mapping and integer conversion.
 use super::Error;
 use sqlx::SqlSafeStr as _;
 use sqlx::migrate::{Migration, MigrationType, Migrator};

@@ -1,9 +1,8 @@
-//! The journal in one SQLite file: WAL, synchronous=FULL, and one connection that locks the file exclusively.
+//! The SQLite journal: one file in WAL mode with `synchronous=FULL`, locked exclusively by one connection.
 //!
-//! A second process cannot open the same file. So every claim is granted, no lease is kept, and a renewal writes
-//! nothing. The epoch is checked in the transaction that writes. SQL runs on the connection's own thread, so nothing
-//! here blocks the async threads. A future that is dropped halfway rolls its transaction back. Opened by
-//! `journal::open`.
+//! Because no second process can open the file, every ownership claim succeeds and renewals write nothing. Each write
+//! transaction still checks the link's epoch. Queries run on the connection's own thread and never block the async
+//! runtime. Cancelling a future rolls back its transaction.
 mod foreign;
 
 use super::sql::{self, int};

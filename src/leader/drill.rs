@@ -1,6 +1,6 @@
-//! Runs FailoverDrills as the leader. A drill is claimed in its status before it begins, so that no two processes
-//! ever begin the same one, and is then carried out by the drill engine of this process. A process that loses the
-//! lead ends its drill. If a process was killed, each site's own deadline lifts the fault.
+//! Runs FailoverDrill resources on the leader. The leader first claims a drill in the resource's status, so that two
+//! processes never start the same drill. Losing leadership aborts the drill. If the process is killed, each site
+//! removes the injected fault when its own deadline expires.
 use super::status::WantedStatus;
 use super::status::drill::{self, Stage};
 use super::{Leader, Memory, wanted};

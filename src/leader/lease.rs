@@ -1,9 +1,9 @@
-//! Elects, through a Kubernetes Lease, which of a site's replicators writes status and starts jobs. Who pushes a link
-//! is decided separately, in the journal.
+//! Leader election with a Kubernetes Lease, which the kube crate does not provide. The leader writes status and starts
+//! jobs. Link ownership is separate and is decided in the journal.
 //!
-//! The kube crate has no leader election. [`decide`] is pure. Whether a Lease has expired is judged by how long *this
-//! process* has seen it unchanged, never by comparing clocks. The lead ends at once if another process has written
-//! the Lease (409), or if it could not be renewed in time; links run on. Run by `role/watching.rs`.
+//! [`decide`] is a pure function. A Lease counts as expired when this process has seen it unchanged for its full
+//! duration, so clocks are never compared. Leadership ends immediately if another process updates the Lease (HTTP 409)
+//! or a renewal misses its deadline. Replication continues in both cases.
 use crate::report::Leadership;
 use crate::rule::watch_kube::cluster::{Cluster, chain};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};

@@ -1,9 +1,8 @@
-//! Writes the status of objects to the API server, and Events about changes people look for.
+//! Writes resource status and Kubernetes Events to the API server while this process is the leader.
 //!
-//! The content of a status is decided by the pure functions of `replication`, `job` and `drill`; this file decides
-//! when it is written. A changed condition is written at once, numbers at most every ten seconds. Writing is a forced
-//! server-side apply: a field that is left out is removed, and a status edited by hand does not block it. The spec is
-//! never touched. Called by `leader.rs` while this process leads.
+//! Pure functions in `replication`, `job` and `drill` compute each status, and this file decides when to write it:
+//! immediately if a condition changed, and at most every ten seconds if only numbers changed. Writes use forced
+//! server-side apply, so omitted fields are removed and manual edits cause no conflict. The spec is never modified.
 pub mod drill;
 pub mod events;
 pub mod job;

@@ -1,9 +1,8 @@
-//! The sender's brake: holds back mass deletes until a person releases them. Pure.
+//! The mass-delete brake: a circuit breaker that holds back a burst of deletes until an operator releases them.
 //!
-//! Delete markers and permanent deletes are counted by their commit time, so that a backlog of many days does not
-//! look like a mass delete. Held deletes get no rows and are not kept in memory: the batch of the first one stays
-//! unfinished, which keeps cursor and floor back, and a release reads the feed again from there. Other changes
-//! continue. Called by `link/machine.rs`.
+//! Delete markers and permanent deletes are counted by commit time, so a backlog of several days does not look like a
+//! burst. Held deletes use neither retry rows nor memory. Instead, the checkpoint stays before the first held delete,
+//! and a release rereads the change feed from there. Other changes continue to replicate.
 use super::lag::earliest;
 use super::retry::RowId;
 use super::{Change, Millis};

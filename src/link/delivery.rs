@@ -1,5 +1,5 @@
-//! Describes to the store which versions are at the peer, so that it can answer with `x-amz-replication-status`. It only
-//! reads the link. `storage_engine::feed::delivery` defines the description and what follows from it.
+//! Summarizes which versions have reached the peer, so that the store can answer with `x-amz-replication-status`.
+//! `storage_engine::feed::delivery` defines the summary and how the status is derived from it.
 use super::machine::Load;
 use super::retry::RowId;
 use super::{ExistingPass, Filter, Link, Millis, RowState, Scope};

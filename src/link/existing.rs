@@ -1,9 +1,9 @@
-//! The pass over versions that existed before the rule covered them: how far it has come, and what it skips.
+//! Tracks a link's backfill: the scan that replicates versions which existed before the rule covered them.
 //!
-//! It starts when the settings cover more than before, reads the feed from its beginning up to where the link was
-//! then, and ends; its position is part of the checkpoint. Its changes give way to live ones: they queue behind them
-//! and take at most half of the window. If the feed has lost the link's position, the pass compares every key with
-//! the peer instead, and its positions are keys. Called by `link/machine.rs`.
+//! A backfill starts when the rule's scope widens. It reads the change feed from the beginning up to the link's
+//! position at that moment, and its progress is part of the checkpoint. Backfilled changes queue behind live ones and
+//! use at most half of the send window. If the link's feed position has expired, the backfill compares every key with
+//! the peer instead, and its position is a key.
 use super::lag::Pending;
 use super::planted::{self, Planted};
 use super::progress::Progress;

@@ -1,7 +1,7 @@
-//! What is pending, counted as it changes: the source of every lag and backlog figure of a link.
+//! Counts a link's pending changes, from which its lag and backlog are calculated.
 //!
-//! It never scans and never guesses: a change is added when it is taken in (or gets a row) and removed when it is
-//! durable at the peer. Called by `link/machine.rs` for changes and by `link/retry.rs` for rows.
+//! The counts are updated incrementally. A change is added when it is read from the change feed or gets a retry row,
+//! and is removed when it is durable at the peer.
 use super::Millis;
 use std::collections::BTreeMap;
 

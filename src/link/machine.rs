@@ -1,8 +1,8 @@
-//! The state machine of a link: every event changes the state, then one pass decides what follows from it. The caller
-//! is whoever drives the link: `replicator/run.rs`, or the simulator. It never waits and never does I/O.
+//! The link's state machine. Each event updates the state, and a single pass then computes the resulting actions. It
+//! never blocks or performs I/O; `replicator/run.rs` or the simulator drives it.
 //!
-//! Invariant: every change taken in counts as outstanding in its batch until it is acked, has a row, or is forgotten
-//! by a rewind of the feed to the settled cursor. So no change before a recorded cursor is lost.
+//! Invariant: a change read from the feed stays outstanding in its batch until it is acknowledged, gets a retry row, or
+//! is discarded by a rewind to the checkpoint. No change before a saved cursor can therefore be lost.
 use super::brake::{Brake, Decision};
 use super::existing::{Existing, FIRST_PLACE};
 use super::lag::{Pending, earliest};

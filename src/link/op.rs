@@ -1,4 +1,5 @@
-//! What a version's newest change is, in one of four words. Pure; the shell uses it to label metrics.
+//! Classifies a version's latest change as a put, delete marker, permanent delete or metadata update, for metric
+//! labels.
 use storage_engine::version::{Hlc, Version, VersionKind};
 
 /// What a link sends to a peer with a version in its current state.

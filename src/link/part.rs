@@ -1,4 +1,4 @@
-//! Which parts of a version a link sends to its peer. Pure; the shell calls it for every push.
+//! Selects the parts of a version record (such as tags, retention and deletes) that a link's rule sends to its peer.
 use super::Settings;
 use super::planted::{self, Planted};
 use storage_engine::version::{Guards, Origin, Version};

@@ -1,5 +1,5 @@
-//! Bugs planted on purpose, to prove that the simulations in `e2e` find such bugs. They exist in builds with debug
-//! assertions only, and are off until a test switches one on for its own thread.
+//! Injected bugs (mutants) that show that the simulations in `e2e` can detect such faults. They exist only in builds
+//! with debug assertions, and are disabled until a test enables one for its own thread.
 
 /// One planted bug, named after what goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

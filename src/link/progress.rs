@@ -1,8 +1,8 @@
-//! How far the cursor and the floor may move.
+//! Computes how far a link's checkpoint may advance in the change feed.
 //!
-//! Changes come in batches, each with the cursor behind it. The cursor passes a batch once all of its changes are at
-//! the peer or in a row; the floor stays before the oldest batch that is unfinished or still has a row. Cursors are
-//! opaque, so batches are ordered by their number. Called by `link/machine.rs`, and by `link/existing.rs` for passes.
+//! Changes arrive in batches, each ending at a cursor. The checkpoint's cursor passes a batch once all its changes are
+//! replicated or have retry rows. The floor (low-water mark) stays before the oldest batch that is unfinished or still
+//! has a retry row. Cursors are opaque, so batches are ordered by sequence number.
 use super::Millis;
 use std::collections::BTreeMap;
 use storage_engine::feed::Cursor;

@@ -1,9 +1,8 @@
-//! Which parts of a version a rule compares, as a hash: those that the link sends to its peer. Pure.
+//! Projects a version onto the parts that a rule replicates, and hashes the result for comparison with the peer.
 //!
-//! Both sides project their versions in the same way, so that what a rule excludes (prefix, tags, delete markers,
-//! permanent deletes, other sites' changes) never counts as a difference. What belongs to drives (ballots, shards,
-//! debt) and the bucket's uuid are not part of a [`Version`] and so in no hash. `replicator/compare/reconcile.rs`
-//! uses it on both ends.
+//! Both sites apply the same projection, so anything that the rule excludes (by prefix, tags, type of delete or origin
+//! site) never counts as a difference. Drive-level state and the bucket's UUID are not part of a [`Version`] and do not
+//! affect the hash.
 use super::reconcile::{Beside, Core, Item};
 use super::scope::{has_tags, sends_purge};
 use super::{Filter, Settings};

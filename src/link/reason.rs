@@ -1,5 +1,5 @@
-//! Why a version is not at the peer: a reason from a short list, which metrics may carry, and a sentence for people.
-//! Pure.
+//! Describes why a version has not reached the peer: a reason code that is safe to use as a metric label, and a
+//! human-readable message.
 use std::fmt;
 
 /// The kind of reason. The words are kept in journals and travel in frames: never reuse one for another meaning.

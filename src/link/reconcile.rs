@@ -1,14 +1,15 @@
-//! Finds what differs between two sites' sets of versions, by comparing digests of key ranges.
+//! Range-based set reconciliation (anti-entropy): finds the versions that differ between two sites by comparing digests
+//! of key ranges.
 //!
-//! A [`Descent`] holds one page of this site's items and says what to ask the other side next: first the digests of
-//! ranges, then, where a range differs and is small, its items. The cost grows with the difference, not with the
-//! page. Pure: it owns no connection, store or clock. The shell (`replicator/compare/reconcile.rs`) fetches what it
-//! asks for, and compares several pages at once.
+//! A [`Descent`] holds one page of local items and produces the next request for the peer. It first asks for range
+//! digests, splits the ranges that differ, and asks for the items of small ranges. The cost grows with the number of
+//! differences rather than with the page size. This module is pure; `replicator/compare/reconcile.rs` sends the
+//! requests and compares several pages concurrently.
 //!
-//! Ranges end at keys, never inside one: all versions of a key are compared together.
+//! Range boundaries fall between keys, so all versions of a key are compared together.
 //!
-//! Source: Meyer, "Range-Based Set Reconciliation" (2023); the sums are additive, as in Clarke et al.,
-//! "Incremental Multiset Hash Functions" (2003), so that a range's digest is the sum of its parts'.
+//! Source: Meyer, "Range-Based Set Reconciliation" (2023). Digests are additive, as in Clarke et al., "Incremental
+//! Multiset Hash Functions" (2003), so a range's digest is the sum of its subranges' digests.
 use super::planted::{self, Planted};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;

@@ -1,6 +1,5 @@
-//! Decides when to write to the journal: one record is outstanding at a time, so that a slow journal gets larger
-//! records instead of a queue of them. A failed record is asked for again, unchanged, until it is durable. Called by
-//! `link/machine.rs`.
+//! Decides when a link writes to the journal (group commit). Only one write is outstanding at a time, so a slow journal
+//! gets larger batches instead of a queue. A failed write is retried unchanged until it is durable.
 use super::{Action, Checkpoint, Millis, Record};
 
 /// Pause before a failed record is asked for again: doubles from 100 ms up to 5 s, so that a journal that recovers is

@@ -1,8 +1,8 @@
-//! Rows: versions that failed while the peer answered. Decides when to retry each one, and when to park it.
+//! The retry queue: one row for each version that failed while the peer was reachable. It decides when to retry a
+//! version and when to park it for an operator.
 //!
-//! Exponential back-off with full jitter. The jitter is a hash of version id, attempt and seed, so that the same run
-//! always decides the same. A row is never dropped: it goes when the version is at the peer, or when the rule stops
-//! covering it. Called by `link/machine.rs`.
+//! Retries use exponential backoff with full jitter. The jitter is a hash of the version ID, attempt number and seed,
+//! so runs are reproducible. A row is removed only when the version reaches the peer or the rule no longer covers it.
 use super::lag::Pending;
 use super::planted::{self, Planted};
 use super::{Failure, Millis, Reason, RetryRequest, Row, RowState, Why};

@@ -1,7 +1,7 @@
-//! Decides whether a link sends a change: by prefix, tags, kind, and the site that made it.
+//! Decides whether a link replicates a change, based on its key prefix, tags, type and origin site.
 //!
-//! The one place where the sender prevents loops. Called by `link/machine.rs` for what the feed yields; a change
-//! outside the scope is skipped, never held back.
+//! This is the only place where the sender prevents replication loops. A change outside the scope is skipped and never
+//! delays the link.
 use super::{Change, Settings};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

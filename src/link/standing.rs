@@ -1,7 +1,7 @@
-//! What a link knows about one version, for a person who asks where it is. It only reads.
+//! Reports the status of one version on a link, for `isthmus explain` and `isthmus backlog`.
 //!
-//! Called by the shell for `isthmus explain` and `isthmus backlog`. If the link knows nothing of a version, it is at
-//! the peer or not read yet: only the peer and the store can tell which.
+//! If the link has no record of a version, the version is either already replicated or not yet read from the change
+//! feed. Only the peer and the store can tell which.
 use super::machine::Load;
 use super::scope::why_not;
 use super::{Link, Millis, Row};

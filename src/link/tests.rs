@@ -1,5 +1,5 @@
-//! Tests of a link: one story per behaviour, and a random test that no change is ever lost. The settings and events
-//! made here also serve the tests of `link/brake.rs` and `link/scope.rs`.
+//! Tests the link's state machine: one scenario per behaviour, and a randomized test that no change is lost. The tests
+//! of `link/brake.rs` and `link/scope.rs` share its fixtures.
 mod arrival;
 mod delivery;
 mod past;

@@ -1,7 +1,7 @@
-//! A bandwidth limit that several links share: decides when the next bytes may be sent, and whose. Pure.
+//! A token bucket for a bandwidth limit that several links share. It only calculates when bytes may be sent;
+//! `replicator/send/limits.rs` does the waiting.
 //!
-//! A token bucket counted in time. Interactive rules go before bulk ones, except for one turn in eight, so that a
-//! busy connection never stops bulk entirely. The caller, `replicator/send/limits.rs`, does the waiting.
+//! Interactive rules have priority over bulk rules, except for one turn in eight, so bulk traffic is never starved.
 
 /// Unused time that may be caught up on: 100 ms smooth out jitter without a burst.
 const BURST_MICROS: u64 = 100_000;

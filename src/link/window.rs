@@ -1,8 +1,7 @@
-//! What may be sent next: the order of each key's changes, and the bandwidth.
+//! Decides which change a link may send next, preserving per-key order and the bandwidth limit.
 //!
-//! [`Queue`] holds what was taken in and is not in flight, one lane per key, so that a hot key delays only itself;
-//! [`Pacer`] spreads bytes over time. Both are called by `link/machine.rs`, which decides how much may be in flight
-//! at once.
+//! [`Queue`] holds the changes that are not yet in flight, with one queue per key, so a hot key delays only itself.
+//! [`Pacer`] spreads bytes over time. `link/machine.rs` limits how much is in flight at once.
 use super::Millis;
 use super::scope::Item;
 use std::collections::{BTreeMap, VecDeque};

@@ -1,8 +1,8 @@
-//! The sending end: one connection to one peer, with many versions in flight and acks in any order.
+//! The sending side of the peer protocol: one multiplexed connection to a peer, with many versions in flight and
+//! acknowledgements in any order.
 //!
-//! It does not decide what to send or when to retry: the links do. It never reconnects by itself: the holder of a
-//! [`Connection`] waits for [`Connection::closed`] and connects again. Called by `replicator/send/line.rs` (connecting)
-//! and `replicator/send/push.rs` (pushing).
+//! Links decide what to send and when to retry. The client does not reconnect: the owner of a [`Connection`]
+//! (`replicator/send/line.rs`) waits for [`Connection::closed`] and then connects again.
 mod abilities;
 mod pulse;
 mod push;

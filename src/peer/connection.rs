@@ -1,7 +1,5 @@
-//! What both ends of a connection share: the task that writes frames and joins small ones, reading with a limit on
-//! silence, and the credit that a receiver gives back.
-//!
-//! It never decides what a frame means: `peer/client.rs` and `peer/server.rs` do, and only they call it.
+//! Connection code shared by sender and receiver: a writer task that coalesces small frames, a reader with an idle
+//! timeout, and credit-based flow control. `peer/client.rs` and `peer/server.rs` interpret the frames.
 use super::frame::{self, CREDIT_PER_FRAME, Frame, Message, Windows};
 use crate::link::planted::{self, Planted};
 use bytes::{Buf, Bytes, BytesMut};

@@ -1,11 +1,12 @@
-//! Converts frames to bytes and back: the wire format between two replicators. Pure: no I/O, clock or dice.
+//! Encodes and decodes the frames of the peer protocol, without I/O.
 //!
-//! A frame is `{length u32, type u8, flags u8, stream u32, payload}`, integers big-endian; `length` counts everything
-//! after itself. Payloads are tagged fields ([`Fields`]), so that fields of newer builds are preserved. Only Data is
-//! raw bytes, and Put is a head followed by raw bytes. No input makes this module panic or allocate more than
-//! [`FRAME_BYTES_MAX`].
+//! A frame is `{length u32, type u8, flags u8, stream u32, payload}` with big-endian integers, where `length` counts
+//! the bytes that follow it. Payloads are tagged fields ([`Fields`]), so fields added by newer releases are preserved.
+//! The exceptions are Data, which is raw bytes, and Put, which is a header followed by raw bytes. No input can make the
+//! decoder panic or allocate more than [`FRAME_BYTES_MAX`].
 //!
-//! `peer/connection.rs` reads and writes frames; `peer/client.rs` and `peer/server.rs` decide who may send which.
+//! `peer/connection.rs` reads and writes frames. `peer/client.rs` and `peer/server.rs` check which side may send each
+//! type.
 mod ack;
 pub mod bucket;
 pub mod content;

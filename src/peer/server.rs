@@ -1,7 +1,7 @@
-//! The receiving end: accepts connections on the peer listener, authenticates the caller, and counts what it refuses.
+//! The receiving side of the peer protocol: accepts connections, authenticates clients and counts rejections.
 //!
-//! `server/session.rs` handles the frames of an authenticated peer, and the `Receiver` checks what the peer may do,
-//! version by version. Started by `role/replication.rs`, which hands in the listener and the tasks.
+//! `server/session.rs` handles the frames of an authenticated peer, and the `Receiver` authorizes each version.
+//! `role/replication.rs` starts the server.
 mod session;
 
 use super::Receiver;

@@ -1,5 +1,5 @@
-//! Tests of two replicators on loopback with real TLS: what arrives, what is refused, and what one slow, dead or
-//! dishonest end does to the other.
+//! Tests the peer protocol on loopback with real TLS: delivery, rejection, and the effect of a slow, dead or
+//! misbehaving side on the other.
 mod refused;
 mod rig;
 mod rotation;

@@ -1,9 +1,9 @@
-//! One question and one answer between two sites outside of replication, at the same port: to become peers, and to offer a
-//! bucket. The caller says by ALPN what it comes for.
+//! Single request-response exchanges on the peer port, outside replication: joining two sites and setting up a bucket.
+//! The client selects the kind of exchange with ALPN.
 //!
-//! A caller that wants to join shows no certificate yet: both ends prove that they know a secret, bound to this very TLS
-//! connection (`Visitor::channel`). Callers that ask for more are peers. Who is answered what is decided by a
-//! [`Reception`]; `joining.rs` is the only one.
+//! A joining client has no trusted certificate yet. Instead, both sides prove that they know a shared secret, bound to
+//! this TLS connection (channel binding, `Visitor::channel`). All other requests require an authenticated peer. A
+//! [`Reception`], implemented in `joining.rs`, handles the requests.
 use super::connection::HANDSHAKE_MAX;
 use super::server::KnownPeer;
 use async_trait::async_trait;

@@ -1,8 +1,7 @@
-//! Keeps the last valid form of each document in the journal, so that it still applies after a restart while its file
-//! is broken.
+//! Saves the last valid version of each resource in the journal, so that it stays active after a restart even if its
+//! file has become invalid.
 //!
-//! It stores what the folder watcher (`rule/watch_folder.rs`) accepted and returns it before the folder is first
-//! read. It judges no document. Used by `replicator.rs` and `role/replication.rs`.
+//! The saved resources are restored before the rules directory is first read. `rule/watch_folder.rs` validates them.
 use crate::journal::{Error, Journal};
 use crate::rule::watch_folder::AcceptedSpec;
 use std::collections::BTreeMap;

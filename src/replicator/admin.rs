@@ -1,6 +1,6 @@
-//! The admin listeners. A network port serves probes, metrics and the status page; a local socket also serves
-//! requests that show keys or change something. They answer from snapshots and never wait for a peer, except
-//! `explain` and drills, which ask one. Started by `role/replication.rs`.
+//! The admin HTTP listeners. The network port serves health probes, metrics and the status page. The local Unix socket
+//! also serves requests that reveal object keys or change state. Responses come from snapshots, and only `explain` and
+//! drills wait for a peer.
 pub mod accounts;
 mod drills;
 pub mod explain;

@@ -1,6 +1,6 @@
-//! Compares what a peer holds with this site: when a person or a job asks for it (`verify`, `job`), slowly and
-//! continuously as a proof (`proof`), and for the settings of the two buckets of a link (`buckets`). `answer` and
-//! `content` are the other side: they answer a peer that compares.
+//! Compares this site's buckets with those of its peers. `verify` and `job` compare on request, `proof` compares
+//! continuously in the background (anti-entropy), and `buckets` checks bucket settings. `answer` and `content` serve
+//! the same requests from peers.
 pub mod answer;
 pub mod buckets;
 pub mod content;

@@ -1,7 +1,8 @@
-//! The consumers of the own store: who reads its feeds, and what keeping each of them costs. People can drop one that is
-//! gone for good. Those of rules that were deleted while no process ran are found after a start and dropped.
+//! Lists the consumers of the local store's change feed and their backlogs, and lets an operator drop one that is
+//! permanently gone. After startup, it also drops the consumers of rules that were deleted while no replicator was
+//! running.
 //!
-//! Nothing is dropped because something could not be read: neither documents nor the journal nor the store.
+//! A consumer is never dropped merely because the resources, the journal or the store could not be read.
 use super::Replicator;
 use super::admin::verbs::Refused;
 use super::run::link_of_consumer;

@@ -1,8 +1,8 @@
-//! Tells the local store where each bucket is replicated to. The store shows that in `GetBucketReplication`, and reports
-//! a version as pending for each destination until the link says otherwise (`run/progress.rs`).
+//! Sends the local store the replication destinations of each bucket. The store shows them in `GetBucketReplication`,
+//! and reports a version as pending for a destination until the link reports progress (`run/progress.rs`).
 //!
-//! Every replicator of a site sends the whole list, whichever links it owns. So a rule counts before its link has
-//! started, and a rule that was deleted while no replicator ran is gone after the next start.
+//! Every replicator sends the complete list, whichever links it owns. A rule therefore appears before its link starts,
+//! and a rule deleted while no replicator was running disappears at the next start.
 use crate::drill::is_canary;
 use crate::link::Scope;
 use crate::rule::plan::{self, LinkView};

@@ -1,10 +1,10 @@
-//! Failover drills at this site: who takes part in them, which fault is injected, and until when. A canary drill adds
-//! to the documents in force, in memory only, a rule of its own towards one peer and a grant of its own for that
-//! peer. A live drill changes no document: it names links that exist already (`live.rs`).
+//! Tracks the failover drills that involve this site, their injected faults and their deadlines. A canary drill adds a
+//! temporary in-memory rule and grant for one peer. A live drill uses existing links and changes no resource
+//! (`live.rs`).
 //!
-//! Faults are kept in memory with their own deadline, so a restart lifts them. What must be removed afterwards (the
-//! canary's bucket, or objects in users' buckets) is recorded in the journal, and any process of the site that sees
-//! the deadline pass removes it (`canary.rs`). A fault affects only links that the drill names.
+//! Faults are held in memory with a deadline, so a restart also removes them. Whatever needs cleanup (the canary
+//! bucket, or test objects in user buckets) is recorded in the journal, and any of the site's processes removes it
+//! after the deadline (`canary.rs`). A fault affects only the links that the drill names.
 mod answer;
 mod canary;
 mod client;

@@ -1,8 +1,7 @@
-//! Reports on links that another replicator of the site pushes: the journal says how far they are, and the store
-//! counts what waits behind that position. The leader uses it because it writes the status of all links. Nothing is
-//! decided by it.
+//! Reports on links owned by another replicator of this site, so that the leader can write the status of all links. The
+//! position comes from the journal, and the store counts the backlog after it.
 //!
-//! The position in the journal is always a little old, so the figures may show more than what waits, but never less.
+//! The saved position is always slightly stale, so the backlog may be overestimated but never underestimated.
 use super::Replicator;
 use super::run::recreated;
 use crate::journal::LinkId;

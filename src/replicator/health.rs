@@ -1,5 +1,5 @@
-//! Checks the store and the journal of the site from time to time, so that reports need not wait for them. It decides
-//! nothing. Run by `replicator.rs`.
+//! Periodically checks the health of the store and the journal and caches the result, so that status reports do not
+//! wait for them.
 use super::Replicator;
 use crate::journal::Journal;
 use crate::report::{JournalReport, OtherCertificate, StoreReport};

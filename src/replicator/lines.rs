@@ -1,5 +1,5 @@
-//! Keeps one line for each peer in the documents in force: starts it, replaces it when the document changes, and ends
-//! it when the peer is gone. `send/line.rs` runs a single line.
+//! Keeps one connection task per active Peer resource: starts it, replaces it when the resource changes, and stops it
+//! when the resource is removed. `send/line.rs` runs a single connection.
 use super::Replicator;
 use super::send::far_end::{Far, FarEnd};
 use super::send::line::{self, Line, Standing};

@@ -1,4 +1,4 @@
-//! Plans, starts, changes and stops the links as the documents in force change. `run.rs` runs a single link.
+//! Starts, updates and stops links when the active resources change. `run.rs` runs a single link.
 use super::Replicator;
 use super::compare::buckets::BucketWatcher;
 use super::compare::proof::Proof;

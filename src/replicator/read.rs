@@ -1,5 +1,5 @@
-//! Reads versions that have not reached a site yet. This site's readers get them from its peers (`neighbour`, and
-//! `remote_store` if the store is another process); a peer that asks gets them from here (`lend`).
+//! Proxied reads of versions that have not been replicated yet. `neighbour` fetches them from peers for local clients,
+//! `remote_store` does so for a store in another process, and `lend` serves such reads to peers.
 pub mod lend;
 pub mod neighbour;
 pub mod remote_store;

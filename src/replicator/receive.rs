@@ -1,6 +1,6 @@
-//! Receives what peers send. For each version it checks the grant, the epoch and the clock, then has the own store
-//! join it. A refused version is counted and logged, and leaves nothing behind. Called by the peer listener
-//! (`peer/server.rs`), through the trait [`Receiver`].
+//! Handles incoming replication by implementing the [`Receiver`] trait. For each version it checks the peer's grant,
+//! the link's epoch (fencing token) and the timestamp, and then merges the version into the local store. A rejected
+//! version is counted and logged, and nothing is stored.
 mod bucket;
 pub mod stale_pieces;
 

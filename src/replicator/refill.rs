@@ -1,13 +1,12 @@
-//! Notices that a store has lost data, and has it filled again from its peers.
+//! Detects that a store has lost data, and resyncs it from its peers.
 //!
-//! Each site remembers in its journal how far its own store and those of its peers had come ([`StoreMark`]), and tells
-//! its peers with every question about a bucket and every answer. A store that does not reach a mark of it any more was
-//! replaced by an empty one, or by an older copy. Then two things happen:
-//! - every link to the site and from it compares all keys with its far end and sends what that lacks (`links`);
-//! - the site fetches what it wrote itself, which no link brings (`own_versions`).
+//! Each site saves high-water marks ([`StoreMark`]) of its own and its peers' change feeds in the journal, and
+//! exchanges them with every bucket check. A store whose feed is behind one of its marks was wiped or restored from an
+//! older copy. Then:
+//! - every link to and from that site compares all keys and sends the missing versions (`links`);
+//! - the site fetches the versions that it wrote itself, which no link would send back (`own_versions`).
 //!
-//! The journal keeps all of it among the states of commands, below [`ROOT`], so that a restart or another replicator of
-//! the site goes on with it.
+//! This state is saved in the journal under [`ROOT`], so the resync continues after a restart or on another replicator.
 mod links;
 mod marks;
 mod own_versions;

@@ -1,4 +1,4 @@
-//! The components that the replicator and its links share: store, journal, clock, metrics and claims.
+//! The components that the replicator shares with its links: store, journal, clock, metrics and link leases.
 use super::compare::proof::Pace;
 use super::send::claim::Claims;
 use crate::journal::Journal;

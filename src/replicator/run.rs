@@ -1,9 +1,8 @@
-//! Runs one link. The loop waits in one function (`next`), which returns what happened, and reacts in another
-//! (`apply`), which never waits. All decisions are made by the pure state machine in `crate::link`; `perform` carries
-//! out what it orders.
+//! The event loop of one link. `next` waits for an input, `apply` passes it to the pure state machine in `crate::link`
+//! without blocking, and `perform` executes the resulting actions.
 //!
-//! `owner` claims a link and runs it for as long as this process owns it; `begin` and `recreated` decide where it
-//! starts to read.
+//! `owner` acquires the link's lease and runs the loop while it holds it. `begin` and `recreated` choose the starting
+//! position in the change feed.
 mod apply;
 mod begin;
 pub mod existing;

@@ -1,5 +1,5 @@
-//! Sends versions: to a peer over its line (`push`, `line`) or to a bare S3 endpoint (`foreign`), within limits that
-//! links share (`limits`), and only while this process has a claim on the link (`claim`).
+//! Sends versions to a peer site (`push`, `line`) or to an external S3 target (`foreign`). Sending is subject to shared
+//! rate limits (`limits`) and requires the link's lease (`claim`).
 pub mod attempts;
 pub mod claim;
 pub mod far_end;

@@ -1,6 +1,7 @@
-//! Brings the StoreUser documents to the own store, which keeps them: they count there while this process is away, too.
+//! Syncs StoreUser resources to the local store. The store persists the users, so they keep working while the
+//! replicator is down.
 //!
-//! A user whose Secret cannot be read stays as the store has it. Started by `role/replication.rs`.
+//! A user whose Secret cannot be read is left unchanged in the store.
 use crate::rule::refs::{CREDENTIALS, Refs};
 use crate::rule::watch_folder::Snapshot;
 use crate::rule::{FileRef, StoreUserDoc};

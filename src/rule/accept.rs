@@ -1,8 +1,7 @@
-//! Turns one resource into the plain value that a replicator works with: quantities become numbers, and absent fields
-//! get their defaults.
+//! Converts one resource into the plain value that the replicator uses: parses quantities and applies defaults.
 //!
-//! Pure. `rule/judge.rs` calls it for each document; `rule/validate.rs` checks several documents against each other.
-//! `rule/request.rs`, `leader.rs` and the command line use its parsers for sizes, rates and durations.
+//! `rule/judge.rs` calls this for each resource. The parsers for sizes, rates and durations are also used by jobs,
+//! drills and the CLI.
 use super::resource::peer::{Inbound, PeerSpec, ReplicatorPeer, S3Peer};
 use super::resource::replication_rule::{Forward, Mode, Ordering, ReplicationRuleSpec, TransferClass};
 use super::resource::shared::{Bytes, CaKind, Duration, Switch};

@@ -1,8 +1,7 @@
-//! Decides what a peer may do here, by the grants of its Peer document. Without a grant it may do nothing. Pure.
+//! Authorizes a peer's requests against the inbound grants of its Peer resource. Anything not granted is denied.
 //!
-//! `replicator/receive.rs` asks for every frame that would change something, `replicator/compare` and `replicator/read`
-//! for every question about versions. A refusal is answered and counted, and the connection stays open. Whether the
-//! site is suspended, object lock and clocks are checked elsewhere.
+//! These pure functions are called for every incoming write, comparison and read. A denial is reported to the peer and
+//! counted, and the connection stays open. Site suspension, Object Lock and clock skew are checked elsewhere.
 use super::{Grant, PeerDoc};
 use crate::link::planted::{self, Planted};
 use storage_engine::version::{Version, VersionKind};

@@ -1,11 +1,10 @@
-//! Checks documents before they are applied: those of a folder, or those meant for an API server.
+//! Validates resources offline for `isthmus check`, whether they are meant for a rules directory or for Kubernetes.
 //!
-//! It takes texts and returns diagnostics with file and line. It finds problems with the checks of a running
-//! process: `rule/judge.rs` and `rule/validate.rs` for documents, `rule/request.rs` for jobs and drills, `rule/refs.rs`
-//! for files. Only the warnings of `no_effect.rs` are its own.
+//! It takes YAML text and returns diagnostics with file and line. It runs the same checks as a live process:
+//! `rule/judge.rs` and `rule/validate.rs` for resources, `rule/request.rs` for jobs and drills, and `rule/refs.rs` for
+//! referenced files. Only the warnings in `no_effect.rs` are specific to it.
 //!
-//! It writes nothing and does not guess what only a process can know: whether a bucket exists, a peer
-//! answers, or an older form of a document is in force. Called by `cli/check.rs`.
+//! It writes nothing, and cannot check runtime state such as whether a bucket exists or a peer is reachable.
 pub mod no_effect;
 
 use super::accept::Doc;

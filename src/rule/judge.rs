@@ -1,9 +1,8 @@
-//! Judges one document by itself: by its schema, by its CEL rules, and by whether its values can be used. Pure.
+//! Validates a single resource against its schema and CEL rules, and checks that its values are usable.
 //!
-//! `rule/watch_folder.rs` and `rule/watch_kube.rs` both call it, so that a folder and an API server accept the same
-//! documents. Objects of an API server are judged again here because the definitions installed there may be older than
-//! this binary. `rule/check.rs` calls it before documents are applied. `rule/validate.rs` checks several documents
-//! against each other.
+//! The directory watcher, the Kubernetes watcher and `isthmus check` all use this module, so they accept the same
+//! resources. Objects from an API server are validated again because its CRDs may be older than this binary.
+//! `rule/validate.rs` checks resources against each other.
 use super::accept;
 use super::resource::{API_VERSION, REQUEST_KINDS, RULE_SET_KINDS, Request, Resource, spec_schema};
 use super::validate::Draft;

@@ -1,8 +1,8 @@
-//! Which links to start, alter and stop when the rules change from an old set to a new one. Pure.
+//! Computes which links to start, update and stop when the rule set changes. `replicator/links.rs` applies the changes
+//! in order.
 //!
-//! `replicator/links.rs` carries the changes out in their order, for the links it owns. An altered link keeps its
-//! cursor, a stopped one drains. A link finds out by itself which existing versions an altered rule newly covers
-//! (`link/existing.rs`), because rules can also change while no process runs.
+//! An updated link keeps its cursor, and a stopped link drains. Each link works out its own backfill
+//! (`link/existing.rs`), because rules can also change while no process is running.
 use super::{Destination, FarDoc, Filter, Rule, RuleSet, SiteDoc, link_settings};
 use crate::link;
 use std::collections::BTreeMap;

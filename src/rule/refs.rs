@@ -1,8 +1,7 @@
-//! Where to find the Secrets and ConfigMaps that documents name: `secrets/<name>/<key>` and `configmaps/<name>/<key>`
-//! below refs_dir, as if they were mounted there. People put them there, or `rule/watch_kube/secrets.rs` does.
+//! Resolves references to Secrets and ConfigMaps to the paths `secrets/<name>/<key>` and `configmaps/<name>/<key>`
+//! under `refs_dir`. The files are mounted or placed there by an operator, or written by `rule/watch_kube/secrets.rs`.
 //!
-//! Returns paths and checks that files exist; never reads a secret. Called by the watchers, by `rule/check.rs`, and by
-//! the replicator when it opens connections.
+//! This module returns paths and checks that files exist, but never reads a secret.
 use super::{FileRef, ForeignDoc, PeerDoc, Problem, RuleSet, SiteDoc, StoreUserDoc};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,6 @@
-//! What a ReplicationJob or a FailoverDrill asks for, and what prevents it under the rules in force.
+//! Converts ReplicationJob and FailoverDrill resources into requests, and checks them against the active rules.
 //!
-//! Pure. `rule/check.rs` asks before a document is applied and `leader.rs` before it is carried out, so both find the
-//! same.
+//! `isthmus check` and the leader both use these pure functions, so they report the same problems.
 pub mod drill;
 pub mod job;
 

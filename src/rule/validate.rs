@@ -1,8 +1,8 @@
-//! Checks documents against each other. Those that fit make up a `RuleSet`; the others are reported and left out.
+//! Checks resources against each other, after `rule/judge.rs` has validated each one alone. Consistent resources form a
+//! `RuleSet`, and the others are reported and excluded.
 //!
-//! Pure. If a rule stops fitting, its last accepted form stays in force as long as that one fits. If the Peer of a
-//! destination is gone, the rule loses only this destination. Called by `rule/watch_folder.rs`, `rule/watch_kube.rs`
-//! and `rule/check.rs`; `rule/judge.rs` checks each document by itself before.
+//! If a change makes a rule invalid, its last accepted version stays active as long as that version is still
+//! consistent. If a destination's Peer is removed, the rule loses only that destination.
 use super::accept::Doc;
 use super::{Problem, Rule, RuleSet};
 use sha2::{Digest, Sha256};

@@ -1,8 +1,8 @@
-//! Reads rules from a folder of YAML documents, with the same types and checks as for an API server.
+//! Loads resources from a directory of YAML files, with the same types and validation as on Kubernetes. [`watch`] sends
+//! a new [`Snapshot`] to the replicator after each change.
 //!
-//! If a document becomes invalid, its last valid form stays in force. If the folder cannot be listed, nothing changes.
-//! Only when a file is missing from a folder that can be listed do its documents go too. `role/replication.rs` starts
-//! [`watch`], and the replicator receives each new [`Snapshot`]. Nothing here knows of links.
+//! If a resource becomes invalid, its last valid version stays active. If the directory cannot be listed, nothing
+//! changes. A file's resources are removed when a successful listing no longer contains the file.
 use super::judge::{Finding, StoredDocument, ValidDocument, judge};
 use super::refs::{MISSING_REASONS, Refs};
 use super::validate::{Draft, validate};

@@ -1,12 +1,10 @@
-//! Reads rules from an API server: watches the five kinds in one namespace and sends the whole [`RuleSet`] at every
-//! change.
+//! Watches the isthmus resources in one Kubernetes namespace and publishes a complete [`RuleSet`] after each change.
 //!
-//! Nothing is sent before every kind has been listed once. If the server is away later, the last set stays, and links
-//! run on. An invalid object keeps its last valid form in force and does not affect others: objects arrive untyped and
-//! are checked one by one, so that one of them cannot make a whole kind unreadable.
+//! Nothing is published until every kind has been listed once. If the API server later becomes unavailable, the last
+//! rule set stays active and replication continues. Objects are received untyped and validated individually, so an
+//! invalid object keeps its last valid version and does not affect the others.
 //!
-//! Started by `role/watching.rs`. It knows nothing of links and never writes to the objects; `leader/status.rs` does
-//! that.
+//! The watcher never modifies resources. `leader/status.rs` writes their status.
 pub mod cluster;
 #[cfg(test)]
 pub mod mock;

@@ -1,5 +1,5 @@
-//! The bundled store: implements trait [`Store`] by calling the engine in this process ([`BundledStore`]), or over
-//! the private API of a store in another process ([`network::NetworkStore`]). It only passes calls on.
+//! Adapters from the [`Store`] trait to the isthmus storage engine: [`BundledStore`] calls an engine in this process,
+//! and [`network::NetworkStore`] uses the private API of one in another process.
 pub mod network;
 
 use super::{

@@ -1,5 +1,5 @@
-//! The test suite that every store must pass: what a replicator relies on, tested through the trait alone. The
-//! changes come from a second store, as they would from a peer.
+//! The conformance suite for `Store` implementations. It tests the behaviour that a replicator relies on, using only
+//! the trait. A second store plays the peer and supplies the changes.
 mod twin;
 
 use super::bundled::BundledStore;

@@ -1,7 +1,7 @@
-//! A site's bucket in memory, without I/O: the simulator runs on it, and tests do too.
+//! An in-memory model of one site's bucket, for simulations and tests.
 //!
-//! It joins versions by the engine's own rules. Its change feed has one entry per version, at the position of its
-//! latest change, like the bundled store's. Time and ids are parameters; nothing is ever deleted from the feed.
+//! It merges versions with the engine's own CRDT rules. As in the real store, its change feed has one entry per
+//! version, at the position of the latest change. Callers supply times and IDs, and feed entries are never deleted.
 use super::{Applied, Backlog, Cursor, Interest, Stretch};
 use crate::link::planted::{self, Planted};
 use bytes::Bytes;

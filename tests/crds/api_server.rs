@@ -1,5 +1,6 @@
-//! The same documents at a real API server, where `ISTHMUS_E2E_KUBECONFIGS` names one: it takes the definitions, the good
-//! documents, and refuses the others in the same words. Everything is a dry run but the definitions and one namespace.
+//! Runs the CRD test cases against a real API server if `ISTHMUS_E2E_KUBECONFIGS` is set. It must accept the CRDs and
+//! valid resources, and reject invalid ones with the expected messages. Only the CRDs and one namespace are created;
+//! everything else is a dry run.
 use super::cases::{Case, cases, good};
 use super::environment;
 use isthmus::rule::resource::crd;

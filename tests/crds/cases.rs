@@ -1,4 +1,4 @@
-//! Documents: good ones of every kind, and for every CEL rule one that breaks it.
+//! CRD test cases: valid resources of every kind, and one invalid resource for each CEL rule.
 use serde_json::{Value as Json, json};
 
 /// A document that a rule refuses.

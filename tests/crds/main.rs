@@ -1,5 +1,5 @@
-//! The custom resource definitions: that `crds/` is what the types say, and that CEL refuses what it should with a
-//! sentence that helps, through the generated validators and, where there is one, at a real API server.
+//! Tests that `crds/` matches the Rust types and that the CEL rules reject invalid resources with helpful messages. It
+//! uses the generated validators and, if available, a real API server.
 mod api_server;
 mod cases;
 #[path = "../kube/environment.rs"]

@@ -1,4 +1,4 @@
-//! An S3 endpoint as a client of the SDK sees it, and what its buckets hold, in words that two endpoints can share.
+//! An AWS SDK client for a test endpoint, and a description of bucket contents that can be compared between endpoints.
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::RequestChecksumCalculation;
 use aws_sdk_s3::config::retry::RetryConfig;

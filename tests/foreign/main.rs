@@ -1,5 +1,5 @@
-//! Versions to bare S3 endpoints: to a store of ours spoken to as any S3, to independent servers, and to a stand-in that
-//! writes down what the wire said.
+//! Tests replication to external S3 targets: an isthmus store used as a plain S3 server, third-party servers, and a
+//! mock that records requests.
 mod endpoint;
 mod moto;
 mod plain;

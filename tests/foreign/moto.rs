@@ -1,7 +1,7 @@
-//! An independent S3 server: moto, from PyPI.
+//! Tests replication to moto, an independent S3 implementation from PyPI.
 //!
-//! Needs a Python with `moto[server]`: the one `ISTHMUS_PYTHON` names, else that of `target/clients`, which `.ci/run`
-//! makes. Without one the test says SKIPPED and passes. Of what moto does not do as S3 does nothing is asked here.
+//! It needs a Python with `moto[server]`: `ISTHMUS_PYTHON`, or the one that `.ci/run` installs in `target/clients`.
+//! Otherwise it prints SKIPPED and passes. Behaviour in which moto differs from S3 is not tested.
 use crate::endpoint::{Endpoint, delete, purge, put, put_parts, read, tag};
 use crate::site::{PATIENCE, Rule, Site};
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};

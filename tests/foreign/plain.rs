@@ -1,4 +1,5 @@
-//! A store of ours as a bare S3 endpoint: what is preserved, loops, kills, a lost journal, and what stops a link.
+//! Tests replication to an isthmus store used as an external S3 target: preserved metadata, loop prevention, crashes,
+//! journal loss, and conditions that pause a link.
 use crate::endpoint::{self, Key, delete, purge, put, put_parts, read, tag};
 use crate::site::{Rule, Site};
 use aws_sdk_s3::Client;

@@ -1,7 +1,8 @@
-//! Real servers that keep the ids of versions. Without one its tests say SKIPPED and pass.
+//! Tests replication to real servers that preserve version IDs. A test prints SKIPPED and passes if its server is
+//! missing.
 //!
-//! A gateway of Ceph is started by `tests/foreign/ceph.sh`, and `ISTHMUS_CEPH` has its address (`just ceph` does both). MinIO is the
-//! program that `ISTHMUS_MINIO` names, else that of `target/servers`.
+//! `tests/foreign/ceph.sh` starts Ceph RGW, and `ISTHMUS_CEPH` holds its address (`just ceph` does both). The MinIO
+//! binary is taken from `ISTHMUS_MINIO` or `target/servers`.
 use crate::endpoint::{Endpoint, purge, put, put_parts, read};
 use crate::plain::{all_ids, write_everything};
 use crate::process;

@@ -1,4 +1,4 @@
-//! One site as a real process, its documents, and what it shows of itself.
+//! A test fixture that runs one site as a real process, writes its resources and reads its status.
 use crate::endpoint::Endpoint;
 use crate::process;
 use isthmus::certificate;

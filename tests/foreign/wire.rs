@@ -1,5 +1,5 @@
-//! A stand-in for targets that take the id of a version from who replicates: it writes down what the wire said. It keeps
-//! ids where it is asked in its own dialect, as MinIO, RustFS and Ceph's gateway do.
+//! Tests against a mock S3 target that records requests. Like MinIO, RustFS and Ceph RGW, it preserves source version
+//! IDs when they are sent in its dialect.
 use crate::endpoint::{Endpoint, delete, purge, put, put_parts, tag};
 use crate::site::{Rule, Site};
 use base64::Engine;

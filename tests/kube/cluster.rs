@@ -1,4 +1,4 @@
-//! The API server as a person sees it, with the rights of whoever owns the kubeconfig.
+//! A Kubernetes client for tests, acting as the administrator who owns the kubeconfig.
 use super::environment;
 use isthmus::rule::resource::crd;
 use kube::Client;

@@ -1,6 +1,6 @@
-//! A site whose drives were set back: what it had acked since is gone there without a word, and one of its versions is in
-//! an older state. A job finds that, another mends it, and a third proves it. Each site is under an API server of its own
-//! where the list has three.
+//! Tests recovery with ReplicationJobs after a site's drives are restored from an older copy, which silently loses
+//! acknowledged versions and reverts one. One job finds the differences, a second repairs them and a third verifies the
+//! result. Each site uses its own API server if three are available.
 use super::cluster::Api;
 use super::mesh::until_alike;
 use super::ready;

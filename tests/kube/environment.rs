@@ -1,4 +1,4 @@
-//! The API servers a run is given by `ISTHMUS_E2E_KUBECONFIGS`.
+//! Reads the list of test API servers from `ISTHMUS_E2E_KUBECONFIGS`.
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 

@@ -1,5 +1,5 @@
-//! Two sites that take their rules from a real API server, as local processes: what people do with `kubectl`, an API server
-//! that goes away, and a rule that is deleted. Needs `ISTHMUS_E2E_KUBECONFIGS`; without it says SKIPPED.
+//! Tests two local site processes that load their rules from a real API server: `kubectl` workflows, an API server
+//! outage and rule deletion. Prints SKIPPED unless `ISTHMUS_E2E_KUBECONFIGS` is set.
 mod cluster;
 mod damage;
 mod environment;

@@ -1,5 +1,5 @@
-//! Three sites that all write to one bucket, each under an API server of its own where the list has three: they agree on
-//! every version, with one lost and returned, and a rule altered meanwhile.
+//! Tests that three sites writing to one bucket converge, while one site goes down and returns and a rule changes. Each
+//! site uses its own API server if three are available.
 use super::cluster::Api;
 use super::sites::{BUCKET, Fleet, Site};
 use super::{condition, ready};

@@ -1,5 +1,5 @@
-//! Two sites as local processes, each with a namespace, a ServiceAccount with the Role of the manifests, and its own way to
-//! the API server, which can be cut.
+//! A fixture with two local site processes. Each has a namespace, a ServiceAccount with the Role from the manifests,
+//! and a connection to the API server that tests can interrupt.
 use super::cluster::Api;
 use super::process::free_ports;
 use aws_sdk_s3::Client;

@@ -1,4 +1,4 @@
-//! A site whose store and two replicators are processes of their own; the replicators share one PostgreSQL.
+//! Tests a site that runs its store and two replicators as separate processes, with a shared PostgreSQL journal.
 use super::pg;
 use super::process::free_ports;
 use super::sites::{BUCKET, Site, get};

@@ -1,5 +1,5 @@
-//! Bad input at start and while running, over the real binary: one clear line, exit 64, no port bound; a bad
-//! document stops nothing else; a peer that cannot prove who it is gets nothing.
+//! Tests the real binary with invalid input. A bad configuration gives one clear error and exit code 64 before any port
+//! is bound, a bad resource does not affect others, and an unauthenticated peer receives nothing.
 use crate::documents::configuration;
 use crate::process::tail;
 use crate::site::{Fleet, LOOK, Site};

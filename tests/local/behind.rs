@@ -1,5 +1,5 @@
-//! Reads while behind: what a site does not have yet it reads from a peer where its rule says so, and says that it did;
-//! never what it knows to be deleted.
+//! Tests proxied reads: if the rule allows it, a site serves a version that it does not have yet from a peer and says
+//! so in the response. It never serves a version that it knows is deleted.
 use crate::proxy::Fault;
 use crate::site::{BUCKET, Fleet, LOOK, Site};
 use aws_sdk_s3::presigning::PresigningConfig;

@@ -1,5 +1,5 @@
-//! Events at a real NATS and a real RabbitMQ, and at the mock of a Kafka cluster in librdkafka. Each is skipped where it is not
-//! installed; RabbitMQ is that of `target/servers`.
+//! Tests event notifications with real NATS and RabbitMQ servers and librdkafka's mock Kafka cluster. Each test is
+//! skipped if its server is not installed. RabbitMQ is taken from `target/servers`.
 use crate::events::{configuration, until};
 use crate::process::{free_ports, rewrite};
 use crate::site::{BUCKET, Fleet, SECRET_KEY, Site};

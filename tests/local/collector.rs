@@ -1,4 +1,4 @@
-//! A stand-in for a collector of traces: takes OTLP posts on a free port and keeps every span, with the site that sent it.
+//! A mock trace collector that accepts OTLP requests on a free port and records each span with the site that sent it.
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;

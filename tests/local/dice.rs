@@ -1,5 +1,5 @@
-//! The only source of chance of these tests: SplitMix64 from one seed, printed when a test fails. Processes and
-//! the network do what they like, so a seed repeats the plan of a run, not its every step.
+//! The random number generator for these tests (SplitMix64). Its seed is printed on failure. Process and network timing
+//! vary, so a seed reproduces the planned operations but not their exact interleaving.
 
 /// A stream of numbers that depends on nothing but its seed.
 #[derive(Clone, Debug)]

@@ -1,4 +1,4 @@
-//! What a site of a fleet is given to read: configuration, secrets, and Site, Peer and ReplicationRule documents.
+//! Generates each test site's configuration, secrets, and Site, Peer and ReplicationRule resources.
 use crate::shape::Shape;
 use crate::site::{ACCESS_KEY, BUCKET, SECRET_KEY, TRUST_DOMAIN};
 use std::collections::{BTreeMap, BTreeSet};

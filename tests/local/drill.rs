@@ -1,4 +1,4 @@
-//! Failover drills between real processes: what they measure, whom they refuse, and that a killed one leaves nothing.
+//! Tests failover drills between real processes: their measurements, their refusals, and cleanup after a crash.
 use crate::process::tail;
 use crate::proxy::Fault;
 use crate::site::{Fleet, LOOK, Site};

@@ -1,5 +1,5 @@
-//! Live drills between real processes: what clients of the named rule feel, what nobody else does, what is counted, and that
-//! nothing of the drill is left in users' buckets, whoever dies.
+//! Tests live drills between real processes: only clients of the named rule are affected, the cost is reported, and no
+//! test objects remain in user buckets even if a process dies.
 use crate::drill::{drill, ended, is_at, let_drill, said, shown, wait_until};
 use crate::s3::Miss;
 use crate::shape::{Shape, Way};

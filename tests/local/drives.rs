@@ -1,5 +1,5 @@
-//! Drives that are wiped, damaged or put back from an older copy, under load and between kills: what a client was told
-//! holds, and the site heals by itself.
+//! Tests drives that are wiped, corrupted or restored from an older copy, under load and between crashes. Acknowledged
+//! writes must survive, and the site must heal automatically.
 use crate::dice::Dice;
 use crate::kills;
 use crate::load::{Load, Settings};

@@ -1,4 +1,5 @@
-//! Events of a bucket, told to a webhook: by name and in order, through refusals and a kill -9.
+//! Tests that bucket events reach a webhook with the right names and in order, despite rejected deliveries and
+//! `kill -9`.
 use crate::site::{BUCKET, Fleet, LOOK, SECRET_KEY, Site};
 use aws_sdk_s3::types::{
     Event, FilterRule, FilterRuleName, NotificationConfiguration, NotificationConfigurationFilter, QueueConfiguration,

@@ -1,5 +1,5 @@
-//! A full disk: 503 with the documented code, everything acked is still there, also after a kill -9 on the full
-//! disk, and writing goes on once there is room. What peers send meanwhile waits with them.
+//! Tests a full disk: writes fail with 503 and the documented error code, acknowledged data survives even `kill -9`,
+//! and writes resume once space is freed. Incoming replication stays queued at the peers meanwhile.
 use crate::load::body;
 use crate::mesh::{alike, silent};
 use crate::oracle::Oracle;

@@ -1,4 +1,4 @@
-//! A replicator whose journal is lost or comes back old: nothing is lost, nothing deleted returns.
+//! Tests that losing the journal or restoring an old copy neither loses versions nor brings back deleted ones.
 use crate::dice::Dice;
 use crate::load::{Load, Settings};
 use crate::mesh::{alike, silent};

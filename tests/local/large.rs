@@ -1,7 +1,7 @@
-//! A large object over a line that is cut and between sites that are killed: what the peer holds already is not sent
-//! again, small versions travel meanwhile, and neither end holds much of it in memory.
+//! Tests replicating a large object across network outages and crashes. Chunks that the peer has are not resent, small
+//! versions keep replicating, and memory use stays low on both sides.
 //!
-//! `LARGE_MIB=2048 cargo test --test local large -- --nocapture` does it with 2 GiB.
+//! `LARGE_MIB=2048 cargo test --test local large -- --nocapture` runs it with 2 GiB.
 use crate::proxy::Fault;
 use crate::s3::hex;
 use crate::site::{BUCKET, Fleet, LOOK, Site};

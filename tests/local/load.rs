@@ -1,5 +1,5 @@
-//! Clients that never rest: puts of all sizes, overwrites, markers, permanent deletes, tags, uploads in parts,
-//! reads of what was acked. They go on through crashes; what they were told goes to the oracle.
+//! A continuous S3 workload: puts of all sizes, overwrites, deletes, tagging, multipart uploads and reads. The clients
+//! keep running through crashes and report every result to the oracle.
 use crate::dice::Dice;
 use crate::oracle::{Gone, Oracle};
 use crate::s3::{Miss, S3, Tags, sha256};

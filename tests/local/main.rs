@@ -1,8 +1,8 @@
-//! Real processes under fire: kill -9, pauses, a bad network between sites, old journals, full disks, bad
-//! input. An oracle sees every acknowledgement a client got and judges what the sites hold afterwards.
+//! Fault injection tests with real processes: `kill -9`, pauses, network faults, stale journals, full disks and invalid
+//! input. An oracle records every acknowledgement and checks the sites' contents afterwards.
 //!
-//! What kill -9 cannot show: a missing fsync, for the page cache survives the process. That is the powercut
-//! ring's work (`storage-engine/tests/crash/`). Clocks cannot be faked here either; the simulator does.
+//! `kill -9` cannot reveal a missing fsync, because the page cache survives; the power failure tests in
+//! `storage-engine/tests/crash/` cover that. Clock faults are covered by the simulator.
 mod bad_input;
 mod behind;
 mod brokers;

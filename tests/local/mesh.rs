@@ -1,5 +1,5 @@
-//! Three sites in full mesh, all written at once, under kills, pauses and a bad network; then everything heals:
-//! all sites are alike version by version, hold what was acked, and fall silent.
+//! Tests three sites in a full mesh with concurrent writes, crashes, pauses and network faults. Afterwards all sites
+//! must have identical versions, including every acknowledged write, and replication must go idle.
 use crate::dice::Dice;
 use crate::kills;
 use crate::load::{Load, Settings};

@@ -1,4 +1,4 @@
-//! One site alone, killed again and again under load: whatever a client was told holds after the restart.
+//! Tests that a single site, killed repeatedly under load, keeps every acknowledged write.
 use crate::dice::Dice;
 use crate::kills;
 use crate::load::{Load, Settings, body};

@@ -1,5 +1,5 @@
-//! What the clients were told: every operation from before it is sent, and what came back. Judges what a site
-//! holds: acked is there, unacked is there whole or not at all, deleted stays deleted, nothing is invented.
+//! The test oracle: records each operation before it is sent, and then its result. It checks that acknowledged writes
+//! are present, unacknowledged writes are complete or absent, deleted versions stay deleted, and nothing else exists.
 use crate::s3::{Miss, Said, Tags};
 use crate::view::{Seen, View};
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! The status page of real processes: what it shows, that it shows a peer's end and return and what waits for a person, and, where there is a Chromium,
-//! that a browser takes it as it is.
+//! Tests the status page of real processes, including a peer outage and items that need manual action. If Chromium is
+//! installed, the page is also loaded in the browser.
 use crate::site::{Fleet, LOOK, Site};
 use bytes::Bytes;
 use std::fs;

@@ -1,5 +1,5 @@
-//! The network between two sites: a TCP proxy per direction of dialling that cuts, stalls one way, delays,
-//! throttles, or resets connections mid-stream. It knows bytes, never frames.
+//! A TCP proxy between two sites, one per direction, that can drop, stall, delay, throttle or reset connections. It
+//! works on bytes and does not parse frames.
 use crate::dice::Dice;
 use crate::site::Door;
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
-//! A site that has lost data, by empty drives or by an older copy of them, gets all of it back from its peer, what it
-//! wrote itself too. What was deleted meanwhile stays deleted.
+//! Tests that a site with wiped or rolled-back drives resyncs all data from its peer, including its own writes, and
+//! that versions deleted in the meantime stay deleted.
 use crate::oracle::Oracle;
 use crate::process::rewrite;
 use crate::proxy::Fault;

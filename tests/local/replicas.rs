@@ -1,5 +1,5 @@
-//! What a replica gets and what it never destroys, between real sites: null versions at both, the defaults of the receiving
-//! bucket, removed delete markers, and tags that stay behind.
+//! Tests replica semantics between real sites: null versions at both sites, the destination bucket's defaults, removal
+//! of delete markers, and rules that exclude tags.
 use crate::process::rewrite;
 use crate::s3::Miss;
 use crate::shape::{Shape, Way};

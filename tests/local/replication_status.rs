@@ -1,4 +1,4 @@
-//! What S3 clients see of replication: `x-amz-replication-status` and the bucket's replication configuration.
+//! Tests the replication state that S3 clients see: `x-amz-replication-status` and `GetBucketReplication`.
 use crate::process::rewrite;
 use crate::s3::{Miss, miss};
 use crate::shape::{Shape, Way};

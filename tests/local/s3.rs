@@ -1,4 +1,4 @@
-//! An S3 client that never retries and says what it knows: done, refused, or unknown.
+//! An S3 test client that never retries and classifies each outcome as succeeded, rejected or unknown.
 use crate::site::{ACCESS_KEY, BUCKET, SECRET_KEY};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::retry::RetryConfig;

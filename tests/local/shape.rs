@@ -1,4 +1,4 @@
-//! Which sites send to which, and what: the plan of a fleet.
+//! Describes a test topology: which sites replicate what to which others.
 use std::collections::BTreeSet;
 use std::ops::Range;
 

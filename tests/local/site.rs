@@ -1,6 +1,6 @@
-//! Sites as real processes in a temporary directory: start, stop, kill -9, SIGSTOP; together they are a fleet of a
-//! shape (`shape.rs`) by the documents they are given (`documents.rs`). Every listener takes a free port and says which; peers dial each other's fault proxy, so
-//! that no port is ever guessed.
+//! Runs sites as real processes in a temporary directory, and can start, stop, kill and pause them. `shape.rs` defines
+//! the topology and `documents.rs` generates the resources. Listeners bind free ports and report them, and peers
+//! connect through fault injection proxies.
 use crate::documents;
 use crate::process::{self, tail};
 use crate::proxy::{Fault, Proxy};

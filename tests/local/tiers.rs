@@ -1,4 +1,4 @@
-//! One site as the tier of another store, over S3; and lifecycle rules that are set from the command line.
+//! Tests using one site as another store's remote tier over S3, and setting lifecycle rules with the CLI.
 use crate::events::until;
 use crate::process::rewrite;
 use crate::site::{ACCESS_KEY, BUCKET, Fleet};

@@ -1,5 +1,5 @@
-//! Meshes of other shapes than three sites that all know each other: five of them, a relay, fan-out by prefix one
-//! way, a site that joins a running mesh and leaves it.
+//! Tests other topologies: a five-site mesh, a relay, one-way fan-out by prefix, and a site that joins and leaves a
+//! running mesh.
 use crate::dice::Dice;
 use crate::load::{Load, Settings};
 use crate::mesh::{alike, silent};

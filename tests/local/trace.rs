@@ -1,5 +1,5 @@
-//! Traces of real processes: one trace from the PUT at one site to the version at the other, nothing of what is not sampled,
-//! and a collector that is away disturbs nobody.
+//! Tests distributed tracing with real processes: one trace spans the PUT and its replication, unsampled requests
+//! produce no spans, and an unreachable collector has no effect on service.
 use crate::collector::{Collector, Span, tree};
 use crate::proxy::Fault;
 use crate::site::{BUCKET, Fleet, LOOK, Site};

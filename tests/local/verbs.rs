@@ -1,4 +1,4 @@
-//! The verbs of the command line against real sites: what they print, what they return, what they keep.
+//! Tests CLI commands against real sites: their output, exit codes and persistent effects.
 use crate::site::{Fleet, LOOK, Site};
 use bytes::Bytes;
 use std::process::Output;

@@ -1,4 +1,4 @@
-//! Everything a site shows through S3: every version with its place, bytes and tags.
+//! Takes a snapshot of a site through the S3 API: every version with its order, data and tags.
 use crate::oracle::Oracle;
 use crate::s3::{Miss, S3, Said, Tags, miss};
 use crate::site::{BUCKET, LOOK};

@@ -1,5 +1,5 @@
-//! The image as an archive, and its pods without a cluster: each role starts from it as a user without rights, over a root that
-//! cannot be written, with the configuration, Secrets and volumes that `isthmus install` gives it.
+//! Tests the container image without a cluster. Each role must start as an unprivileged user on a read-only root file
+//! system, with the configuration, Secrets and volumes from `isthmus install`.
 use super::process::{free_ports, tail};
 use super::{list, parse, root};
 use base64::Engine;

@@ -1,4 +1,4 @@
-//! `isthmus install`: that it prints what kustomize makes of the same manifests, that it can be repeated, and what it refuses.
+//! Tests that `isthmus install` produces the same output as kustomize, is idempotent and rejects invalid input.
 use super::{files, parse, root, texts};
 use isthmus::document::Node;
 use isthmus::install::{ClusterSite, Component, manifests};

@@ -1,5 +1,6 @@
-//! The manifests without a cluster: every document parses, pods are restricted, probed and bounded, what they mount is named
-//! in the README, the Role gives what the controller asks for and no Secret, and every overlay builds where kubectl is there.
+//! Tests the Kubernetes manifests without a cluster: they parse, pods have a restricted security context, probes and
+//! resource limits, mounts are documented, and the Role grants what the controller needs but no Secrets. Overlays are
+//! built if kubectl is installed.
 mod image;
 mod install;
 #[path = "../process/mod.rs"]

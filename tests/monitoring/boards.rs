@@ -1,4 +1,5 @@
-//! The dashboards as files: that they are what the code says, and that every panel is whole and asks for what there is.
+//! Tests that the dashboard files match the code that generates them, and that every panel is complete and queries
+//! existing metrics.
 use crate::{alerts, read, root};
 use isthmus::dashboard::grafana;
 use isthmus::telemetry::catalogue::{self, Described, Kind};

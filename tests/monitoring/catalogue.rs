@@ -1,4 +1,4 @@
-//! The catalogue of metrics against what there is: the names that are registered, and types and labels of what processes show.
+//! Checks the metrics catalogue against the registered metric names and the types and labels that processes export.
 use isthmus::telemetry::catalogue::{self, Described, Kind};
 use std::collections::{BTreeMap, BTreeSet};
 

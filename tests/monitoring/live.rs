@@ -1,6 +1,5 @@
-//! Dashboards and alerts on real processes: three sites, scraped every second through a baseline with a drill, a partition
-//! and its healing; every panel's query is asked in each phase, and lag, backlog and counts are held against what the
-//! writing clients saw.
+//! Tests dashboards and alerts with three real sites, scraped every second during a drill, a partition and recovery.
+//! Every panel's query runs in each phase, and lag, backlog and counts are checked against what the clients observed.
 use crate::boards::asked;
 use crate::catalogue::Held;
 use crate::prometheus::{Prometheus, now};

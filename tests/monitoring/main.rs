@@ -1,5 +1,5 @@
-//! Alerts: promtool takes the rules and their unit tests, each alert has a case that fires and one that is silent, a page on
-//! what to do, and names metrics that there are. Dashboards (`boards`), and both on real processes (`live`).
+//! Tests the alert rules with promtool. Each alert needs a firing and a non-firing test case, a runbook, and metrics
+//! that exist. `boards` tests the dashboards, and `live` tests both with real processes.
 mod boards;
 mod catalogue;
 #[path = "../local/dice.rs"]

@@ -1,4 +1,5 @@
-//! A Prometheus of the test's own: it scrapes sites every second, evaluates the alerts, and answers queries.
+//! Runs a temporary Prometheus server that scrapes the test sites every second, evaluates the alerts and answers
+//! queries.
 use crate::process::free_ports;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Two sites, `fra` and `ams`, that have joined as the README says, and the commands that tests run at them.
+//! A fixture with two sites, `fra` and `ams`, joined as in the README, and helpers that run commands against them.
 use super::{Started, process, said};
 use aws_sdk_s3::Client;
 use std::fs;

@@ -1,4 +1,5 @@
-//! `isthmus replicate`, `leave`, `status` and `failover` between two real sites, in every order of commands.
+//! Tests `isthmus replicate`, `leave`, `status` and `failover` between two real sites, with the commands in different
+//! orders.
 use super::pair::{Pair, assert_contains, create, has, is_versioned, last_command, put, until_has, write_keys};
 use super::{Started, until};
 use aws_sdk_s3::Client;

@@ -1,5 +1,5 @@
-//! Every frame and every question that a peer can send, from a site that has joined but has no grant. Each is refused, reveals
-//! nothing and changes nothing. The matches below are exhaustive, so a new kind of request does not compile without a case.
+//! Sends every kind of frame and request from a site that has joined but has no grant. Each must be rejected without
+//! revealing or changing anything. The matches are exhaustive, so a new kind of request needs a case here to compile.
 use super::pair::{Pair, create, is_versioned};
 use bytes::{Bytes, BytesMut};
 use isthmus::drill::Cut;

@@ -1,5 +1,5 @@
-//! Two sites in one process for tests: `fra` sends to `ams`, which listens with real TLS. Stores on drives in memory,
-//! certificates, documents, replicators; what is special stays with each test.
+//! A shared fixture with two sites in one process, where `fra` replicates to `ams` over real TLS. It provides in-memory
+//! drives, certificates, resources and replicators.
 #![allow(dead_code)] // each test takes what it needs
 use bytes::Bytes;
 use futures::StreamExt;

@@ -1,4 +1,5 @@
-//! `isthmus` as a process of its own in a folder: started with its log beside it, killed with its owner.
+//! Runs `isthmus` as a child process in a directory, with a log file there. The process is killed when its handle is
+//! dropped.
 #![allow(dead_code)] // each test takes what it needs
 use std::fs;
 use std::net::TcpListener;

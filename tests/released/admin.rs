@@ -1,7 +1,7 @@
-//! Finds the routes of each role's admin listener and local socket.
+//! Discovers the routes of each role's admin listener and local socket.
 //!
-//! Nothing lists them. So each path in the source code is requested from a real process, with a method that no route
-//! accepts. If there is a route, the answer names the methods it accepts.
+//! There is no route list, so each path found in the source is requested from a real process with an unsupported
+//! method. If the route exists, the response lists its allowed methods.
 use super::source_code::read_sources;
 use super::{Facts, isthmus};
 use crate::process;

@@ -1,5 +1,4 @@
-//! Finds the configuration keys of each role with `isthmus check`: its message about a wrong value says what is
-//! allowed.
+//! Discovers each role's configuration keys from the errors of `isthmus check`, which list the allowed values.
 use super::{Facts, REQUIRED, isthmus};
 use serde_json::{Value as Json, json};
 use std::fs;

@@ -1,4 +1,4 @@
-//! Reads facts from the files that isthmus generates: the definitions for an API server and the page of metrics.
+//! Extracts the public interface from the generated CRDs and the metrics reference.
 use super::{Facts, REQUIRED, isthmus};
 use serde_json::Value as Json;
 use std::fs;

@@ -1,11 +1,10 @@
-//! Checks that what was released keeps working.
+//! Checks backward compatibility with everything that has been released.
 //!
-//! `offered.txt` lists everything that people may use in a script, a manifest or an alert, one fact per line. Lines are
-//! only ever added. The test fails if the product lacks something that is listed, or offers something that is not
-//! listed yet.
+//! `offered.txt` lists everything that scripts, manifests or alerts may depend on, one item per line, and is
+//! append-only. The test fails if a listed item is missing from the product, or if the product offers an item that is
+//! not listed.
 //!
-//! All facts come from the product itself: from its command line, from what it prints, writes and answers, and from its
-//! source code.
+//! The items are extracted from the product's CLI, output, responses and source code.
 mod admin;
 mod configuration;
 mod fields;

@@ -1,5 +1,4 @@
-//! Reads facts from the source code if nothing else lists them: the environment variables. `admin.rs` also takes the
-//! paths of possible routes from here.
+//! Extracts environment variable names from the source code, and candidate route paths for `admin.rs`.
 use super::Facts;
 use regex::Regex;
 use std::fs;

@@ -1,5 +1,5 @@
-//! Small objects of the bare server. As over 4+4, each of eight logs takes a quarter of the bytes, five must have synced it,
-//! and a read asks four. Writes that wait together share a sync.
+//! Small-object storage for the baseline server. To model 4+4 erasure coding, each of eight logs receives a quarter of
+//! the bytes, a write waits for five syncs, and a read uses four logs. Concurrent writes share a sync.
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::io;

@@ -1,6 +1,5 @@
-//! Simulates a site that is cut off for longer than tombstones are kept, while it and all others write and
-//! purge. When it returns, no purged version may come back, and nothing it wrote may be lost. Called by
-//! `sim/world.rs`.
+//! Simulates a site that is partitioned for longer than the tombstone retention period, while all sites write and
+//! permanently delete. When it reconnects, no deleted version may reappear and none of its writes may be lost.
 use super::dice::Dice;
 use super::fault::Fault;
 use super::nulls::is_null_key;

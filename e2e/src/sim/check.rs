@@ -1,5 +1,4 @@
-//! Checks what must hold at any time, not only at the end: checkpoints, reported lag, and bounds. Called by the other
-//! files of the simulation after the steps concerned.
+//! Invariants that the simulation checks during a run: checkpoints, reported lag and resource bounds.
 use super::nulls::{has_arrived, is_null_key};
 use super::oracle::covers;
 use super::site::Run;

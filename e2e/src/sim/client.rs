@@ -1,5 +1,4 @@
-//! Performs the planned operations: what clients and administrators do to a site, what breaks, and what only an
-//! attacker does. Called by `sim/world.rs`.
+//! Executes a simulation's planned operations: client requests, administrative changes, faults and malicious requests.
 use super::dice::Dice;
 use super::fault::Fault;
 use super::network::{Frame, NO_PUSH};

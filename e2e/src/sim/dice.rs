@@ -1,4 +1,4 @@
-//! The simulation's only source of random numbers: SplitMix64, so that a seed decides everything.
+//! The simulation's only random number generator (SplitMix64), so that a seed determines the whole run.
 use storage_engine::version::VersionId;
 
 /// A stream of numbers that depends on nothing but its seed.

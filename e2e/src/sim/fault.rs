@@ -1,4 +1,4 @@
-//! The faults of a simulation, each counted: a fault that never happens proves nothing.
+//! The faults that a simulation injects. Each is counted, so that tests can check that it really occurred.
 use std::collections::BTreeMap;
 use std::fmt;
 

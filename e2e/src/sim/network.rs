@@ -1,5 +1,5 @@
-//! The network between sites: what is lost, late, duplicated or out of order, and which sites see each other. It also
-//! plays the receiving end. Called by `sim/site.rs` and `sim/world.rs`.
+//! The simulated network: message loss, delay, duplication, reordering and partitions. It also implements the receiving
+//! side of replication.
 use super::Bug;
 use super::fault::Fault;
 use super::nulls::is_null_key;

@@ -1,8 +1,8 @@
-//! Null versions at several sites: clients write, overwrite, tag, lock and delete them on keys of their own, and an oracle
-//! checks that replication destroys no content. Called by `sim/client.rs`, `sim/check.rs` and `sim/world.rs`.
+//! Simulates clients that write, overwrite, tag, lock and delete null versions at several sites, and checks that
+//! replication destroys no content.
 //!
-//! The other oracle knows versions by their ID, which a null version loses when it is displaced. This one knows each write by
-//! when and where it was made.
+//! The main oracle identifies versions by ID, which changes when a null version is displaced. The oracle here
+//! identifies each write by its time and site instead.
 use super::dice::Dice;
 use super::fault::Fault;
 use super::options::PREFIXES;

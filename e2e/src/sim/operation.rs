@@ -1,4 +1,4 @@
-//! Plans the operations of a run before it begins: a list that `sim/shrink.rs` can shorten when the run fails.
+//! Generates a run's operations in advance, as a list that `sim/shrink.rs` can minimize if the run fails.
 use super::dice::Dice;
 use super::options::Options;
 

@@ -1,4 +1,5 @@
-//! The oracle: it saw every ack, so it knows what each site must hold at the end. `wire` uses its helpers too.
+//! The test oracle: records every acknowledged write and derives what each site must contain at the end. The `wire`
+//! simulation shares its helpers.
 use super::nulls::is_null_key;
 use super::options::{Edge, Options};
 use super::site::Site;

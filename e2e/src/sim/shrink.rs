@@ -1,4 +1,4 @@
-//! Shortens the operations of a failed run as long as it still fails. Called by `e2e/tests/sim_links.rs`.
+//! Shrinks a failing run by removing operations for as long as it still fails.
 use super::{Failure, run_with};
 
 /// The most runs, so that a slow failure is reported in time.

@@ -1,5 +1,5 @@
-//! A simulated site: what survives a crash, and its running links. It does what the shell of the replicator does for
-//! a link.
+//! A simulated site: its durable state and its running links. It executes the links' actions in place of the real
+//! replicator.
 use super::Bug;
 use super::fault::Fault;
 use super::options::PREFIXES;

@@ -1,8 +1,7 @@
-//! The second reading of a link: it reads older parts of the feed, or compares with the peer. Called by `sim/site.rs`
-//! and `sim/world.rs`.
+//! Simulates a link's backfill, which rereads the change feed or compares keys with the peer.
 //!
-//! The comparison is the real code (`src/link/reconcile.rs`, `src/link/project.rs`). Each question and answer crosses
-//! the network, may be lost, and meets a store that has changed since the last one.
+//! Comparisons use the production code (`src/link/reconcile.rs`, `src/link/project.rs`). Each request and response
+//! crosses the simulated network and may be lost, and the stores may change between requests.
 use super::fault::Fault;
 use super::nulls::is_null_key;
 use super::options::Topology;

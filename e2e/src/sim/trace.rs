@@ -1,4 +1,4 @@
-//! Records what happened: a hash of all events, and the last fifty in words for a failure's report.
+//! Records a run's trace: a hash of all events, and the last fifty events as text for failure reports.
 use super::dice::mix;
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,5 +1,4 @@
-//! The state of a run: the clock, the sites, and a queue of everything that will happen. Time jumps from event to
-//! event.
+//! The state of a discrete-event simulation run: the clock, the sites and the queue of scheduled events.
 use super::dice::Dice;
 use super::fault::{Fault, Faults};
 use super::network::Frame;

@@ -1,4 +1,4 @@
-//! The certificates and documents that all runs use, made once: for two and for three sites that replicate one bucket
+//! Certificates and resources shared by all runs, generated once for two and for three sites that replicate one bucket
 //! to each other.
 use super::net::PORT;
 use super::store::BUCKET;

@@ -1,10 +1,9 @@
-//! Simulates a single connection, version by version and ack by ack: a sender that pushes from many tasks, and a
-//! receiver that is slow, answers early, or does not read a body. Connections are closed while versions are in
-//! flight.
+//! Simulates a single peer connection. The sender transfers versions from many tasks, and the receiver may be slow,
+//! respond early or ignore a body. Connections close while versions are in flight.
 //!
-//! On a calm network every applied version is acked exactly once: no ack is lost when a connection says goodbye. On a
-//! rough one pushes are cancelled and connections break; still every version arrives, and only applied versions are
-//! acked.
+//! Without network faults, every applied version is acknowledged exactly once, even during a graceful close. With
+//! cancelled transfers and broken connections, every version must still arrive, and only applied versions may be
+//! acknowledged.
 use super::dice::Dice;
 use super::ground::Ground;
 use super::locked;

@@ -1,5 +1,5 @@
-//! Collects the log of a run: the last lines for a failure's report, and lines that must never appear between honest
-//! sites. It listens on the thread of one run.
+//! Captures the log of one run's thread. It keeps the last lines for failure reports, and flags messages that must
+//! never appear between well-behaved sites.
 use super::locked;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

@@ -1,5 +1,5 @@
-//! The simulated network as peers use it: connecting, listening and a clock over turmoil, and connections that break
-//! after some bytes, often within a frame. `wire/storm.rs` decides what happens between the hosts.
+//! Adapts turmoil's simulated network and clock to the peer protocol, and adds connections that break after a number of
+//! bytes, often in the middle of a frame. `wire/storm.rs` schedules the faults.
 use super::dice::Dice;
 use super::locked;
 use async_trait::async_trait;

@@ -1,5 +1,5 @@
-//! One site on its simulated host: the real replicator and peer listener, a store and a journal that survive
-//! restarts, and a client that writes. The changes acked to the client are remembered outside the host.
+//! One site on a simulated host: the real replicator and peer listener, a store and journal that survive restarts, and
+//! a writing client. Acknowledged writes are recorded outside the host.
 use super::dice::Dice;
 use super::ground::Ground;
 use super::locked;

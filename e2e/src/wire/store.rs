@@ -1,5 +1,5 @@
-//! A site's store: the store in memory behind trait `Store`, which survives restarts. It does not keep bytes; it only
-//! notes which versions came with the right ones. The bytes follow from the version's id, so any site can check them.
+//! An in-memory `Store` that survives simulated restarts. It discards object data and records only whether it was
+//! correct. The data is derived from the version ID, so any site can check it.
 use super::locked;
 use async_trait::async_trait;
 use bytes::Bytes;

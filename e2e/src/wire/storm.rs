@@ -1,5 +1,5 @@
-//! Plans and performs the faults of a run: partitions in one or both directions, stalled connections, delay,
-//! connections that break within a frame, and sites that crash or restart. Called by `wire.rs`.
+//! Plans and injects a run's faults: one-way and two-way partitions, stalls, delays, connections that break mid-frame,
+//! and site crashes and restarts.
 use super::dice::Dice;
 use super::site::Site;
 use std::collections::BTreeMap;

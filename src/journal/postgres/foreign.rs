@@ -1,4 +1,4 @@
-//! The PostgreSQL journal's tables for foreign targets. Called by `journal/postgres.rs` only.
+//! PostgreSQL queries for the version ID mapping and the incomplete uploads of external S3 targets.
 use super::rows::owned;
 use super::{Failure, text, uint};
 use crate::journal::sql::int;

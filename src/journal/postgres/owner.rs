@@ -1,8 +1,8 @@
-//! Who owns a link, decided by the database's clock. Called by `journal/postgres.rs`; `postgres/rows.rs` uses its
-//! error.
+//! Link ownership leases in PostgreSQL. Leases expire by the database's clock.
 //!
-//! A claim locks the owner's row for update, a write of the link (`postgres/rows.rs`) locks it for key share, and a
-//! renewal changes no key: so claims and writes wait for each other, and renewals for neither.
+//! Acquiring a lease locks the owner row `FOR UPDATE`, writing a checkpoint (`postgres/rows.rs`) locks it
+//! `FOR KEY SHARE`, and renewing a lease changes no key column. Acquisitions and writes therefore exclude each other,
+//! while writes never delay a renewal.
 use super::{Failure, uint};
 use crate::journal::sql::int;
 use crate::journal::{Claim, ClaimTerms, Error, LinkId, Renewed};

@@ -1,5 +1,5 @@
-//! Checkpoints and rows of links in PostgreSQL. Whole columns are passed as arrays, so that one prepared statement
-//! writes any number of rows. Called by `journal/postgres.rs`; `postgres/foreign.rs` uses [`owned`].
+//! PostgreSQL queries for link checkpoints and retry rows. Each column is passed as an array, so one prepared statement
+//! writes any number of rows. `postgres/foreign.rs` shares the ownership check, [`owned`].
 use super::owner::fenced_error;
 use super::{Failure, text, uint};
 use crate::journal::sql::int;

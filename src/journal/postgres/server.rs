@@ -1,8 +1,7 @@
-//! Starts a private PostgreSQL for one test or measurement: initdb in a temporary folder, with a Unix socket there,
-//! removed when the value is dropped. It needs Debian's packages (or any `initdb` and `postgres`); a test without
-//! them prints why it is skipped.
+//! Starts a temporary PostgreSQL server for one test or benchmark. The data directory and Unix socket are removed when
+//! the value is dropped. It needs `initdb` and `postgres`; without them the test reports that it is skipped.
 //!
-//! It uses nothing else of this crate, so that a benchmark can include it by its path.
+//! This file uses nothing else from the crate, so a benchmark can include it by path.
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

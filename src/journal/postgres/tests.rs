@@ -1,4 +1,4 @@
-//! Tests of the PostgreSQL journal on a real server: the conformance suite, a power cut, and its messages.
+//! Tests the PostgreSQL journal against a real server: the conformance suite, crash recovery and error messages.
 use super::server::Server;
 use super::*;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! The SQLite journal's tables for foreign targets. Called by `journal/sqlite.rs` only.
+//! SQLite queries for the version ID mapping and the incomplete uploads of external S3 targets.
 use super::{ROWS_PER_STATEMENT, find, owned, uint};
 use crate::journal::sql::int;
 use crate::journal::{Error, LinkId, Mapped, Upload};

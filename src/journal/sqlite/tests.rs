@@ -1,4 +1,5 @@
-//! Tests of the SQLite journal: the conformance suite over kills, files cut at any point, and files of earlier versions.
+//! Tests the SQLite journal: the conformance suite with simulated crashes, truncated files, and files from earlier
+//! releases.
 use super::*;
 use std::sync::Arc;
 use tempfile::TempDir;

@@ -1,4 +1,4 @@
-//! When a process takes, renews and loses the Lease, on a mock API server.
+//! Tests acquiring, renewing and losing the leader Lease against a mock API server.
 use super::*;
 use crate::rule::watch_kube::mock::Mock;
 use storage_engine::clock::SystemClock;

@@ -1,4 +1,4 @@
-//! Translates the report of the drill engine into the status of a FailoverDrill. Pure.
+//! Converts a drill report into the status of a FailoverDrill resource, without I/O.
 use super::replication::{ConditionDraft, conditions, time, verdict};
 use crate::drill::machine::{Step, StepRun};
 use crate::drill::report::{Report, Verdict};

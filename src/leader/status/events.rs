@@ -1,4 +1,4 @@
-//! Decides which changes of a status are worth an Event. Pure: compares the status before and after.
+//! Compares the old and new status of a resource and returns the Kubernetes Events to publish, without I/O.
 use serde_json::Value as Json;
 
 /// An Event to write.

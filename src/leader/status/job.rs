@@ -1,4 +1,4 @@
-//! Composes the status of a ReplicationJob. Pure.
+//! Computes the status of a ReplicationJob resource, without I/O.
 use super::replication::{conditions, time, verdict};
 use crate::report::{LinkVerify, Sample, VerifyReport};
 use crate::rule::request::Obstacle;

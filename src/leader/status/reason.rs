@@ -1,5 +1,6 @@
-//! Finds the reason of a condition in the error messages and figures of a report: one fixed word that people can
-//! filter by. Pure. Called by `leader/status/replication.rs`.
+//! Derives the reason code of a Kubernetes condition from the error messages and values in a report.
+//!
+//! These functions match on words in error messages, so check them when you reword a connection or journal error.
 use crate::report::PeerReport;
 use crate::report::health::CLOCK_OFF_MAX_MS;
 

@@ -1,7 +1,7 @@
-//! Composes the status of a Site, a Peer and a ReplicationRule from the problems of the documents and the report of
-//! the process. Pure: the time is passed in as milliseconds.
+//! Computes the status of Site, Peer and ReplicationRule resources from validation problems and the replicator's
+//! report. This module is pure: the caller passes in the time.
 //!
-//! `Ready` always summarizes the others and takes the reason of the first condition that fails.
+//! The `Ready` condition summarizes the other conditions and takes the reason of the first one that fails.
 use super::reason;
 use crate::report::link::{BUCKET_RECREATED, PEER_LOST_DATA};
 use crate::report::{LinkReport, PeerReport, SiteReport, Validity};

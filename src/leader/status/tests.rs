@@ -1,4 +1,4 @@
-//! What the statuses of objects say, and when they are written, on a mock API server.
+//! Tests the content and timing of status updates against a mock API server.
 use super::replication::View;
 use super::*;
 use crate::report::{ConditionReport, LinkReport, OtherCertificate, PeerReport, SiteReport, Validity};

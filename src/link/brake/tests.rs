@@ -1,4 +1,5 @@
-//! Tests of the brake: the peer never takes more deletes than the terms allow, and only mass deletes are held back.
+//! Tests the mass-delete brake: the peer never receives more deletes than the thresholds allow, and ordinary deletes
+//! are not held back.
 use super::*;
 use crate::link::tests::{applied, changed, cursor, delete, place, pushes, record, settings, why};
 use crate::link::{Action, Event, Failure, Link, Settings};

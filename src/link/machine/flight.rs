@@ -1,5 +1,5 @@
-//! Pushes: starts those that may go now, and turns each answer into done, a row, or a place back in the queue. It
-//! never decides what is read from the feed; `machine/intake.rs` does. Called by `link/machine.rs`.
+//! The sending half of the link's state machine. It starts the transfers that the window allows, and handles each
+//! result by completing the change, creating a retry row or requeueing it. `machine/intake.rs` handles reading.
 use crate::link::brake::is_delete;
 use crate::link::planted::{self, Planted};
 use crate::link::retry::{CLOCK_AHEAD, ROWS_MAX, RowId};

@@ -1,5 +1,5 @@
-//! Intake: what the link takes in from the feed and from a pass over existing versions, and whether to read more. It
-//! never pushes; `machine/flight.rs` does. Called by `link/machine.rs`.
+//! The reading half of the link's state machine. It queues changes from the change feed and from a backfill, and
+//! applies backpressure by deciding whether to read more. `machine/flight.rs` handles sending.
 use crate::link::brake::{Verdict, is_delete};
 use crate::link::existing::FIRST_PLACE;
 use crate::link::planted::{self, Planted};

@@ -1,5 +1,4 @@
-//! What others may read of a link: its positions, figures and state. Changes nothing. Called by the shell
-//! (`replicator/run`), the simulator and `link/machine.rs`.
+//! Read-only accessors for a link's feed positions, statistics and state.
 use crate::link::lag::{Pending, earliest};
 use crate::link::planted::{self, Planted};
 use crate::link::{Holdback, Link, LinkFigures, Millis, Survey, scope};

@@ -1,4 +1,4 @@
-//! Tests of what a rule compares: what it excludes never differs, and what it sends differs until it is at the peer.
+//! Tests rule projections: excluded changes never count as differences, and included ones do until they reach the peer.
 use super::*;
 use crate::link::reconcile::{Descent, Difference, Digest, KeyRange, RangeQuestion};
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Tests of what a link sends: filters, scopes, and the reasons for not sending a version.
+//! Tests filters, scopes and the reasons reported for not replicating a version.
 use super::*;
 use crate::link::tests::{change, delete, settings};
 use crate::store::memory::MemoryStore;

@@ -1,4 +1,4 @@
-//! Tests of what a link reports to its store, judged by the store's own decision.
+//! Tests the progress that a link reports to its store, using the store's own logic for replication status.
 use super::*;
 use storage_engine::feed::delivery::ReplicationStatus::{self, Completed, Failed, Pending};
 use storage_engine::feed::delivery::{Destination, EXCEPTIONS_MAX, Side, status};

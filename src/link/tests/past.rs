@@ -1,5 +1,4 @@
-//! Tests of how a link handles older versions: passes over existing versions, and comparisons after the feed lost the
-//! link's position.
+//! Tests backfills of existing versions, and the full comparison that follows an expired change feed cursor.
 use super::*;
 
 fn survey(actions: &[Action]) -> Option<Option<(u64, u64)>> {

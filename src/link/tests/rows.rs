@@ -1,4 +1,4 @@
-//! Tests of rows (versions that failed), and of the figures a link reports of what is waiting.
+//! Tests retries of failed versions, and the backlog statistics that a link reports.
 use super::*;
 
 pub(super) fn row(key: &str, id: u8, state: RowState) -> Row {

@@ -1,4 +1,4 @@
-//! Tests of when a link asks to be woken, what it waits for, and what it does when the clock is set back.
+//! Tests a link's timers, including what happens when the clock is set back.
 use super::*;
 
 fn wakes(actions: &[Action]) -> Vec<Millis> {

@@ -1,5 +1,4 @@
-//! What a peer's build can do besides taking versions, according to its Hello. Older builds lack some abilities. Used
-//! by `peer/client.rs` only.
+//! The optional protocol features that a peer announced in its Hello frame. Older releases support fewer of them.
 use crate::peer::frame::{
     BUCKETS, CONTENTS, DRILLS, ENCRYPTS, LIVE_DRILLS, ONE_WAY_DRILLS, PIECES, PROTECTS, READS, RECONCILES, RETURNS,
     UNDELETES,

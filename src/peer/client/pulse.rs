@@ -1,5 +1,4 @@
-//! Measures a connection by its pings: the round trip, and how far the peer's clock is off. It sends nothing itself;
-//! `peer/client.rs` does.
+//! Estimates a connection's round-trip time and the peer's clock offset from the pings that `peer/client.rs` sends.
 use super::Connection;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

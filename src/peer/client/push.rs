@@ -1,4 +1,5 @@
-//! Pushes one version over a connection: whole in its Put, or with its body in Data frames, always within the peer's credit.
+//! Sends one version over a peer connection, subject to credit-based flow control. A small body is sent inline in the
+//! Put frame, and a larger one in Data frames.
 use super::{Connection, Error, Shared, Waiter};
 use crate::link::planted::{self, Planted};
 use crate::peer::connection::{self, INLINE_BYTES_MAX, Outbox};

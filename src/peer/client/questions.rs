@@ -1,6 +1,5 @@
-//! Everything asked of a peer besides pushing versions: epochs, ranges of keys, buckets, contents, drills, and reads
-//! of versions that are not here yet. Each question waits for its answer on its own stream. Called by `replicator.rs`
-//! and the files beside it.
+//! Request-response calls to a peer: link epochs, key range digests, bucket settings, content hashes, drill steps and
+//! proxied reads. Each request uses its own stream.
 use super::{Connection, Drilling, Error, Waiter, hello};
 use crate::peer::frame::bucket::BucketAsk;
 use crate::peer::frame::content::ContentAsk;

@@ -1,4 +1,4 @@
-//! The Ack frame: the receiver's answer to one version. Pure.
+//! Encodes and decodes the Ack frame, the receiver's response to one version.
 use super::{AtMost, Error};
 use crate::link::{Reason, Why};
 use crate::peer::Ack;

@@ -1,7 +1,7 @@
-//! Frames about the bucket at a link's far end: a question for its settings, which may bring documents, and the
-//! answer. Pure.
+//! Frames that request and return the settings of a link's destination bucket. The request can also carry bucket
+//! configuration to replicate.
 //!
-//! The receiver decides who may write a document (`replicator/receive/bucket.rs`); this file only limits sizes.
+//! This file only enforces size limits. `replicator/receive/bucket.rs` checks permissions.
 use super::store::StoreNews;
 use super::{AtMost, Error};
 use storage_engine::object::{BucketDocument, DocumentKind};

@@ -1,8 +1,7 @@
-//! Frames to compare contents: a question for hashes of the bytes that the other side reads of versions, and the
-//! answer. Pure.
+//! Frames that request and return hashes of object data, used to compare contents between sites.
 //!
-//! Large versions are asked for in spans, so that one answer reads at most [`SPAN_BYTES_MAX`] of one span and
-//! [`ASKED_BYTES_MAX`] in all. `replicator/compare/content.rs` decides what a peer may be told.
+//! Large versions are requested in byte ranges (spans). One request covers at most [`SPAN_BYTES_MAX`] per span and
+//! [`ASKED_BYTES_MAX`] in total. `replicator/compare/content.rs` checks permissions.
 use super::{AtMost, Error};
 use minicbor::bytes::ByteVec;
 use storage_engine::version::VersionId;

@@ -1,7 +1,6 @@
-//! Frames of failover drills: what a drill asks of the peer, and the answers. Pure.
+//! Frames that ask a peer to perform a step of a failover drill, and their responses.
 //!
-//! The receiver decides who may ask (`replicator/drill/answer.rs`): nobody without the `drills` grant in the Peer
-//! document.
+//! `replicator/drill/answer.rs` rejects these requests unless the Peer resource has `drills` enabled.
 use super::{AtMost, Error};
 use crate::drill::Cut;
 use crate::report::lateness::Judged;

@@ -1,4 +1,5 @@
-//! The Hello frame: two replicators agree on a protocol version, and exchange abilities, epochs and windows. Pure.
+//! The Hello frame, with which two replicators negotiate a protocol version and exchange supported features, link
+//! epochs and flow-control window sizes.
 use super::{AtMost, Error};
 use std::collections::BTreeMap;
 use storage_engine::wire::Fields;

@@ -1,4 +1,4 @@
-//! The Put frame: one version or a piece of it. Its bytes are in the frame, or follow in Data frames. Pure.
+//! The Put frame, which carries one version or one chunk of it. The object data is inline or follows in Data frames.
 use super::{Error, Parts, assemble, flag, kind, split_head};
 use crate::peer::Portion;
 use bytes::Bytes;

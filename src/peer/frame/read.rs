@@ -1,7 +1,6 @@
-//! The frames Read and Found: a site reads a version that it does not have yet from a peer. Pure.
+//! The Read and Found frames, with which a site reads a version from a peer before it has been replicated.
 //!
-//! A large version is read with several questions, each for a range. `replicator/read/lend.rs` decides what a peer
-//! may read.
+//! A large version is read with several range requests. `replicator/read/lend.rs` checks permissions.
 use super::{Error, Parts, kind};
 use bytes::Bytes;
 use storage_engine::version::{Version, VersionId};

@@ -1,7 +1,7 @@
-//! The frames Digest, Items and Answer: questions about ranges of keys, and the answers to all kinds of questions.
-//! Pure.
+//! The Digest and Items frames, which request the contents of key ranges for a comparison, and the Answer frame, which
+//! is also the response to bucket, content and drill requests.
 //!
-//! `replicator/compare/answer.rs` decides what a peer may be told; this file only limits sizes.
+//! This file only enforces size limits. `replicator/compare/answer.rs` checks permissions.
 use super::bucket::BucketState;
 use super::content::{Content, ContentFields, SPANS_MAX};
 use super::drill::DrillState;

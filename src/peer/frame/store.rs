@@ -1,5 +1,5 @@
-//! What two sites tell each other about their stores in the frames about buckets, so that either notices when one has
-//! lost data. Pure; `replicator/refill.rs` compares the marks.
+//! The change feed high-water marks that two sites exchange in bucket frames. `replicator/refill.rs` compares them to
+//! detect that a store has lost data.
 use super::Error;
 use minicbor::bytes::ByteVec;
 use storage_engine::feed::Cursor;

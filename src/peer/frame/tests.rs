@@ -1,4 +1,4 @@
-//! Tests of frames: their bytes never change, and no input makes the decoder panic.
+//! Tests that the frame encoding stays the same (golden files) and that no input makes the decoder panic.
 use super::bucket::BucketState;
 use super::content::{Content, ContentAsk, Span};
 use super::store::{StoreMark, StoreNews};

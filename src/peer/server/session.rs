@@ -1,7 +1,8 @@
-//! One authenticated connection: its versions go to the receiver in parallel, and their acks go back as they come.
+//! Serves one authenticated peer connection. Versions are passed to the receiver concurrently, and each is acknowledged
+//! as soon as it completes.
 //!
-//! Memory stays within the windows announced in Hello: bytes are charged when they arrive, and given back when the
-//! store has consumed them. It never decides whether a version is allowed. Called by `peer/server.rs`.
+//! Memory use is bounded by the flow-control windows announced in Hello: bytes use up credit when they arrive, and the
+//! credit is returned once the store has consumed them. Authorization is left to the receiver.
 use super::{KnownPeer, Refusal, Server};
 use crate::link::planted::{self, Planted};
 use crate::link::{Reason, Why};

@@ -1,4 +1,4 @@
-//! Tests of refusals: which callers and frames are refused, by which end, and that they are counted.
+//! Tests which clients and frames each side rejects, and that rejections are counted.
 use super::rig::{Rig, TRUST, accept_all, object, pattern, within};
 use crate::certificate;
 use crate::peer::Ack;

@@ -1,5 +1,4 @@
-//! The test bench for connections: a site that listens, and what is needed to call it: certificates, receiver, relay,
-//! bodies.
+//! Fixtures for peer protocol tests: a listening site, certificates, a receiver, a relay and request bodies.
 use crate::certificate;
 use crate::link::{Reason, Why};
 use crate::peer::client::{Connection, Error, PeerClient, Target};

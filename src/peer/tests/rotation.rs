@@ -1,4 +1,4 @@
-//! Tests that no ack is lost while certificates and CAs change under load, and while old connections are closed.
+//! Tests that no acknowledgement is lost while certificates and CAs are rotated under load and old connections close.
 use super::rig::{Rig, TRUST, drain, object, within};
 use crate::certificate;
 use crate::peer::Ack;

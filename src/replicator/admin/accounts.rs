@@ -1,4 +1,5 @@
-//! `isthmus store user`, `group`, `policy` and `key` on the local socket: a request as JSON, and the answer of the store.
+//! The admin socket route behind `isthmus store user`, `group`, `policy` and `key`. It passes a JSON request to the
+//! store and returns the response.
 use crate::store::{AccountRequest, Administration, Error};
 use axum::extract::State;
 use axum::http::StatusCode;

@@ -1,5 +1,5 @@
-//! Routes of the local socket that start, show and end failover drills. A drill that its preflight check refused is a
-//! normal answer with a report, not an error.
+//! Admin socket routes that start, show and abort failover drills. A drill that fails its preflight checks returns a
+//! report, not an HTTP error.
 use super::requests::answer;
 use super::verbs::Refused;
 use crate::drill::report::Report;

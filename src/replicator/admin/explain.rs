@@ -1,5 +1,5 @@
-//! Says where each version of one object is, and why it is not where it should be. It asks the links and the peers,
-//! and says "unknown" where neither can tell. Called by `replicator/admin/requests.rs`.
+//! Implements `isthmus explain` for an object: shows the replication state of each version and why it has not reached a
+//! peer. It queries the links and the peers, and reports "unknown" if neither can tell.
 use super::verbs::Refused;
 use crate::link::project::Projection;
 use crate::link::reconcile::{Item, KeyRange, RangeQuestion};

@@ -1,5 +1,5 @@
-//! Remembers how far behind each link was over the last hour and how fast its backlog shrinks, for the status page.
-//! It is kept in memory only, so it starts empty with the process.
+//! Keeps the last hour of each link's lag and the rate at which its backlog shrinks, for the status page. The history
+//! is in memory and starts empty after a restart.
 use crate::replicator::Replicator;
 use crate::report::{LinkReport, SiteReport};
 use std::collections::{BTreeMap, VecDeque};

@@ -1,4 +1,5 @@
-//! `isthmus store locks` on the local socket: the guards of a bucket's versions, a page at a time.
+//! The admin socket route behind `isthmus store locks`. It lists the retention and legal hold of a bucket's versions,
+//! one page at a time.
 use crate::replicator::Replicator;
 use crate::report::lock::{LockPage, LockReport};
 use crate::store::Error;

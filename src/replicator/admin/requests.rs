@@ -1,5 +1,5 @@
-//! The commands of `isthmus` as requests on the local socket: a query in, JSON out. A refused command is answered
-//! with a sentence for people, as 404 where a name is not known, or as 503 where it cannot be done at the moment.
+//! HTTP handlers for CLI commands on the admin socket. They take query parameters and return JSON. A rejected command
+//! gets a human-readable message, with status 404 for an unknown name or 503 for a temporary failure.
 use super::PAGE;
 use super::verbs::Refused;
 use crate::link::{ROWS_MAX, RetryRequest};

@@ -1,5 +1,5 @@
-//! What people have stopped with `isthmus suspend`. It is kept in the journal, which the replicators of a site share,
-//! and applied to the documents before links are planned. It stops sending only; what peers send here still arrives.
+//! Tracks what operators have paused with `isthmus suspend`. Suspensions are stored in the journal, which a site's
+//! replicators share, and are applied to the rule set before links are planned. They stop only outgoing replication.
 use crate::journal::{self, Journal};
 use crate::report::answer::Suspended;
 use crate::rule::{Destination, Rule, RuleSet};

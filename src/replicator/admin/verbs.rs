@@ -1,6 +1,5 @@
-//! The commands of `isthmus` that act on links or ask about them, without their HTTP form. Names are looked up in the
-//! documents in force; an unknown name is answered with the names that exist. Called by
-//! `replicator/admin/requests.rs`.
+//! Implements the CLI commands that control or inspect links, independently of HTTP. Names are resolved against the
+//! active resources, and the error for an unknown name lists the valid ones.
 use super::suspend::{Subject, Suspensions};
 use crate::journal::{self, Conflict};
 use crate::link::{ROWS_MAX, RetryRequest, Row, RowState, is_delete};

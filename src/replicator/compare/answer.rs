@@ -1,7 +1,7 @@
-//! Answers a peer's questions about ranges of keys in this site's buckets.
+//! Serves a peer's comparison requests for key ranges in local buckets. No state is kept between requests.
 //!
-//! A peer learns only about versions it may write: those within the bucket, prefix and origins of its grant, and
-//! without relay only its own. Nothing is kept between two questions. Called by `replicator/receive.rs`.
+//! A peer can see only versions that it is allowed to write: those within the bucket, prefix and origins of its grant.
+//! Unless it relays changes, it sees only its own.
 use super::reconcile::walk::{Project, Walk};
 use crate::link::project::Projection;
 use crate::link::reconcile::{Digest, Item, KeyRange, RangeQuestion};

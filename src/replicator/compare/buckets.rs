@@ -1,10 +1,8 @@
-//! Watches whether the two buckets of a link fit each other. Every few seconds it compares them, reports what does
-//! not fit, and sends the bucket's documents where the rule says so. The link's loop (`replicator/run.rs`) sends
-//! nothing while a reported condition holds the link. Both sites also tell each other how far their stores have come, so
-//! that a loss of data is noticed (`replicator/refill.rs`).
+//! Checks every few seconds that a link's source and destination buckets are compatible, reports mismatches as
+//! conditions, and replicates bucket configuration if the rule enables that. A blocking condition pauses the link. The
+//! same exchange carries the change feed positions used to detect data loss (`replicator/refill.rs`).
 //!
-//! One task per link, spawned by `replicator/links.rs`; it is safe to drop it at any point. The peer answers with
-//! `replicator/receive/bucket.rs`.
+//! One cancel-safe task runs per link. `replicator/receive/bucket.rs` is the peer's side.
 use super::verify::Comparison;
 use crate::drill::is_canary;
 use crate::peer::client::Connection;

@@ -1,8 +1,7 @@
-//! Reads and hashes the bytes of versions: for a peer that compares contents, and for this site's own part of such a
-//! comparison.
+//! Reads and hashes object data for content comparisons, both for the local copy and on behalf of a peer.
 //!
-//! A hash is taken from what the drives return at that moment, never from a record. Nothing is kept or healed here.
-//! Called by `replicator/receive.rs` and `replicator/compare/verify/content.rs`.
+//! The hash is always computed from the data that the drives return, never taken from stored metadata. This module
+//! neither caches nor repairs anything.
 use crate::peer::frame::content::{Content, ContentAsk, Span};
 use crate::peer::frame::reconcile::Answer;
 use crate::rule::PeerDoc;

@@ -1,10 +1,9 @@
-//! Shares a ReplicationJob among the replicators of a site. The leader writes the request of a job into the journal.
-//! Each replicator does the part that belongs to the links it pushes (`carry`) and writes its progress beside the
-//! request. The leader combines this progress into one report. So a job runs no matter which process pushes a link,
-//! and continues under a new leader.
+//! Distributes a ReplicationJob across the replicators of a site. The leader writes the request to the journal. Each
+//! replicator runs the job for the links it owns (`carry`) and saves its progress there, and the leader merges the
+//! progress into one report. A job therefore survives a change of leader.
 //!
-//! The progress of a link is stored under the epoch of the claim it was made under; the highest epoch counts. This
-//! module decides nothing about versions and never reports on a link that another process owns.
+//! Progress is stored with the link's ownership epoch, and the highest epoch wins. A replicator never reports progress
+//! for a link that another process owns.
 mod carry;
 
 use crate::journal;

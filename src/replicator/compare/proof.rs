@@ -1,10 +1,9 @@
-//! Proves, slowly and without end, that the peer of one link holds everything it should: compares one page of keys
-//! after the other and repairs what differs.
+//! Background verification (anti-entropy) for one link: slowly and continuously compares pages of keys with the peer
+//! and repairs the differences.
 //!
-//! A difference that remains when a link has caught up is a bug, or a loss at the peer. It is counted, logged as an
-//! error, and sent again. A restart begins a new pass, and only complete passes count. One task per link, spawned by
-//! `replicator/links.rs`; it works while this process pushes the link and the link has caught up. It is safe to drop
-//! it at any point.
+//! A difference that remains after the link has caught up indicates a bug or data loss at the peer. It is counted,
+//! logged as an error and resent. A restart begins a new pass, and only complete passes are counted. One cancel-safe
+//! task runs per link, while this process owns the link and the link has caught up.
 use super::verify::{Comparison, Fate};
 use crate::link::reconcile::{Difference, Item};
 use crate::report::ProofReport;

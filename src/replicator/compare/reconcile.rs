@@ -1,8 +1,8 @@
-//! Compares what the peer of a link holds with this site's store, one page of keys at a time: reads the pages, sends
-//! the questions of `link/reconcile.rs` over the line, and lists the differences.
+//! Compares the local store with a link's peer, one page of keys at a time. It reads the page, sends the requests
+//! produced by `link/reconcile.rs`, and lists the differences.
 //!
-//! It changes nothing, and it never takes what it could not read for absent: if a store or a peer does not answer,
-//! the comparison ends with an error. Called by `replicator/compare/verify.rs` and `replicator/compare/proof.rs`.
+//! A comparison is read-only. If the store or the peer does not respond, it fails rather than reporting versions as
+//! missing.
 pub mod lacking;
 pub mod walk;
 

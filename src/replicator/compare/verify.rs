@@ -1,10 +1,9 @@
-//! Carries out `verify RULE [--repair]`: checks that the peers of a rule hold what this site should send them, lists
-//! what they lack, and sends it again if asked to.
+//! Implements `isthmus verify RULE [--repair]`: checks that a rule's peers have every version they should, lists the
+//! differences and optionally resends them.
 //!
-//! Each page that differs is compared twice, the second time after the link has caught up. Only a difference in the
-//! same state both times counts, and none that the link may still send. Nothing changes at this site. Repairs are
-//! sent under the link's own claim, a few versions at a time. Started by `replicator/compare.rs` and by jobs;
-//! `replicator/compare/proof.rs` does the same slowly and without end.
+//! A page that differs is compared again after the link has caught up. A difference counts only if it is unchanged and
+//! the link is not about to send it. Repairs are sent under the link's lease, a few versions at a time, and the local
+//! store is never modified. `replicator/compare/proof.rs` runs the same check continuously.
 mod content;
 mod excluded;
 

@@ -1,6 +1,5 @@
-//! The peer's side of a drill: carries out each step that the driving site asks for, after checking it against the
-//! Peer document. A step affects only the canary that this site made for the drill, or the links the drill named.
-//! Called by `replicator/receive.rs` for every Drill frame.
+//! The peer's side of a drill: checks each requested step against the Peer resource and then performs it. A step
+//! affects only the drill's canary bucket or the links that the drill named.
 use super::{DrillPrefix, DrilledLink, Replicator};
 use crate::drill::{Fence, is_id};
 use crate::peer::frame::drill::{Act, DrillAsk, DrillState};

@@ -1,7 +1,7 @@
-//! Sets up and removes what a drill leaves at this site: a canary bucket, or objects in users' buckets.
+//! Creates and cleans up a drill's local data: its canary bucket, or its test objects in user buckets.
 //!
-//! The journal is written before anything is made, and cleared only after everything is removed, so that no restart
-//! leaves anything behind. Names contain a random id, and a bucket that existed before is never touched.
+//! An intent record is written to the journal before anything is created and is deleted only after cleanup, so a
+//! restart leaves nothing behind. Names contain a random ID, and an existing bucket is never used as a canary.
 use super::live::LivePart;
 use super::{DrillPrefix, Fault, Part, Replicator};
 use crate::drill::cost::Wait;

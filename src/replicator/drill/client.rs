@@ -1,6 +1,5 @@
-//! The drill's own client at this site: puts and deletes objects at a steady rate and records every answer it gets.
-//! It writes through the store's client interface, never waits for a slow write, and is refused while the fence is
-//! up.
+//! The drill's test client: puts and deletes objects at a constant rate and records every result. It uses the store's
+//! client interface, does not wait for slow writes, and is rejected while the drill's write fence is active.
 use super::{DrillPrefix, Replicator};
 use crate::drill::ledger::{Acked, Ledger};
 use crate::drill::{Load, Plan};

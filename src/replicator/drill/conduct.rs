@@ -1,8 +1,7 @@
-//! Carries out a drill: performs each step that `drill/machine.rs` orders, here and through the line to the peer, and
-//! returns the result to the machine. It does not decide which step comes next. One task per drill, spawned by
-//! [`Replicator`].
+//! Runs a drill: performs each step that the state machine in `drill/machine.rs` chooses, locally or at the peer, and
+//! feeds the result back. [`Replicator`] spawns one task per drill.
 //!
-//! If it is dropped halfway it lifts no fault; each site's own deadline does that (`canary.rs`).
+//! If the task is cancelled, each site removes the injected fault when its own deadline expires (`canary.rs`).
 use super::client::Client;
 use super::live::LivePart;
 use super::{DrillPrefix, DrilledLink, DrivenDrill, Replicator, ReportFolder};

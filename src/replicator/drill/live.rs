@@ -1,6 +1,6 @@
-//! Finds the links of a live drill. At the driving site they are the links of the named rules, at its peer those that
-//! lead back between the same buckets. No rule is changed. A link is refused, with the name of its rule, if drilling
-//! it would harm its clients or make the results worthless.
+//! Selects and checks the links of a live drill. At the initiating site these are the links of the named rules, and at
+//! the peer they are the reverse links between the same buckets. A rule is rejected if the drill would harm its clients
+//! or give meaningless results.
 use super::{DrillPrefix, DrilledLink, Replicator};
 use crate::drill::{Cut, Fence, LIVE_DELETES_MAX, Plan, place};
 use crate::peer::frame::drill::LiveLink;

@@ -1,5 +1,5 @@
-//! Compares what the peer lacks at the moment of the fault with what this site holds. It uses the drill's own
-//! connection to the peer, since the links appear cut.
+//! Measures a drill's recovery point by finding the local versions that the peer did not have when the fault was
+//! injected. It uses the drill's own access to the peer, because the drill has disconnected the links.
 use super::DrilledLink;
 use super::conduct::{Conductor, PATIENCE};
 use crate::drill::ledger::AtRisk;

@@ -1,5 +1,5 @@
-//! Checks before a drill: whatever would make its results worthless, or an existing problem worse, refuses the drill
-//! with a reason. Nothing is changed at either site. Called by `conduct.rs`.
+//! Read-only checks before a drill. A drill is refused, with a reason, if its results would be meaningless or if it
+//! would make an existing problem worse.
 use super::Replicator;
 use super::conduct::DrillPeer;
 use crate::drill::{Direction, Plan};

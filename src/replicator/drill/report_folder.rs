@@ -1,6 +1,5 @@
-//! Stores the reports of drills as `<id>.json` and `<id>.md` in a folder beside the journal, and keeps the newest of
-//! them. If the folder cannot be written the report is lost, which is logged, but the drill goes on. Used by
-//! `conduct.rs`.
+//! Saves drill reports as `<id>.json` and `<id>.md` in a directory next to the journal, keeping only the newest ones. A
+//! failed write is logged and does not stop the drill.
 use crate::drill::is_id;
 use crate::drill::report::Report;
 use std::fs;

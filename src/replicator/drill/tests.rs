@@ -1,4 +1,4 @@
-//! What a canary adds to the documents, and when the fault of a drill ends.
+//! Tests the rule and grant that a canary drill adds, and the expiry of injected faults.
 use super::*;
 use crate::drill::{Direction, place};
 use crate::rule::SiteDoc;

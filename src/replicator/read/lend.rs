@@ -1,6 +1,6 @@
-//! Lets a peer read versions of this site that have not reached it yet: those that a rule here sends to it, and those
-//! that it may write itself. A version that is deleted here is never lent. After a loss a peer gets back what it wrote,
-//! deletes included. Called by `replicator/receive.rs`.
+//! Serves a peer's proxied reads. A peer may read versions that a local rule replicates to it, and versions that it is
+//! allowed to write. Deleted versions are not served, except that a peer resyncing after data loss gets back everything
+//! it wrote, including deletes.
 use crate::link::part::own_part;
 use crate::link::{Settings, includes};
 use crate::peer::frame::read::{ReadAnswer, ReadRequest};

@@ -1,6 +1,6 @@
-//! Answers the store when it looks elsewhere for a version it does not have (trait [`Neighbour`]): asks the peers
-//! whose rules allow it, in the order of their destinations. Whether a version counts as deleted is decided by the
-//! store.
+//! Implements the [`Neighbour`] trait, through which the store proxies a read of a version that it does not have. Peers
+//! are tried in destination order, if their rule allows proxied reads. The store decides whether a version counts as
+//! deleted.
 use crate::peer::client::Connection;
 use crate::peer::frame::read::{READ_BYTES_MAX, ReadAnswer, ReadRequest};
 use crate::replicator::Replicator;

@@ -1,6 +1,5 @@
-//! Does for a store in another process what `replicator/read/neighbour.rs` does for one in this process: fetches the
-//! questions of its readers, asks the peers, and returns the answers. It keeps no state, so each range looks for a
-//! peer anew. Started by `role/replication.rs`.
+//! Proxies reads for a store that runs in another process: long-polls the store for read requests, forwards them to
+//! peers and returns the results. It keeps no state, so it selects a peer again for each byte range.
 use super::neighbour::Neighbours;
 use crate::store::{Readers, RemoteAnswer, RemoteRead, Store};
 use futures::StreamExt;

@@ -1,5 +1,5 @@
-//! Tells a peer about a bucket here, and takes over the bucket documents it sends, as far as its grant allows. Called
-//! by `replicator/receive.rs`; the peer asks with `replicator/compare/buckets.rs`.
+//! Returns a local bucket's settings to a peer and applies the bucket configuration that the peer sends, as far as its
+//! grant allows. `replicator/compare/buckets.rs` is the requesting side.
 use super::SiteReceiver;
 use crate::drill::is_canary;
 use crate::peer::Ack;

@@ -1,7 +1,5 @@
-//! Removes old pieces of large versions that never arrived completely. An interrupted transfer normally continues
-//! within minutes; one that stays interrupted for days is so rare that it may be sent again from the start.
-//!
-//! Spawned by `replicator.rs`. It is safe to drop it at any point.
+//! A cancel-safe background task that removes the chunks of abandoned large transfers. An interrupted transfer normally
+//! resumes within minutes; one that is interrupted for days starts again from the beginning.
 use crate::rule::watch_folder::Snapshot;
 use crate::store::Store;
 use std::collections::BTreeSet;

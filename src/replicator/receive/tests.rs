@@ -1,4 +1,4 @@
-//! Every right of a grant, against every form of a version that needs it.
+//! Tests each permission of an inbound grant against every kind of version that requires it.
 use crate::rule::allow::{Permission, Refusal, may_apply};
 use crate::rule::{Grant, PeerDoc};
 use storage_engine::version::{Birth, Hlc, Order, Origin, Purges, Stamp, Tags, Version, VersionId, VersionKind};

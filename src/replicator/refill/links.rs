@@ -1,6 +1,6 @@
-//! Has every link compare all keys with its far end after a loss of data at either end: what it had sent may be gone
-//! there, and here new changes may stand where the link has already read. `compare/buckets.rs` calls this every few
-//! seconds; the link's loop (`replicator/run.rs`) compares.
+//! Makes a link compare all keys after either side has lost data. This is needed because the destination may have lost
+//! versions already sent, or the source may have reused feed positions that the link has already passed.
+//! `compare/buckets.rs` triggers the comparison, and `replicator/run.rs` runs it.
 use super::Refill;
 use crate::replicator::run::consumer_name;
 use crate::replicator::send::push::Route;

@@ -1,4 +1,4 @@
-//! Judges by marks whether a store still holds what it held before. Pure.
+//! Pure functions that detect data loss by comparing a store's change feed position with earlier high-water marks.
 use crate::peer::frame::store::StoreMark;
 use storage_engine::feed::Cursor;
 

@@ -1,9 +1,8 @@
-//! Fetches what this site wrote itself from its peers, after its store has lost data. Links bring only what other sites
-//! wrote.
+//! After local data loss, fetches the versions that this site originally wrote from its peers. Links send only versions
+//! written at other sites.
 //!
-//! A peer is trusted no more than usual: a version is taken back only where the peer's `inbound` entry lets it write
-//! such a version. Run by `replicator.rs`; it is safe to drop it at any point, since nothing is fetched twice that is
-//! here already.
+//! The usual permissions apply: a version is accepted only if the Peer's `inbound` entry allows it. The task is
+//! cancel-safe, and skips versions that are already present.
 use super::Refill;
 use crate::drill::is_canary;
 use crate::link::part::own_part;

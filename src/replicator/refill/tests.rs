@@ -1,4 +1,4 @@
-//! What a site remembers of losses over restarts, and whom it believes.
+//! Tests that data loss is remembered across restarts, and which reports of data loss a site trusts.
 use super::*;
 use crate::journal::memory::MemoryJournal;
 use crate::store::bundled::BundledStore;

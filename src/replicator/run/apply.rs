@@ -1,5 +1,5 @@
-//! Says what each occurrence means for the link. It never waits: anything that takes time is started here and becomes
-//! an occurrence of its own when it ends.
+//! Translates each input of a link's event loop into a state machine event. It never blocks: slow work is only started
+//! here, and its result arrives as a later input.
 use super::existing::{self, Surveyed};
 use super::feed::{FeedRead, FeedTrouble, PAUSE, SurveyError, changes};
 use super::next::Occurrence;

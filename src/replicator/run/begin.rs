@@ -1,6 +1,5 @@
-//! Decides where a link begins or continues: at its checkpoint in the journal, or, if the journal does not know the
-//! link, at what the store knows about it. The position is durable before the first read, so that a restart neither
-//! goes back nor skips anything.
+//! Chooses a link's starting position: its checkpoint in the journal or, if there is none, the position saved in the
+//! store. The position is made durable before the first read, so a restart neither repeats nor skips changes.
 use super::owner::Blocked;
 use super::perform::consumer_name;
 use super::recreated;

@@ -1,6 +1,5 @@
-//! One read of a link's pass over existing versions: a batch of the feed, or, if the feed no longer has the link's
-//! position, a page of keys compared with the peer. Called by the link's loop (`replicator/run/feed.rs`); it changes
-//! nothing.
+//! Reads one batch of a link's backfill. The batch comes from the change feed or, if the link's feed position has
+//! expired, from comparing a page of keys with the peer.
 use super::feed::{BATCH, changes};
 use crate::link::project::Projection;
 use crate::link::reconcile::Difference;

@@ -1,5 +1,4 @@
-//! Reads the own store's feed for a running link, batch after batch from its cursor, and the pass over existing
-//! versions (`existing.rs`).
+//! Reads the local change feed in batches for a running link, and starts the reads of its backfill (`existing.rs`).
 use super::RunningLink;
 use super::existing::{self, Surveyed};
 use crate::link::{Change, Survey};

@@ -1,5 +1,5 @@
-//! Measures how far behind a link is: asks its store for the backlog, combines that with what the link knows, and
-//! shows it.
+//! Measures a link's lag and backlog by combining the store's count of unread changes with the link's own state, and
+//! publishes the result.
 use super::{RunningLink, recreated};
 use crate::link::Event;
 use crate::replicator::send::push::Route;

@@ -1,5 +1,5 @@
-//! Everything that a running link waits for, in one place. It waits, and changes nothing except the slots it waited
-//! for.
+//! Waits for the next input of a running link. All sources are polled here, and no state changes except that a
+//! completed operation is cleared.
 use super::existing::Surveyed;
 use super::feed::{FeedRead, SurveyError};
 use super::measure::Measurement;

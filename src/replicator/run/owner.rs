@@ -1,7 +1,8 @@
-//! Owns one link: claims it in the journal under a new epoch, loads its position and runs it.
+//! Manages the ownership of one link: acquires its lease in the journal with a new epoch, loads its checkpoint and runs
+//! it.
 //!
-//! While another process owns the link, this one stands by. If the claim is lost, the link stops at once. If the link
-//! is called back, it is drained and given back. `replicator/links.rs` runs [`own`] as one task for each link.
+//! While another process owns the link, this one is on standby. If the lease is lost, the link stops immediately. If
+//! links are rebalanced, the link drains and releases its lease. `replicator/links.rs` runs one [`own`] task per link.
 use super::begin::Loaded;
 use super::measure::Measures;
 use super::next::UnderWay;

@@ -1,5 +1,5 @@
-//! Carries out what the state machine orders: starts pushes, writes records to the journal, starts and stops reads.
-//! It decides nothing.
+//! Executes the actions of a link's state machine: starts transfers, writes checkpoints to the journal, and starts or
+//! stops reads of the change feed.
 use super::RunningLink;
 use super::feed::PAUSE;
 use crate::journal::{self, LinkId};

@@ -1,8 +1,8 @@
 //! Reports a link's progress to the local store, which derives `x-amz-replication-status` from it.
 //!
-//! The report travels with the commit that follows every checkpoint, so it costs no write of its own. It is sent alone,
-//! at most twice a second, if it changes without a checkpoint or the store did not take it. Only one report of a link is
-//! under way at a time, so that an older one cannot replace a newer one.
+//! The report is included in the commit that follows each checkpoint, so it needs no extra write. It is sent
+//! separately, at most twice a second, if it changed without a checkpoint or the store did not accept it. Each link has
+//! at most one report in flight, so an older report cannot overwrite a newer one.
 use super::{RunningLink, consumer_name};
 use crate::link::Link;
 use crate::replicator::destinations::{self, REFRESH_INTERVAL};

@@ -1,5 +1,5 @@
-//! Questions that people ask a running link. Its loop answers them between two steps, since nothing else may look
-//! into a link. Sent by `replicator/admin/verbs.rs` and `replicator/admin/explain.rs`.
+//! Admin requests to a running link, such as retrying or listing failed versions. Only the link's event loop can access
+//! its state, so it answers them between steps.
 use crate::link::{Event, Link, Millis, ROWS_MAX, RetryRequest, Row, Standing};
 use storage_engine::feed::Cursor;
 use storage_engine::version::Version;

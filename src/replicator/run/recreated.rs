@@ -1,9 +1,9 @@
-//! Handles a bucket that was deleted and made again under its name. It is a different bucket, which shows because the
-//! journal still knows the link of the former one. What the new bucket holds when this is noticed is not copied until
-//! a person asks for it; what is written later is replicated as usual. An empty bucket needs no question.
+//! Handles a source bucket that was deleted and recreated under the same name. This is detected because the journal
+//! still has a link for the old bucket ID. Objects already in the new bucket are not replicated until an operator
+//! requests it, and later writes replicate normally. An empty bucket needs no confirmation.
 //!
-//! Without a record of a former link, everything is copied: at a first start, and after the journal was lost. Called
-//! by `replicator/run/begin.rs` when a link starts; reports use [`condition`].
+//! If the journal has no earlier link, as on first start or after the journal was lost, everything is replicated.
+//! Status reports use [`condition`].
 use super::consumer_name;
 use super::removal::claim_and_forget;
 use crate::journal::{self, LinkId};

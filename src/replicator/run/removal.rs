@@ -1,8 +1,5 @@
-//! Removes what a link leaves behind when its rule no longer has it: uploads at an S3 endpoint, its position in the
-//! journal, and its consumer at the store. If the link is added again later, it begins anew.
-//!
-//! Called by `replicator/run/owner.rs`, `replicator/run/recreated.rs`, `replicator/consumers.rs` and, for drills,
-//! `replicator/drill/canary.rs`.
+//! Cleans up after a link is removed from its rule: incomplete uploads at an external S3 target, the checkpoint in the
+//! journal and the change feed consumer in the store. If the link is added again, it starts from scratch.
 use super::consumer_name;
 use crate::journal::{self, LinkId};
 use crate::replicator::resources::SiteResources;

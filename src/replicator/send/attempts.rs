@@ -1,6 +1,5 @@
-//! Traces the pushes of one link. Each attempt gets a span below the span of the wait before it, and a later attempt
-//! refers to the first. Nothing is stored for versions that are not sampled. It decides nothing. Called by the link's
-//! loop (`replicator/run/perform.rs`).
+//! Creates trace spans for a link's transfer attempts. Each attempt is a child of the span for the preceding wait, and
+//! retries refer to the first attempt. Nothing is stored for versions that are not sampled.
 use super::push::Pushed;
 use crate::link::{Change, Failure};
 use crate::report::labels::LinkLabels;

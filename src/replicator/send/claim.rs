@@ -1,9 +1,9 @@
-//! Keeps the claims of this process on its links: takes them in the journal, renews all of them together, and knows
-//! of each whether it still holds. It pushes nothing and decides nothing about versions.
+//! Manages this process's leases (claims) on links: acquires them in the journal, renews them in one batch and tracks
+//! whether each is still valid.
 //!
-//! A claim holds as long as the journal has confirmed it less than one lease ago by this process's own monotonic
-//! clock. So a process that was paused knows before its next frame that it has lost a link, without asking anybody.
-//! If several processes share a journal, each takes its share of the links and gives back any surplus.
+//! A lease is valid if the journal confirmed it less than one lease duration ago, by this process's monotonic clock. A
+//! process that was paused therefore knows that it has lost a link before it sends another frame. Processes that share
+//! a journal balance the links by releasing any above their fair share.
 use crate::journal::{Claim, ClaimTerms, Error, Journal, LinkId};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,5 +1,5 @@
-//! What a link sends to, while it can be reached: the replicator of another site, or a bucket at a bare S3 endpoint.
-//! The loop of a link uses both in the same way.
+//! A common interface to a link's reachable destination, which is either another site's replicator or a bucket at an
+//! external S3 target.
 use super::foreign::{self, End};
 use super::push::{Pushed, Route};
 use crate::link::{Outcome, Settings, includes};

@@ -1,10 +1,10 @@
-//! Sends versions to a bucket at a bare S3 endpoint: finds out what is there, sends what is missing, oldest first,
-//! and records in the journal which version there is which of ours (the "map").
+//! Replicates to a bucket at an external S3 target. It sends missing versions oldest first, and records the mapping
+//! from local to target version IDs (the "map") in the journal.
 //!
-//! Such a target orders the versions of a key by their arrival, and most targets assign version ids of their own. So
-//! nothing may be sent twice. A version that is not in the map is first looked for at the target, where every object
-//! we sent carries the id of its version in its metadata. This also settles requests whose outcome is unknown. Only
-//! one version of a key is in flight at a time (`link/window.rs`).
+//! Such a target orders a key's versions by arrival and usually assigns its own version IDs, so a resend would create a
+//! duplicate. An unmapped version is therefore first looked up at the target, using the source version ID stored in
+//! each object's metadata. This also resolves requests with an unknown outcome. Only one version per key is in flight
+//! at a time (`link/window.rs`).
 pub mod align;
 pub mod compare;
 pub mod gate;

@@ -1,7 +1,6 @@
-//! The limits that links share when they send: bandwidth per rule, per peer and for the site, and the number of
-//! versions in flight for the site. A push waits here for its turn. Bodies are charged piece by piece as they are
-//! read, so that a large one does not hold up others for long. Called by `replicator/send/push.rs` and
-//! `replicator/send/foreign.rs`; `replicator/links.rs` sets the limits from the documents.
+//! Enforces the limits that links share: bandwidth per rule, per peer and per site, and the site's number of versions
+//! in flight. A body is charged in small chunks as it is read, so a large object does not block other transfers for
+//! long. `replicator/links.rs` sets the limits from the resources.
 use crate::link::token_bucket::{Class, TokenBucket};
 use crate::rule::RuleSet;
 use futures::StreamExt;

@@ -1,6 +1,6 @@
-//! Keeps the connection to one peer: dials until it succeeds, and again when the connection ends, and tells the links
-//! about both. It never gives up; a peer that is away costs one attempt every few seconds. The certificate files are
-//! read again while connected, so that the next attempt uses the newest. Run by `replicator/lines.rs`.
+//! Maintains the connection to one peer: connects, reconnects indefinitely, and notifies the links of each change. An
+//! unreachable peer is retried every few seconds. Certificate files are reloaded while connected, so the next attempt
+//! uses the newest ones.
 use super::far_end::FarEnd;
 use crate::peer::client::{Dial, Target};
 use crate::rule::refs::unusable;

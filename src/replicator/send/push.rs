@@ -1,5 +1,5 @@
-//! Sends one version to a peer: reads it from the own store, sends it over the peer's line, and translates the answer
-//! for the link. It decides nothing. Called by the link's loop and by repairs, through `replicator/send/far_end.rs`.
+//! Sends one version to a peer site: reads it from the local store, sends it over the peer connection, and converts the
+//! response into a result for the link. Normal replication and repairs both use it.
 mod pieces;
 
 use super::claim::LinkClaim;

@@ -1,4 +1,4 @@
-//! Tests of checks before anything is applied: every kind of mistake, and the same judgement as a running process.
+//! Tests offline validation: each kind of mistake is found, and the result matches that of a running process.
 use super::*;
 use crate::rule::watch_folder;
 use std::collections::BTreeSet;

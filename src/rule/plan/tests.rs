@@ -1,4 +1,4 @@
-//! Tests of plans: which links start, alter and stop, and which of several rules sends an object.
+//! Tests which links start, update and stop, and which of several overlapping rules replicates an object.
 use super::*;
 use crate::link::includes;
 use crate::rule::validate::derive_uid;

@@ -1,5 +1,4 @@
-//! Turns a FailoverDrill into a plan for the drill engine (`drill.rs`) and checks it against the rules in force. Pure.
-//! Called by `leader/drill.rs` and `rule/check.rs`.
+//! Converts a FailoverDrill resource into a drill plan (`drill.rs`) and checks it against the active rules.
 use super::Obstacle;
 use crate::drill::{self, Load, Objectives, Plan, Type};
 use crate::rule::resource::drill::{Direction, DrillScope, DrillType, FailoverDrillSpec, Workload};

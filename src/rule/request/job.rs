@@ -1,5 +1,4 @@
-//! Turns a ReplicationJob into a request to the replicators of its site, and checks it against the rules in force.
-//! Pure. Called by `leader.rs`, `replicator/compare/job.rs` and `rule/check.rs`.
+//! Converts a ReplicationJob resource into a request for the site's replicators and checks it against the active rules.
 use super::Obstacle;
 use crate::report::job::JobRequest;
 use crate::rule::resource::job::{Compare, JobType, ReplicationJobSpec};

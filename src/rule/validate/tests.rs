@@ -1,3 +1,4 @@
+//! Tests the checks between resources, such as references, duplicate names and overlapping rules.
 use super::*;
 use crate::rule::accept::accept;
 use crate::rule::resource::Resource;

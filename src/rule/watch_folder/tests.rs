@@ -1,3 +1,4 @@
+//! Tests loading resources from a directory, including invalid and changed files.
 use super::*;
 use std::fs;
 use tempfile::TempDir;

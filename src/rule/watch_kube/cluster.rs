@@ -1,8 +1,7 @@
-//! The connection to an API server: how a process finds it, whether the definitions and rights are there that a
-//! controller needs, and whether it answers.
+//! The Kubernetes API client: loads the kubeconfig or service account, checks that the CRDs and RBAC permissions are
+//! present, and tracks whether the API server is reachable.
 //!
-//! `role/watching.rs` connects and checks at the start; the watch, `leader/lease.rs` and `leader/status.rs` use the
-//! client.
+//! The watcher, the leader election and the status writer share this client.
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec};
 use kube::api::{Api, DynamicObject, ListParams, PostParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};

@@ -1,7 +1,7 @@
-//! An API server in memory, behind `kube::Client`, for tests of the watch, the status writer and the Lease.
+//! An in-memory Kubernetes API server behind `kube::Client`, for testing the watcher, the status writer and leader
+//! election.
 //!
-//! It numbers versions and refuses writes based on an old one, serves watches, honours finalizers, and fails on
-//! request.
+//! It supports resource versions with optimistic concurrency, watches, finalizers and injected failures.
 use super::cluster::Cluster;
 use http_body_util::BodyExt as _;
 use hyper::{Method, Request, Response};

@@ -1,8 +1,8 @@
-//! Watches the Secrets and ConfigMaps that documents name, and writes them to the folder of references as if they were
-//! mounted there. Code that reads certificates then works the same with and without an API server.
+//! Watches the Secrets and ConfigMaps that resources refer to, and writes them to `refs_dir` as if they were mounted.
+//! Certificate loading then works the same with and without Kubernetes.
 //!
-//! Each is watched by its name, so the process needs no right to read others. If a Secret is deleted, its files stay:
-//! running links need them, and it may only be about to be replaced. Used by `rule/watch_kube.rs`.
+//! Each object is watched by name, so the process needs no permission to read others. The files of a deleted Secret are
+//! kept, because running links need them and the Secret may be about to be replaced.
 use super::cluster::Cluster;
 use super::pauses;
 use super::written::PEER_CAS;

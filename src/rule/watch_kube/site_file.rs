@@ -1,5 +1,5 @@
-//! The Site of a cluster that is installed in one go. `kubectl apply` cannot send it together with the definition of its kind,
-//! so the replicator makes it of a file beside its configuration. Called by `role/watching.rs`.
+//! Creates the Site resource at startup from a file next to the configuration. This allows installation with a single
+//! `kubectl apply`, which cannot create a custom resource together with its CRD.
 use super::cluster::{Cluster, Error, chain};
 use crate::document;
 use kube::api::{Patch, PatchParams};

@@ -1,4 +1,4 @@
-//! Tests of the watch against a mock: what is sent, when, and what happens while the server is away.
+//! Tests the Kubernetes watcher against a mock API server, including outages.
 use super::cluster::{Error, rights};
 use super::mock::{Mock, specs};
 use super::*;

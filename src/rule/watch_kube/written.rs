@@ -1,4 +1,4 @@
-//! Objects that a replicator writes when sites join: documents, and the CAs of peers. Called by `joining/cluster.rs`.
+//! Writes the Kubernetes objects needed when sites join: isthmus resources and the ConfigMap of peer CAs.
 use super::cluster::{Cluster, Right, chain};
 use super::secrets;
 use crate::rule::refs::Refs;

@@ -1,8 +1,8 @@
-//! A store in another process: implements trait [`Store`] by requests to its private API, on one connection.
+//! Implements [`Store`] for a store in another process, through its private API over a single connection.
 //!
-//! Every request is safe to repeat, and is repeated on the next connection for a limited time. The exception are
-//! requests with a body: it cannot be sent twice, so the caller gets an error and must retry. If the store cannot be
-//! reached the error is [`Error::Unavailable`], never "not found". `network/line.rs` keeps the connection up.
+//! Requests are idempotent and are retried on the next connection for a limited time. A request with a streamed body
+//! cannot be replayed, so its caller must retry. An unreachable store returns [`Error::Unavailable`], never "not
+//! found". `network/line.rs` maintains the connection.
 pub mod line;
 mod pieces;
 mod readers;

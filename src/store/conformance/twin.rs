@@ -1,5 +1,5 @@
-//! Puts [`MemoryStore`] behind trait [`Store`], so that the store of the simulator passes the same suite as the real
-//! ones.
+//! Adapts [`MemoryStore`] to the [`Store`] trait, so that the simulator's store runs the same conformance suite as the
+//! real ones.
 use crate::store::memory::MemoryStore;
 use crate::store::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Store, Stretch};
 use async_trait::async_trait;

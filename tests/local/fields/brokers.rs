@@ -1,5 +1,5 @@
-//! Keys of message brokers. Each stand-in speaks just enough of its protocol to receive the login and the destination;
-//! `tests/local/brokers.rs` tests delivery.
+//! Tests the configuration keys of message brokers. Each mock implements just enough of its protocol to receive the
+//! login and destination; `tests/local/brokers.rs` tests delivery.
 use super::patch;
 use super::recorder::{Recorder, acceptor, read_bytes, read_until};
 use crate::events::{configuration, until};

@@ -1,4 +1,4 @@
-//! The `kubernetes` keys, and the fields of jobs and drills: a real site that watches the in-memory API server.
+//! Tests the `kubernetes` configuration keys and the fields of jobs and drills, with a real site and a mock API server.
 #[path = "../../../src/rule/watch_kube/mock.rs"]
 #[allow(dead_code)] // the tests of the watch use the rest
 mod mock;

@@ -1,4 +1,4 @@
-//! Fields of Peer that decide whether a connection is established, and when it counts as lost.
+//! Tests the Peer fields that control whether a connection is established and when it counts as lost.
 use super::{add, add_credentials, link, merged, patch, peer, read, write};
 use crate::events::until;
 use crate::shape::Shape;

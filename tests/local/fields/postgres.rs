@@ -1,4 +1,4 @@
-//! Keys of a PostgreSQL journal.
+//! Tests the configuration keys of the PostgreSQL journal.
 #[path = "../../../src/journal/postgres/server.rs"]
 #[allow(dead_code)] // the journal's own tests use the rest
 mod server;

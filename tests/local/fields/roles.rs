@@ -1,4 +1,4 @@
-//! Top-level keys of the configuration files: paths, listeners, joining, and the pace of background verification.
+//! Tests the top-level configuration keys: paths, listeners, joining and the rate of background verification.
 use super::{link, patch, peer, read, write};
 use crate::events::until;
 use crate::process::{free_ports, spawn};

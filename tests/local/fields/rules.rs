@@ -1,4 +1,5 @@
-//! Fields that decide what replicates and how fast: those of ReplicationRule, and the grants and limits of Peer and Site.
+//! Tests the fields that control what is replicated and how fast: those of ReplicationRule, and the grants and limits
+//! of Peer and Site.
 use super::{add, link, merged, patch, read, write};
 use crate::events::until;
 use crate::site::{BUCKET, Fleet, Site};

@@ -1,4 +1,4 @@
-//! Keys of the HTTPS services that a store calls: webhooks, Vault, token issuers and tiers.
+//! Tests the configuration keys of the HTTPS services that a store calls: webhooks, Vault, token issuers and tiers.
 use super::recorder::{Recorder, acceptor, read_until};
 use super::{patch, read, write};
 use crate::events::{configuration, until};

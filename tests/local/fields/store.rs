@@ -1,4 +1,4 @@
-//! Keys of the `store` section and fields of StoreUser, as S3 clients see them.
+//! Tests the `store` configuration keys and the StoreUser fields from an S3 client's point of view.
 use super::{add, add_credentials, patch, read, write};
 use crate::events::until;
 use crate::s3::{Miss, miss};

@@ -1,7 +1,7 @@
-//! Carries out the parts of jobs that belong to links this process pushes, and reports their progress.
+//! Runs ReplicationJobs for the links that this process owns, and saves their progress.
 //!
-//! If a link moves to another process, that process starts the part from the beginning, unless it was finished. Run
-//! by `replicator.rs`; dropping it ends the running parts, and what was repaired stays repaired.
+//! If a link moves to another process, that process restarts the unfinished work for the link. Cancelling this task
+//! stops the work, and completed repairs remain.
 use super::{LinkProgress, ROOT};
 use crate::journal;
 use crate::replicator::Replicator;

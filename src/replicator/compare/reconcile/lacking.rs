@@ -1,5 +1,5 @@
-//! Finds what the peer holds and this site lacks, in portions of limited size: after a loss that may be a whole
-//! bucket. Called by `replicator/refill/own_versions.rs`.
+//! Lists the versions that the peer has and this site lacks, for a resync. Results come in bounded batches, because an
+//! entire bucket may be missing.
 use super::{Error, Page, Sides};
 use crate::link::reconcile::{Difference, Digest, Item, RangeQuestion, between};
 use crate::peer::frame::reconcile::Answer;

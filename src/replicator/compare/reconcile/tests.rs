@@ -1,4 +1,4 @@
-//! Compares two sides over real TLS: what is found, what it costs, and what a peer may learn.
+//! Tests comparisons over real TLS: the differences found, the traffic used, and what a peer is allowed to see.
 use super::*;
 use crate::replicator::compare::answer::answer;
 use crate::rule::PeerDoc;

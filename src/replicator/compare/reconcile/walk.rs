@@ -1,7 +1,7 @@
-//! Reads the items of a range of keys from a site's own store, in key order and one stretch at a time.
+//! Iterates over the local store's versions in a key range, in key order and in batches, for both sides of a
+//! comparison.
 //!
-//! Both ends of a reconciliation use it (`replicator/compare/reconcile.rs` and `replicator/compare/answer.rs`). If
-//! the store cannot be read the walk ends with its error, so nothing unread is taken for absent.
+//! A store error ends the iteration with that error, so unreadable versions are never reported as missing.
 use crate::link::reconcile::{Item, KeyRange};
 use crate::store::{Error, Store};
 use std::collections::VecDeque;

@@ -1,8 +1,7 @@
-//! Compares the bytes of versions whose records are equal: each end reads and hashes its own copy, and only the
-//! hashes cross the line. The cost is the reading at both ends, which the limit of the job bounds.
+//! Compares the object data of versions whose metadata is equal. Each site hashes its own copy, so only hashes cross
+//! the network. The job's bandwidth limit bounds the reads.
 //!
-//! It finds what no record shows: bytes that cannot be read, or that are not those that were acked. It repairs
-//! nothing, since a store accepts the bytes of a version only once. Called by `replicator/compare/verify.rs`.
+//! This detects unreadable or corrupted data. It cannot repair it, because a store accepts a version's data only once.
 use super::Comparison;
 use crate::link::reconcile::{Difference, Item};
 use crate::peer::frame::content::{ASKED_BYTES_MAX, Content, ContentAsk, SPAN_BYTES_MAX, SPANS_MAX, Span};

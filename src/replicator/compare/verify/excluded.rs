@@ -1,7 +1,7 @@
 //! Counts the versions that differ at the peer because the rule excludes them.
 //!
-//! The bucket is compared a second time, as if the rule replicated everything. Only versions that the real rule treats
-//! differently are counted, and nothing is sent. Called by `replicator/compare/verify.rs`.
+//! The bucket is compared a second time as if the rule replicated everything. Only versions that the real rule treats
+//! differently are counted, and nothing is sent.
 use super::Comparison;
 use crate::link::project::Projection;
 use crate::link::reconcile::{Difference, Item, KeyRange};

@@ -1,4 +1,4 @@
-//! Processes that share a journal: how links spread over them, and when claims end.
+//! Tests how links are balanced across processes that share a journal, and when leases expire.
 use super::*;
 use crate::journal::memory::MemoryJournal;
 

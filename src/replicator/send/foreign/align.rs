@@ -1,5 +1,5 @@
-//! Finds out which delete marker at a target is which of ours. A marker carries no metadata, so only its position
-//! among the versions of its key tells. Pure.
+//! Matches local delete markers to those at an external S3 target. Delete markers have no metadata, so they are matched
+//! by their position among the key's versions.
 use storage_engine::version::VersionId;
 
 /// One version of a key at this site.

@@ -1,6 +1,5 @@
-//! Compares a page of keys with what a target holds. The target is listed, the map in the journal says which of its
-//! versions is which of ours, and unknown versions are examined, so that a lost map is rebuilt on the way. It sends
-//! nothing.
+//! Compares a page of keys with an external S3 target, without sending anything. It lists the target and matches
+//! versions through the journal's version ID map. Unmapped versions are inspected, which also rebuilds a lost map.
 use super::known::Known;
 use super::{End, Failed};
 use crate::journal::Mapped;

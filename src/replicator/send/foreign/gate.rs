@@ -1,7 +1,6 @@
-//! Decides whether a link to a bucket at an S3 endpoint may send. It checks the bucket, detects the endpoint's
-//! dialect, and keeps probing. If the bucket is missing or unsuitable it closes, and reports a condition that says
-//! why. Each link has its own gate, so a problem with one bucket stops no other link. Spawned by
-//! `replicator/links.rs`; it is safe to drop it at any point.
+//! A health check that decides whether a link may send to an external S3 target. It checks the bucket, detects the S3
+//! dialect and probes periodically. If the bucket is missing or incompatible, it pauses the link and reports a
+//! condition. Each link has its own cancel-safe task, so one bad bucket does not affect other links.
 use super::End;
 use crate::journal::{Journal, LinkId};
 use crate::replicator::send::far_end::FarEnd;

@@ -1,5 +1,5 @@
-//! What is known about one key at a target: the map in the journal and, once the target was asked, its own list of
-//! versions. All changes of the map go through here, under the link's claim.
+//! The known state of one key at an external S3 target: its entries in the journal's version ID map and, once fetched,
+//! the target's version listing. All updates to the map go through this module, under the link's lease.
 use super::align::{self, Ours, Theirs};
 use super::{End, Failed};
 use crate::journal::Mapped;

@@ -1,4 +1,5 @@
-//! Writes rows of a link's map to the journal. Rows that wait together share one transaction, and so one sync.
+//! Writes a link's version ID mappings to the journal with group commit: concurrent writes share one transaction and
+//! one sync.
 use crate::journal::{Error, Journal, LinkId, Mapped};
 use std::sync::Mutex;
 use tokio::sync::oneshot;

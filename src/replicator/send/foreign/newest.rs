@@ -1,7 +1,8 @@
-//! The newest version sent of each recent key. The version that follows it needs neither the key's map nor a list at the target,
-//! so a key that is written often does not get slower.
+//! Caches the latest version sent to an external S3 target for each recently written key. The key's next version then
+//! needs no map lookup or listing, so frequently written keys do not slow down.
 //!
-//! Every attempt at a key takes its entry away, and only a success puts one back. So while there is one, no outcome is unknown.
+//! Each attempt removes the key's entry, and only a success adds one. An entry therefore proves that no request for the
+//! key has an unknown outcome.
 use crate::journal::Mapped;
 use std::collections::HashMap;
 use std::sync::Mutex;

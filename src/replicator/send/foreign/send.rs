@@ -1,6 +1,6 @@
-//! Sends one version as S3 requests: a delete marker, an object in one request, or an upload in the parts its writer
-//! used. An upload is recorded in the journal from beginning to end, so that after an interruption only the missing
-//! parts are sent. Uploads of ours that nobody will finish are aborted; those of others are never touched.
+//! Sends one version to an external S3 target as a delete marker, a single PUT, or a multipart upload with the original
+//! part sizes. Multipart uploads are recorded in the journal, so an interrupted one resumes with the missing parts.
+//! Abandoned uploads are aborted only if this replicator started them.
 use super::known::Known;
 use super::{End, Failed, state, update};
 use crate::journal::{Mapped, Upload};

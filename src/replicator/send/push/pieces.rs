@@ -1,6 +1,6 @@
-//! Sends a large version in pieces. The peer says which pieces it has, and the others are sent in parallel. Each
-//! piece is durable at the peer by itself, so an interruption costs at most the pieces that were under way. It
-//! decides nothing. Called by `replicator/send/push.rs`.
+//! Resumable transfer of a large version in chunks (called pieces in the code). The peer reports which chunks it has,
+//! and the rest are sent in parallel. Each chunk is durable on its own, so an interruption loses only the chunks in
+//! flight.
 use super::{Pushed, Route, push_error, push_result};
 use crate::peer::client::{Connection, Error};
 use crate::peer::{Ack, Outgoing, Portion};

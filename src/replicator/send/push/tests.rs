@@ -1,4 +1,5 @@
-//! Which parts of a version are sent, and that guards and purges give the same result on two sites in every order.
+//! Tests which parts of a version are sent, and that Object Lock changes and permanent deletes converge at two sites in
+//! any order.
 use super::*;
 use crate::link::includes;
 use crate::link::part::own_part;

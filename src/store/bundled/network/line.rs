@@ -1,6 +1,5 @@
-//! Keeps the connection to a store in another process: connects until it succeeds, checks the store's identity, and
-//! replaces the connection before it gets too old. It retries for ever and sends no request but Hello. Started by
-//! `store/bundled/network.rs`.
+//! Maintains the connection to a store in another process: reconnects indefinitely, verifies the store's identity with
+//! a Hello request, and replaces the connection before it reaches its maximum age.
 use super::exchange;
 use backon::{BackoffBuilder, ExponentialBuilder};
 use bytes::Bytes;

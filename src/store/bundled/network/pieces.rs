@@ -1,4 +1,4 @@
-//! Implements [`Pieces`] over the private API: the transfer of large versions in pieces.
+//! Implements [`Pieces`], the chunked transfer of large versions, over the store's private API.
 use super::{ApiAnswer, ApiCall, NetworkStore, PATIENCE, unexpected};
 use crate::store::{Applied, Body, Error, PieceLayout, Pieces};
 use async_trait::async_trait;

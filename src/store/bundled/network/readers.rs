@@ -1,5 +1,5 @@
-//! Implements [`Readers`] over the private API: asks what readers of the store want that is not there yet, and
-//! delivers it.
+//! Implements [`Readers`] over the store's private API: polls for reads that need to be proxied to a peer, and returns
+//! their results.
 use super::{ApiAnswer, ApiCall, NetworkStore, PATIENCE, unexpected};
 use crate::store::{Body, Error, Readers, RemoteAnswer, RemoteRead};
 use async_trait::async_trait;

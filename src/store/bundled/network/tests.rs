@@ -1,4 +1,4 @@
-//! Tests of a store reached over its private API: reconnecting, who may ask, and what a lost quorum looks like.
+//! Tests the client of the store's private API: reconnection, authentication and loss of quorum.
 use super::line::Target;
 use super::*;
 use crate::certificate;

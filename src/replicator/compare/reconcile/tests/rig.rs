@@ -1,5 +1,5 @@
-//! Two sites connected by real TLS: `ams` compares, `fra` answers. Their versions are generated when they are read,
-//! so that a million of them take no memory. Shared by the tests and the benchmark of comparisons.
+//! A fixture for comparison tests and benchmarks: two sites connected over TLS, where `ams` compares and `fra`
+//! responds. Versions are generated on demand, so a million of them need no memory.
 use async_trait::async_trait;
 use isthmus::certificate;
 use isthmus::link::project::Projection;
