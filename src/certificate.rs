@@ -11,13 +11,13 @@ use std::path::Path;
 /// Writes a CA and certificates to `dir`: `ca.crt`, and for every site `tls.crt`, `tls.key` and `ca.crt` in `<site>`
 /// for its replicator, in `<site>/store` for its store and in `<site>/s3` for its S3 listener.
 ///
-/// `sites` has the siteID of each site with the DNS names and IP addresses of its listeners. Keys are ECDSA P-256 and
-/// readable by their owner only. Each certificate works as client and as server, and has exactly one URI, [`spiffe_id`]
-/// or [`store_id`]. That of the S3 listener has none, so it cannot be used to pose as a replicator or a store. The key
-/// of the CA is not written, so no certificates can be added later.
+/// `sites` lists each siteID with the DNS names and IP addresses of its listeners. Keys are ECDSA P-256 and readable
+/// only by their owner. Replicator and store certificates work as client and server and have exactly one URI,
+/// [`spiffe_id`] or [`store_id`]. The S3 listener's certificate has no URI, so it cannot impersonate a replicator or a
+/// store. The CA's key is not saved, so no certificates can be added later.
 ///
 /// # Errors
-/// A name that is not allowed in a certificate, or a file that cannot be written.
+/// Fails if a name is not valid in a certificate or a file cannot be written.
 pub fn make(dir: &Path, trust_domain: &str, sites: &[(&str, &[&str])]) -> anyhow::Result<()> {
     let ca = authority(&format!("isthmus {trust_domain}"))?;
     write(&dir.join("ca.crt"), &ca.pem(), 0o644)?;

@@ -14,32 +14,31 @@ use serde::{Deserialize, Serialize};
 use storage_engine::api::drill;
 pub use storage_engine::api::drill::{is_id, place};
 
-/// The names of the canary bucket, its rule and the rule's uid are this prefix and the drill's id.
+/// The name prefix of a drill's canary bucket, rule and rule UID. The drill ID follows it.
 pub const PREFIX: &str = drill::PREFIX;
-/// The longest drill. Source: the FailoverDrill kind (`spec.deadline`).
+/// The maximum deadline of a drill, matching the limit on `spec.deadline` of FailoverDrill.
 pub const DEADLINE_MAX_MILLIS: u64 = 3_600_000;
-/// The shortest fault that shows anything: it spans a few measurements of the lag.
+/// The minimum fault duration, long enough to span a few lag measurements.
 pub const DURATION_MIN_MILLIS: u64 = 1_000;
-/// The default time for everything except the fault: preparing, catching up, comparing and cleaning up.
+/// The default time allowed for all steps other than the fault: preparing, catching up, comparing and cleaning up.
 pub const BESIDE_MILLIS: u64 = 120_000;
-/// The most writes in one drill: each is kept in memory, about 100 bytes.
+/// The maximum number of writes in one drill. Each takes about 100 bytes of memory.
 pub const WRITES_MAX: u64 = 200_000;
-/// The largest object of the workload: small ones are enough, since a drill counts versions.
+/// The maximum size of a test object. Small objects suffice because a drill counts versions.
 pub const OBJECT_BYTES_MAX: u32 = drill::OBJECT_BYTES_MAX as u32;
-/// A write may be this much older than the reported lag allows: the lag is measured twice a second, and a write takes
+/// The tolerance added to the reported lag when checking the RPO. Lag is measured twice a second, and a write takes
 /// time.
 pub const RPO_SLACK_MILLIS: u64 = 1_000;
-/// The default objective for the time without service (docs/guides/drills.md).
+/// The default recovery time objective (RTO) of a drill.
 pub const RTO_MILLIS: u64 = 60_000;
-/// The most rules in one live drill. Source: the FailoverDrill kind (`spec.ruleRefs`).
+/// The maximum number of rules in a live drill, matching the limit on `spec.ruleRefs` of FailoverDrill.
 pub const RULES_MAX: usize = 32;
 /// The most objects that a live drill's client writes into users' buckets, and the most probes, spread over the
 /// drill.
 const LIVE_WRITES_MAX: u64 = 200;
 const LIVE_PROBES_MAX: u64 = 50;
-/// The most deletes of its own objects that a live drill makes at one site: each write and probe is removed again,
-/// and some are deleted earlier. A brake that engages below this number would hold back users' deletes because of the
-/// drill.
+/// The maximum number of test object deletes that a live drill performs at one site. A mass-delete brake with a lower
+/// threshold could be triggered by the drill and hold back users' deletes.
 pub const LIVE_DELETES_MAX: u64 = 2 * (LIVE_WRITES_MAX + 2 * LIVE_PROBES_MAX);
 /// Pause between two probes while the peer serves.
 const PROBE_MILLIS: u64 = 500;
@@ -48,17 +47,18 @@ const PROBE_MILLIS: u64 = 500;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Type {
-    /// The links between the sites are cut; both sites go on serving.
+    /// Replication between the sites is interrupted, and both keep serving clients.
     #[default]
     Partition,
-    /// This site takes no writes and reaches no other site; the peer takes over.
+    /// This site rejects writes and is disconnected, and the peer takes over.
     SiteLoss,
-    /// Writes are refused here, the backlog drains, the peer takes over, and later this site does again.
+    /// A planned failover: this site rejects writes, the backlog drains, the peer takes over, and this site later
+    /// resumes.
     Switchover,
 }
 
 impl Type {
-    /// The name in commands, documents and reports.
+    /// The drill type's name in commands, resources and reports.
     pub fn name(self) -> &'static str {
         match self {
             Type::Partition => "partition",
@@ -66,26 +66,26 @@ impl Type {
             Type::Switchover => "switchover",
         }
     }
-    /// Whether it is planned: then nothing may be lost.
+    /// Whether this drill type is a planned failover, which must not lose any write.
     pub fn is_planned(self) -> bool {
         self == Type::Switchover
     }
 }
 
-/// Which direction a partition cuts, seen from the site that drives the drill.
+/// The direction of replication that a partition blocks, seen from the site that runs the drill.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Direction {
     #[default]
     Both,
-    /// What this site sends does not arrive; what the peer sends does.
+    /// Blocks replication from this site to the peer only.
     Outbound,
-    /// What the peer sends does not arrive; what this site sends does.
+    /// Blocks replication from the peer to this site only.
     Inbound,
 }
 
 impl Direction {
-    /// The name in commands, documents and reports.
+    /// The direction's name in commands, resources and reports.
     pub fn name(self) -> &'static str {
         match self {
             Direction::Both => "both",
@@ -93,18 +93,18 @@ impl Direction {
             Direction::Inbound => "inbound",
         }
     }
-    /// What is cut at this site; the peer cuts the mirror image.
+    /// The traffic to block at this site. The peer blocks the mirror image.
     pub fn cut(self) -> Cut {
         Cut { outbound: self != Direction::Inbound, inbound: self != Direction::Outbound }
     }
 }
 
-/// Which traffic one site blocks.
+/// The replication traffic that one site blocks during a drill.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cut {
-    /// Traffic it sends.
+    /// Whether outgoing traffic is blocked.
     pub outbound: bool,
-    /// Traffic it receives.
+    /// Whether incoming traffic is blocked.
     pub inbound: bool,
 }
 
@@ -112,37 +112,37 @@ impl Cut {
     pub const NONE: Cut = Cut { outbound: false, inbound: false };
     pub const BOTH: Cut = Cut { outbound: true, inbound: true };
 
-    /// The same cut, seen from the other site.
+    /// Returns this partition as seen from the other site.
     pub fn mirrored(self) -> Cut {
         Cut { outbound: self.inbound, inbound: self.outbound }
     }
-    /// Whether anything is cut.
+    /// Whether at least one direction is blocked.
     pub fn is_some(self) -> bool {
         self != Cut::NONE
     }
-    /// Whether exactly one direction is cut.
+    /// Whether exactly one direction is blocked.
     pub fn is_one_way(self) -> bool {
         self.outbound != self.inbound
     }
 }
 
-/// Which clients a site refuses.
+/// The client requests that a site rejects during a drill.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fence {
     #[default]
     None,
-    /// Writes.
+    /// Writes are rejected.
     Writes,
-    /// All requests: the site is lost.
+    /// All requests are rejected, to simulate the loss of the site.
     All,
 }
 
-/// Writes made during the drill.
+/// The test workload of a drill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
     pub writes_per_second: u32,
     pub object_bytes: u32,
-    /// Share of the writes that are deletes.
+    /// The percentage of writes that are deletes.
     pub delete_percent: u32,
 }
 
@@ -152,13 +152,13 @@ impl Default for Load {
     }
 }
 
-/// What a drill must achieve to pass.
+/// The RPO and RTO that a drill must meet to pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Objectives {
-    /// The oldest a write at risk may be; `None`: in a planned drill no write may be at risk, else the reported lag
-    /// plus 1 s counts.
+    /// The maximum age of an unreplicated write at the fault. With `None`, a planned drill allows no unreplicated
+    /// writes, and other drills allow the reported lag plus 1 s.
     pub rpo_millis: Option<u64>,
-    /// The longest time without service.
+    /// The maximum time without service (RTO).
     pub rto_millis: u64,
 }
 
@@ -168,7 +168,7 @@ impl Default for Objectives {
     }
 }
 
-/// What the drill is to do.
+/// The parameters of a drill.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     pub id: String,
@@ -179,25 +179,25 @@ pub struct Plan {
     /// The direction of a partition.
     #[serde(default)]
     pub direction: Direction,
-    /// How long the fault lasts, or the peer serves.
+    /// How long the fault lasts, or how long the peer serves clients.
     pub duration_millis: u64,
-    /// The drill ends this long after its start, whatever happens.
+    /// The time after its start at which the drill is stopped unconditionally.
     pub deadline_millis: u64,
     /// Longest time the backlog may take to drain in a switchover; `None`: until the deadline.
     #[serde(default)]
     pub drain_millis: Option<u64>,
-    /// Whether a switchover is switched back.
+    /// Whether a switchover ends with a failback to this site.
     #[serde(default = "default_true")]
     pub fails_back: bool,
     pub load: Load,
     pub objectives: Objectives,
-    /// Names of the rules whose links a live drill acts on; empty: it acts on a canary.
+    /// The rules whose links a live drill uses. Empty for a canary drill.
     #[serde(default)]
     pub rules: Vec<String>,
 }
 
 impl Plan {
-    /// A plan of which only the id is known, made to remove what an interrupted drill left behind.
+    /// Creates a placeholder plan from a drill ID, for cleaning up after an interrupted drill.
     pub fn of_a_former_life(id: &str) -> Self {
         Plan {
             id: id.into(),
@@ -214,7 +214,7 @@ impl Plan {
         }
     }
 
-    /// Whether it is a live drill: it acts on buckets that clients use.
+    /// Whether this is a live drill, which uses real buckets instead of a canary bucket.
     pub fn is_live(&self) -> bool {
         !self.rules.is_empty()
     }
@@ -230,10 +230,10 @@ impl Plan {
         if self.is_live() { PROBE_MILLIS.max(self.duration_millis / LIVE_PROBES_MAX) } else { PROBE_MILLIS }
     }
 
-    /// Checks that the drill can be done.
+    /// Validates the plan's ID, durations and workload.
     ///
     /// # Errors
-    /// What cannot be done, and what to write instead.
+    /// Returns a message that names the invalid value and its limit.
     pub fn check(&self) -> Result<(), String> {
         let Plan { id, duration_millis, deadline_millis, load, .. } = self;
         if !is_id(id) {
@@ -279,7 +279,7 @@ fn default_true() -> bool {
 /// Checks that a live drill was confirmed: `given` must name the same rules as `asked`.
 ///
 /// # Errors
-/// What to confirm.
+/// Returns a message that lists the names to confirm.
 pub fn confirmed(asked: &[String], given: &[String]) -> Result<(), String> {
     let sorted = |names: &[String]| names.iter().cloned().collect::<std::collections::BTreeSet<_>>();
     if sorted(asked) == sorted(given) {
@@ -288,7 +288,7 @@ pub fn confirmed(asked: &[String], given: &[String]) -> Result<(), String> {
     Err(format!("a live drill affects client traffic; confirm it by name: {}", asked.join(",")))
 }
 
-/// The name of the canary's bucket and rule, and the rule's uid.
+/// Returns the name of a drill's canary bucket, which is also the name and UID of its rule.
 pub fn canary(id: &str) -> String {
     format!("{PREFIX}{id}")
 }

@@ -1,16 +1,16 @@
 //! Process exit codes. Each code has the same meaning for every command, so scripts can rely on it.
 
-/// Healthy, equal, pass.
+/// Success: the site is healthy, the comparison found no differences, or the drill passed.
 pub const OK: u8 = 0;
-/// Degraded, behind objective, different; or a checked document would not be in force as written.
+/// A problem was found: the site is degraded, lag exceeds the objective, sites differ, or a resource is invalid.
 pub const DEGRADED: u8 = 1;
-/// Not known or not done: the process cannot be reached, or a file cannot be read.
+/// The command could not complete, for example because the process is unreachable or a file is unreadable.
 pub const UNKNOWN: u8 = 2;
 /// Bad configuration or usage.
 pub const USAGE: u8 = 64;
 /// Internal error.
 pub const INTERNAL: u8 = 70;
-/// The API server lacks the definitions, or gives too few rights.
+/// The Kubernetes API server lacks the CRDs or the required RBAC permissions.
 pub const UNPREPARED: u8 = 78;
 
 /// All codes with their meaning, for `--help` and the manual.

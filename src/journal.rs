@@ -27,21 +27,21 @@ use storage_engine::version::VersionId;
 /// Identifies a link: rule, bucket (by uuid) and peer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId {
-    /// Uid of the rule (a hash of site, kind, namespace and name in a rule folder).
+    /// The rule's UID. In a rules directory this is a hash of site, kind, namespace and name.
     pub rule: String,
     /// The uuid of the bucket.
     pub bucket: String,
-    /// The far end: peer, site and bucket there (`rule::plan::LinkView::far_end`).
+    /// The destination: Peer name, site and bucket (`rule::plan::LinkView::far_end`).
     pub peer: String,
 }
 
 /// Why a call to the journal failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It cannot be reached or is full, and nothing was written. Try again.
+    /// The journal is unreachable or full, and nothing was written. The call can be retried.
     #[error("journal is unavailable: {0}")]
     Unavailable(String),
-    /// Another owner took the link, under a higher epoch. Stop the link.
+    /// Another process acquired the link with a higher epoch. The caller must stop the link.
     #[error("another replicator took over the link: the current epoch is {current}, but this write used epoch {ours}")]
     Fenced { ours: u64, current: u64 },
     /// A peer sent an epoch higher than any journal can hold: the peer is broken or hostile. Nothing was written.
@@ -59,19 +59,19 @@ impl Error {
     }
 }
 
-/// Where a journal is kept.
+/// The journal backend and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Settings {
-    /// In a file, by one process alone.
+    /// A SQLite file, used by a single process.
     Sqlite(PathBuf),
-    /// In a database, shared by the replicators of a site.
+    /// A PostgreSQL database, which the replicators of a site can share.
     Postgres(postgres::Settings),
 }
 
-/// Opens the journal, or creates it.
+/// Opens the journal, creating it if necessary.
 ///
 /// # Errors
-/// [`Error::Unusable`]: a person must repair it first. [`Error::Unavailable`]: it may answer later.
+/// [`Error::Unusable`] needs manual repair. [`Error::Unavailable`] may be temporary.
 pub async fn open(settings: &Settings) -> Result<Arc<dyn Journal>, Error> {
     Ok(match settings {
         Settings::Sqlite(file) => Arc::new(sqlite::SqliteJournal::open(file).await?),
@@ -79,10 +79,10 @@ pub async fn open(settings: &Settings) -> Result<Arc<dyn Journal>, Error> {
     })
 }
 
-/// The highest epoch: SQL's integers are signed.
+/// The maximum link epoch, limited by SQL's signed 64-bit integers.
 pub const EPOCH_MAX: u64 = i64::MAX as u64;
 
-/// How many conflicts are kept: more than anyone reads. The metric counts all of them.
+/// The number of recent conflicts that the journal keeps. The metric counts all conflicts.
 pub const CONFLICTS_MAX: usize = 1000;
 
 /// The epoch of the next owner: higher than the last one, and at least what a peer has seen.
@@ -91,7 +91,7 @@ fn next_epoch(current: u64, at_least: u64) -> Result<u64, Error> {
     if epoch > EPOCH_MAX { Err(Error::EpochTooHigh { epoch }) } else { Ok(epoch) }
 }
 
-/// Two versions of one key, each created without knowledge of the other.
+/// Two versions of one key that were written concurrently at different sites.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Conflict {
     pub bucket: String,
@@ -103,48 +103,49 @@ pub struct Conflict {
     pub seen_millis: u64,
 }
 
-/// The result of a claim.
+/// The result of trying to acquire a link's lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
     /// The holder owns the link, under this epoch.
     Owned { epoch: u64 },
-    /// The claim was refused: another holder owns the link (`Some`), or it has been free for less than `patience`.
+    /// The lease was not granted, because another process holds it (`Some`) or it has been free for less than
+    /// `patience`.
     Held { by: Option<String> },
 }
 
-/// The terms of a claim.
+/// The parameters for acquiring a link's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClaimTerms {
-    /// The lowest epoch to grant: above what a receiver has seen.
+    /// The lowest epoch to grant. It must exceed any epoch that the receiver has seen.
     pub at_least: u64,
-    /// The claim ends by itself if it is not renewed for this long.
+    /// How long the lease lasts without a renewal.
     pub lease: Duration,
-    /// The link is granted only if it has been free for this long. A holder that already has its share of the links
-    /// waits longer, so that others go first.
+    /// How long the link must have been free before it is granted. A process that already has its share of links waits
+    /// longer, so that others can take it first.
     pub patience: Duration,
 }
 
-/// The result of a renewal.
+/// The result of renewing a process's link leases.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Renewed {
-    /// Links that the holder still owns; the others are lost.
+    /// The links whose leases were renewed. Any other link has been lost.
     pub kept: Vec<LinkId>,
     /// How many live holders want to run links, this one included.
     pub holders: u64,
 }
 
-/// The durable memory of a replicator; every write is durable when the call returns.
+/// The replicator's database. Every write is durable when the call returns.
 ///
-/// The journal alone decides who owns a link. If several processes share it, a claim ends by the database's clock; if
-/// one process has it to itself (SQLite), every claim is granted. In both cases the epoch fences:
-/// [`Journal::record`], [`Journal::release`] and [`Journal::free`] under an epoch other than the link's current one
-/// have no effect and return [`Error::Fenced`].
+/// The journal decides who owns each link. In a shared journal, ownership is a lease that expires by the database's
+/// clock. In a single-process journal (SQLite), every claim succeeds. In both cases the epoch is a fencing token:
+/// [`Journal::record`], [`Journal::release`] and [`Journal::free`] have no effect and return [`Error::Fenced`] unless
+/// they use the link's current epoch.
 #[async_trait]
 pub trait Journal: Send + Sync + 'static {
-    /// Claims a link that nobody else holds; the epoch rises each time.
+    /// Acquires the lease on a link unless another process holds it. Each acquisition increases the epoch.
     async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error>;
-    /// Renews the claims of a holder, given as link and epoch, and reports that it is alive and wants to run
-    /// `links_wanted` links (0: it is leaving).
+    /// Renews a holder's leases, given as link and epoch. It also records that the holder is alive and can run
+    /// `links_wanted` links, where 0 means that it is shutting down.
     async fn renew(
         &self,
         holder: &str,
@@ -152,23 +153,23 @@ pub trait Journal: Send + Sync + 'static {
         held: &[(LinkId, u64)],
         lease: Duration,
     ) -> Result<Renewed, Error>;
-    /// Gives a link back, so that another holder may claim it at once.
+    /// Releases a link's lease, so that another process can acquire it immediately.
     async fn free(&self, link: &LinkId, epoch: u64) -> Result<(), Error>;
-    /// The link's checkpoint and rows (at most `limit`, those due first).
+    /// Loads a link's checkpoint and up to `limit` retry rows, earliest due first.
     async fn load(&self, link: &LinkId, limit: usize) -> Result<(Option<Checkpoint>, Vec<Row>), Error>;
-    /// How many of the link's rows are parked.
+    /// Counts the link's parked versions.
     async fn parked(&self, link: &LinkId) -> Result<u64, Error>;
-    /// Writes checkpoint and rows in one transaction; refused unless `epoch` is the link's current one. A row that is
-    /// both deleted and upserted stays: one retry too many does no harm. No row appears twice in `upserts`.
+    /// Writes a checkpoint and retry rows in one transaction, if `epoch` is the link's current epoch. A row that is
+    /// both deleted and upserted is kept, because an extra retry is harmless. `upserts` must not contain duplicates.
     async fn record(&self, link: &LinkId, epoch: u64, record: &Record) -> Result<(), Error>;
-    /// Forgets a link: its checkpoint, its rows, and everything about its foreign target. Its owner stays, and so
-    /// does its epoch, which must never be granted again.
+    /// Deletes a link's checkpoint, retry rows and external target state. The owner and epoch are kept, because an
+    /// epoch must never be reused.
     async fn release(&self, link: &LinkId, epoch: u64) -> Result<(), Error>;
     /// All links that have a checkpoint, or those of one rule, with their checkpoints.
     async fn links(&self, rule: Option<&str>) -> Result<Vec<(LinkId, Checkpoint)>, Error>;
 
-    /// The known versions at a foreign target, for keys from `from` up to and including `upto`, at most `limit`, by
-    /// key and version.
+    /// Lists up to `limit` version ID mappings of an external S3 target for the keys `from..=upto`, ordered by key and
+    /// version.
     async fn mapped(
         &self,
         link: &LinkId,
@@ -176,8 +177,8 @@ pub trait Journal: Send + Sync + 'static {
         upto: Option<&str>,
         limit: usize,
     ) -> Result<Vec<Mapped>, Error>;
-    /// Adds, replaces and forgets known versions at a foreign target; refused under the same conditions as
-    /// [`Journal::record`]. No version appears twice.
+    /// Adds, replaces and deletes version ID mappings of an external S3 target. It is fenced like [`Journal::record`].
+    /// A version must not appear twice.
     async fn remap(
         &self,
         link: &LinkId,
@@ -185,9 +186,9 @@ pub trait Journal: Send + Sync + 'static {
         upserts: &[Mapped],
         deletes: &[(String, VersionId)],
     ) -> Result<(), Error>;
-    /// The link's unfinished uploads.
+    /// Lists the link's incomplete multipart uploads at an external S3 target.
     async fn uploads(&self, link: &LinkId) -> Result<Vec<Upload>, Error>;
-    /// Stores the unfinished upload of a version, or forgets it (`None`); refused under the same conditions as
+    /// Saves a version's incomplete multipart upload, or deletes the record with `None`. It is fenced like
     /// [`Journal::record`].
     async fn set_upload(
         &self,
@@ -197,8 +198,8 @@ pub trait Journal: Send + Sync + 'static {
         upload_id: Option<&str>,
     ) -> Result<(), Error>;
 
-    /// Remembers the highest epoch seen of an incoming link (`peer site/rule/bucket`) and returns it. It writes only
-    /// if the epoch is new, so a question (with 0) leaves nothing behind.
+    /// Records an epoch seen on an incoming link (`peer site/rule/bucket`) and returns the highest one so far. Only a
+    /// new epoch is written, so passing 0 is a pure lookup.
     async fn see_epoch(&self, incoming: &str, epoch: u64) -> Result<u64, Error>;
 
     /// Stores a conflict. A pair is stored once, and only the last [`CONFLICTS_MAX`] pairs are kept.
@@ -206,22 +207,22 @@ pub trait Journal: Send + Sync + 'static {
     /// The newest conflicts, at most `limit`.
     async fn conflicts(&self, limit: usize) -> Result<Vec<Conflict>, Error>;
 
-    /// The last accepted spec of a document (`kind/namespace/name`), as JSON with its generation.
+    /// Returns the generation and JSON of the last accepted spec of a resource (`kind/namespace/name`).
     async fn accepted_spec(&self, document: &str) -> Result<Option<(u64, String)>, Error>;
-    /// The last accepted spec of every document: name, generation and spec.
+    /// Returns the name, generation and last accepted spec of every resource.
     async fn accepted_specs(&self) -> Result<Vec<(String, u64, String)>, Error>;
-    /// Forgets the spec of a document that was deleted.
+    /// Deletes the saved spec of a deleted resource.
     async fn forget_spec(&self, document: &str) -> Result<(), Error>;
-    /// Stores the accepted spec of a document.
+    /// Saves the accepted spec of a resource.
     async fn accept_spec(&self, document: &str, generation: u64, spec: &str) -> Result<(), Error>;
 
-    /// What commands such as `suspend` have set: subject (`rule/<uid>`, `peer/<name>`, `link/<uid>/<name>`) and JSON,
-    /// ordered by subject.
+    /// Lists the state saved by commands such as `suspend`, as subject (`rule/<uid>`, `peer/<name>`,
+    /// `link/<uid>/<name>`) and JSON, ordered by subject.
     async fn verb_states(&self) -> Result<Vec<(String, String)>, Error>;
-    /// Stores what a command set; `None`: forgets it.
+    /// Saves a command's state for a subject, or deletes it with `None`.
     async fn set_verb_state(&self, subject: &str, state: Option<&str>) -> Result<(), Error>;
 
-    /// How much the journal holds. It counts every row, so ask rarely.
+    /// Reports the size of the journal. This counts every row, so call it rarely.
     async fn extent(&self) -> Result<JournalReport, Error>;
 }
 

@@ -38,7 +38,7 @@ const OTHERS_EVERY: Duration = Duration::from_secs(10);
 /// Jobs that run at once; each reads a bucket and asks a peer.
 const JOBS_AT_ONCE: usize = 2;
 
-/// What the leader works with.
+/// The Kubernetes controller that runs while this process is the leader.
 pub struct Leader {
     pub replicator: Arc<Replicator>,
     pub objects: watch::Receiver<Option<Arc<Objects>>>,
@@ -58,7 +58,7 @@ pub(crate) struct Memory {
 }
 
 impl Leader {
-    /// Does the leader's work until `stop`.
+    /// Runs the controller until `stop` is cancelled.
     pub async fn run(mut self, stop: CancellationToken) {
         let mut memory = Memory::default();
         let mut ticks = tokio::time::interval(TICK);

@@ -46,36 +46,36 @@ use std::sync::Arc;
 use storage_engine::feed::Cursor;
 use storage_engine::version::{Version, VersionId};
 
-/// Unix time in milliseconds, handed in with every event.
+/// Unix time in milliseconds, passed in with every event.
 pub type Millis = u64;
 
 /// One change of one version, to be made durable at the peer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
-    /// The whole current record, without bytes.
+    /// The version's complete current metadata, without object data.
     pub version: Arc<Version>,
-    /// When the oldest unreplicated change of it was committed here.
+    /// The local commit time of the version's oldest unreplicated change.
     pub pending_since: Millis,
-    /// W3C traceparent of the request that made it.
+    /// The W3C traceparent of the request that made the change.
     pub traceparent: Option<String>,
 }
 
 /// Identifies one push in flight; never reused while the link object lives.
 pub type PushId = u64;
 
-/// What can happen to a link.
+/// An input to the link's state machine.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// The feed (or reconciliation) yielded changes; `cursor` is the position behind the last of them.
+    /// Changes were read from the change feed or found by a comparison. `cursor` is the position after the last one.
     Changed { changes: Vec<Change>, cursor: Cursor },
-    /// The feed was read to its head: nothing waits behind the cursor.
+    /// The change feed has been read to its end.
     CaughtUp,
-    /// The store no longer knows the cursor: what changed since can only be found by comparing with the peer. The
-    /// feed continues from `head`.
+    /// The link's cursor has expired, so missed changes must be found by comparing with the peer. Reading continues
+    /// from `head`.
     Expired { head: Cursor },
-    /// The pass over existing versions yielded these changes; `is_last`: the pass has reached its end.
+    /// The backfill read these changes. `is_last` is true when it has finished reading.
     Existing { changes: Vec<Change>, cursor: Cursor, is_last: bool },
-    /// The peer answered: the version is durable there.
+    /// The peer acknowledged that the version is durable there.
     Pushed { id: PushId, outcome: Outcome },
     /// The push did not succeed.
     PushFailed { id: PushId, failure: Failure },
@@ -83,32 +83,32 @@ pub enum Event {
     Recorded { seq: u64 },
     /// The journal could not make `Record` number `seq` durable: the link will ask for the same record again.
     RecordFailed { seq: u64 },
-    /// Time passed.
+    /// A timer fired.
     Tick,
     /// The answer to `Count`: how many versions the bucket holds.
     Counted { versions: u64 },
-    /// A person releases the deletes that the brake holds back.
+    /// An operator released the deletes held by the mass-delete brake.
     Release,
-    /// A comparison that ignored age found, or made sure, that the peer holds everything in this scope.
+    /// A full comparison, including versions older than the rule, confirmed that the peer has everything in this scope.
     Covered { scope: Scope },
-    /// The rule changed, or was suspended or resumed: these settings hold from now on.
+    /// The rule was changed, suspended or resumed, and these settings now apply.
     RuleAltered(Settings),
-    /// A person asked to retry failed versions now.
+    /// An operator asked to retry failed versions now.
     Retry(RetryRequest),
-    /// The peer can be reached. If it already could, this is a new connection, on which nothing is in flight yet.
+    /// A connection to the peer was established. It replaces any earlier connection and has nothing in flight.
     PeerUp,
-    /// The peer cannot be reached: intake stops, and what was in flight is read from the feed again.
+    /// The peer is unreachable. Reading stops, and in-flight changes will be reread from the change feed.
     PeerDown,
-    /// Finish what is in flight, record, stop.
+    /// Finish the in-flight transfers, write a checkpoint and stop.
     Drain,
 }
 
-/// Which rows a person wants to retry now; a field that is `None` matches every row.
+/// Selects the failed versions to retry immediately. A field that is `None` matches every version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetryRequest {
     pub key: Option<String>,
     pub version_id: Option<VersionId>,
-    /// Only parked rows, which are not retried by themselves.
+    /// Whether to retry only parked versions, which are never retried automatically.
     pub parked_only: bool,
 }
 
@@ -130,7 +130,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Its name in metrics and traces.
+    /// The outcome's name in metrics and traces.
     pub fn word(self) -> &'static str {
         match self {
             Outcome::Applied => "applied",
@@ -143,15 +143,17 @@ impl Outcome {
 /// Why a push did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// Worth another try: the version gets a row.
+    /// A temporary failure. The version gets a retry row.
     Retryable(Why),
-    /// The peer refuses it: parked after a limit of attempts.
+    /// The peer rejected the version. It is parked after a few attempts.
     Refused(Why),
-    /// The rights to bring it are missing, perhaps for some minutes only: parked after more attempts.
+    /// Permission was denied, possibly only for some minutes. The version is parked after more attempts than for a
+    /// rejection.
     Denied(Why),
-    /// Stamped too far ahead of the peer's clock; retried after this many milliseconds.
+    /// The version's timestamp is too far ahead of the peer's clock. It is retried after `after_ms`.
     ClockAhead { after_ms: u64 },
-    /// The connection is gone; `PeerDown` follows or has come. No row, no attempt is counted.
+    /// The connection was lost, which `PeerDown` also reports. This creates no retry row and does not count as an
+    /// attempt.
     PeerGone,
 }
 
@@ -160,13 +162,13 @@ pub enum Failure {
 pub struct Settings {
     /// Changes to keys without this prefix are skipped.
     pub prefix: String,
-    /// Every one of these tags must be set; empty: no condition.
+    /// The tags that a version must have to be replicated. Empty means no tag filter.
     pub tags: std::collections::BTreeMap<String, String>,
-    /// The origin of this site: only versions that it made at least in part are sent…
+    /// This site's origin ID. Unless `forward_all` is set, only versions created or changed at this site are sent.
     pub own_origin: storage_engine::version::Origin,
-    /// …or, if the link relays, all except those made wholly at the peer.
+    /// Whether the link relays other sites' changes too, except those made only at the peer.
     pub forward_all: bool,
-    /// The peer's origin.
+    /// The peer site's origin ID.
     pub peer_origin: storage_engine::version::Origin,
     /// Whether delete markers are replicated.
     pub delete_markers: bool,
@@ -176,37 +178,37 @@ pub struct Settings {
     pub object_tags: bool,
     /// Whether retention and legal hold are replicated.
     pub object_lock: bool,
-    /// What rules of a higher priority send to the same peer: this link skips it.
+    /// The filters of higher-priority rules for the same peer. This link skips versions that match them.
     pub yields_to: Vec<Filter>,
     /// Whether versions are also sent that existed before the rule, or before it was widened.
     pub existing_objects: bool,
-    /// The peer applies the rule's versions in commit order: one is in flight at a time.
+    /// Whether versions must reach the peer in commit order, which limits the link to one version in flight.
     pub commit_order: bool,
-    /// The peer orders versions of a key by arrival: the older one is sent first, and none while an older one has
-    /// failed.
+    /// Whether the destination orders a key's versions by arrival. If so, they are sent oldest first, and a failed
+    /// version blocks newer ones.
     pub by_arrival: bool,
-    /// Bytes a second; `None`: no limit.
+    /// The bandwidth limit in bytes per second, or `None` for no limit.
     pub bandwidth: Option<u64>,
-    /// Versions in flight at most.
+    /// The maximum number of versions in flight.
     pub window_versions: usize,
-    /// Bytes in flight at most (one version may always be sent, whatever its size).
+    /// The maximum number of bytes in flight. A single version may exceed it.
     pub window_bytes: u64,
-    /// When mass deletes are held back; `None`: never.
+    /// The thresholds of the mass-delete brake, or `None` to disable it.
     pub brake: Option<BrakeTerms>,
-    /// Raising it releases what the brake holds.
+    /// A counter that releases the deletes held by the brake when it is increased.
     pub brake_release: u64,
-    /// The link sends nothing; its cursor stays where it is in the feed.
+    /// Whether the link is paused. It keeps its position in the change feed.
     pub suspend: bool,
 }
 
-/// What the shell is to do.
+/// An output of the link's state machine, which the caller must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// Send this version now.
     Push { id: PushId, change: Change },
-    /// Send the version of this row now; read its record from the store first. If that is out of scope by now
-    /// ([`Link::includes`]: another site's change replaced ours, and that site sends it), send nothing and answer
-    /// `Pushed` with [`Outcome::Superseded`].
+    /// Retry a failed version now, after reading its current record from the store. If it is no longer in scope
+    /// ([`Link::includes`]), for example because another site's change replaced ours, send nothing and report `Pushed`
+    /// with [`Outcome::Superseded`].
     PushRow { id: PushId, key: String, version_id: VersionId, pending_since: Millis, traceparent: Option<String> },
     /// Count this version as durable at the peer; it was committed here at `pending_since`.
     Done { outcome: Outcome, pending_since: Millis, bytes: u64 },
@@ -214,14 +216,13 @@ pub enum Action {
     Record { seq: u64, record: Record },
     /// Send a `Tick` at this time at the latest.
     WakeAt(Millis),
-    /// Continue to read the feed from the last cursor given (`true`), or stop reading (`false`). A batch that was
-    /// already read may still be handed in.
+    /// Resume (`true`) or pause (`false`) reading the change feed. A batch that was already read may still be
+    /// delivered.
     Intake(bool),
-    /// Read the feed again from this cursor: the link has forgotten what it took in since. Never hand in a batch that
-    /// was read before this action: it would hide the gap in front of it.
+    /// Reread the change feed from this cursor, because the link has discarded everything after it. Batches read before
+    /// this action must be dropped, or changes would be skipped.
     Rewind(Option<Cursor>),
-    /// Start the second reading, for existing versions, as the survey says; or stop it (`None`). Never hand in what
-    /// was read before this action.
+    /// Start a backfill scan, or stop it with `None`. Backfill batches read before this action must be dropped.
     Existing(Option<Survey>),
     /// Count the versions in the bucket, then answer `Counted`; an estimate will do.
     Count,
@@ -229,80 +230,80 @@ pub enum Action {
     Stop,
 }
 
-/// A second reading, for versions that existed before the rule covered them or that the feed lost: it reads the feed,
-/// or compares with the peer.
+/// A backfill scan for versions that predate the rule or were missed because the cursor expired. It rereads the change
+/// feed or compares keys with the peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survey {
-    /// Where to start; `None`: at the beginning. In a comparison the cursor is a key, encoded by the shell.
+    /// Where the scan starts, or `None` for the beginning. In a comparison, the cursor is a key encoded by the caller.
     pub cursor: Option<Cursor>,
-    /// Where in the feed to end: changes behind it were judged as they came.
+    /// The feed position at which the scan ends. Later changes are handled by live replication.
     pub until: Cursor,
     /// Whether to compare every key with the peer and yield the differences; else read the feed.
     pub compares: bool,
 }
 
-/// One transaction of the journal.
+/// The checkpoint and retry row changes that a link writes to the journal in one transaction.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Record {
-    /// How far the link has come.
+    /// The link's new checkpoint.
     pub checkpoint: Checkpoint,
-    /// Rows made or changed.
+    /// The retry rows to insert or update.
     pub upserts: Vec<Row>,
-    /// Rows to delete, by key and version id.
+    /// The retry rows to delete, by key and version ID.
     pub deletes: Vec<(String, VersionId)>,
 }
 
-/// How far a link has come, as the journal keeps it.
+/// A link's replication progress, as saved in the journal.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Checkpoint {
-    /// Every change before it is at the peer or in a row.
+    /// The feed position before which every change is replicated or has a retry row.
     pub cursor: Option<Cursor>,
-    /// Every change before it is at the peer: parked and retry rows keep it back.
+    /// The feed position before which every change is replicated. Failed and parked versions hold it back.
     pub floor: Option<Cursor>,
-    /// Commit time up to which everything is at the peer. Unix milliseconds.
+    /// The commit time, in Unix milliseconds, up to which everything has been replicated.
     pub committed_through: Millis,
-    /// Which older versions were sent or are being sent; `None`: all that the settings cover.
+    /// The backfill state, or `None` if everything in the rule's scope is covered.
     pub reach: Option<Reach>,
     /// The brake's state; `None`: the link had no brake yet.
     pub brake: Option<BrakeState>,
 }
 
-/// Which of the versions before the cursor are at the peer or on their way there.
+/// A link's backfill state: which versions before its cursor have been replicated or are being replicated.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Reach {
-    /// All versions in this scope; `None`: only what changed since the rule came.
+    /// The scope whose versions are all covered, or `None` if only changes since the rule's creation are.
     pub covered: Option<Scope>,
-    /// Since when, if `covered` is `None`.
+    /// When replication started, if `covered` is `None`.
     pub since: Option<Since>,
-    /// The pass under way.
+    /// The backfill in progress, if any.
     pub existing: Option<ExistingPass>,
 }
 
-/// The start of a rule that does not copy existing objects.
+/// The starting point of a rule that does not replicate existing objects.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Since {
     pub at: Millis,
-    /// The scope it has copied since then.
+    /// The scope that has been replicated since the starting point.
     pub scope: Scope,
-    /// Set if the bucket was deleted and made again: what it held by then is not copied until a person asks for it.
-    /// The value is the rule's generation when that was noticed.
+    /// The rule's generation when its bucket was found to be recreated, if that happened. Objects already in the new
+    /// bucket are not replicated until an operator requests it.
     pub remade: Option<u64>,
 }
 
-/// A pass over existing versions, as the journal keeps it.
+/// The progress of a backfill, as saved in the journal.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExistingPass {
-    /// Every version before it is at the peer or in a row.
+    /// The position before which every version is replicated or has a retry row.
     pub cursor: Option<Cursor>,
-    /// Where the pass ends.
+    /// The feed position at which the backfill ends.
     pub until: Cursor,
-    /// Versions in this scope were sent before the pass began, and have been sent since as they changed.
+    /// A scope that the backfill skips, because its versions were already being replicated.
     pub except: Option<Scope>,
-    /// The pass compares with the peer; its cursor is a key.
+    /// Whether the backfill compares keys with the peer. If so, its cursor is a key.
     pub compares: bool,
 }
 
-/// A version that failed while the peer answered.
+/// A retry row: the record of a version that failed to replicate while the peer was reachable.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row {
     pub key: String,
@@ -314,63 +315,64 @@ pub struct Row {
     /// When the next attempt is due; meaningless while parked.
     pub next_attempt: Millis,
     pub last_error: String,
-    /// The kind of that error.
+    /// The reason code of the last error.
     pub reason: Reason,
     pub state: RowState,
-    /// Cursor before the batch in which the change was read: the floor cannot pass it while this row exists.
+    /// The feed position before the batch that contained this change. The checkpoint's floor cannot pass it while the
+    /// row exists.
     pub floor: Option<Cursor>,
     /// W3C traceparent of the request that made the change.
     pub traceparent: Option<String>,
 }
 
-/// Whether a person must look at a row.
+/// Whether a failed version is retried automatically or needs manual action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowState {
-    /// Retried by itself.
+    /// The version is retried automatically.
     Pending,
-    /// A person must look.
+    /// The version is not retried until an operator requests it.
     Parked,
 }
 
-/// What a link does not send for now, because it is suspended, stopping or braked.
+/// The changes that a link is holding back because it is suspended, stopping or braked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Holdback {
     pub all: bool,
     pub deletes: bool,
 }
 
-/// A link's figures for status pages and metrics.
+/// A link's statistics for status output and metrics.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct LinkFigures {
-    /// live, catching_up, peer_down, suspended, braked, stopped.
+    /// The link's state: live, catching_up, peer_down, suspended, braked or stopped.
     pub state: &'static str,
-    /// Commit time of the oldest change known here that is not at the peer; `None`: none is known.
+    /// The commit time of the oldest known unreplicated change, if there is one.
     pub oldest_pending: Option<Millis>,
-    /// Versions taken in and not yet at the peer, rows included.
+    /// The number of versions that have been read but not yet replicated, including failed ones.
     pub pending_versions: u64,
     pub pending_bytes: u64,
     pub retry_versions: u64,
-    /// Those of the pending ones that a pass over existing versions took in.
+    /// The number of pending versions that come from a backfill.
     pub existing_versions: u64,
     pub existing_bytes: u64,
     pub parked_versions: u64,
     /// Parked versions by reason; a reason without any is left out.
     pub parked_by: BTreeMap<Reason, u64>,
     pub clock_ahead_versions: u64,
-    /// Deletes the brake holds back, as far as the feed was read, and since when it has held them.
+    /// The number of deletes held by the mass-delete brake, in the part of the change feed read so far.
     pub braked_versions: u64,
     pub braked_since: Option<Millis>,
-    /// Deletes within the window of the brake, as far as they were sent or wait.
+    /// The number of sent or pending deletes within the brake's time window.
     pub recent_deletes: u64,
     pub in_flight: u64,
-    /// Versions not changed since then are not copied; `None`: all that the settings cover is sent.
+    /// If set, versions last changed before this time are not replicated.
     pub copies_since: Option<Millis>,
     /// Every key is being compared with the peer, because the feed lost the link's position.
     pub compares: bool,
     pub last_error: Option<String>,
 }
 
-/// One rule to one peer. See the module's doc.
+/// The state machine that replicates one rule to one peer. See the module documentation.
 #[derive(Debug)]
 pub struct Link {
     settings: Settings,

@@ -29,10 +29,11 @@ pub enum Portion {
     /// The whole version.
     #[default]
     Whole,
-    /// One piece of its bytes, which are cut into pieces of `piece_bytes`. It stays invisible at the receiver.
+    /// One chunk of the object data, which is split into chunks of `piece_bytes`. Clients at the receiver cannot see it
+    /// until the version is assembled.
     Piece { piece_bytes: u64, number: u32, crc64nvme: u64 },
-    /// Everything except the bytes, to assemble the version from its pieces. Answered with the pieces that are there,
-    /// until all are.
+    /// The version's metadata, with a request to assemble it from its chunks. If chunks are missing, the response lists
+    /// those that are present.
     Assemble { piece_bytes: u64 },
 }
 
@@ -46,11 +47,11 @@ pub struct Outgoing {
     /// The bucket at the peer.
     pub bucket: String,
     pub version: Version,
-    /// The bytes, if the version has any and they are to be sent now.
+    /// The object data, if the version has any and it is to be sent now.
     pub body: Option<Body>,
     pub portion: Portion,
     pub traceparent: Option<String>,
-    /// Whether it may contain changes of other sites than the sender (relay, reconciliation).
+    /// Whether the version may contain changes from other sites than the sender, as in relaying and repair.
     pub relayed: bool,
 }
 
@@ -58,7 +59,7 @@ pub struct Outgoing {
 pub struct Incoming {
     /// The peer's siteID, from its certificate.
     pub site: String,
-    /// The name of its Peer document.
+    /// The name of its Peer resource.
     pub peer: String,
     pub link: String,
     pub epoch: u64,
@@ -70,7 +71,7 @@ pub struct Incoming {
     pub relayed: bool,
 }
 
-/// The receiver's answer to one version.
+/// The receiver's response to one version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ack {
     Applied,
@@ -78,18 +79,18 @@ pub enum Ack {
     Superseded,
     /// The receiver needs the bytes: send the version again with its body.
     NeedsBody,
-    /// The version cannot be assembled yet. These pieces are there, by number; send the others.
+    /// The version cannot be assembled yet. The listed chunks are present, and the sender must send the rest.
     NeedsPieces {
         held: Vec<u32>,
     },
-    /// Outside the grant, or never acceptable: a person must look.
+    /// The version is outside the grant or permanently unacceptable, and needs manual action.
     Refused(Why),
-    /// Not possible now: try again after this many milliseconds.
+    /// A temporary failure. The sender should retry after the given delay.
     Retry {
         after_ms: u64,
         why: Why,
     },
-    /// The receiver's clock has to reach the date of the version first.
+    /// The version's timestamp is too far ahead of the receiver's clock.
     ClockAhead {
         after_ms: u64,
     },
@@ -99,37 +100,37 @@ pub enum Ack {
     },
 }
 
-/// What the peer listener hands requests to. It checks the peer's grants and applies versions;
+/// Handles the requests that arrive at the peer listener: checks the peer's grants and applies versions.
 /// `replicator/receive.rs` implements it.
 #[async_trait]
 pub trait Receiver: Send + Sync + 'static {
     /// Applies one version to this site's store, or says why not.
     async fn receive(&self, incoming: Incoming) -> Ack;
-    /// Whether large versions may be sent in pieces; announced in Hello.
+    /// Whether this receiver supports chunked transfer of large versions, as announced in Hello.
     fn takes_pieces(&self) -> bool {
         false
     }
     /// The highest epoch seen of a link from this site; announced in Hello.
     async fn highest_epoch(&self, site: &str, link: &str) -> u64;
-    /// Reads a version for a peer that does not have it yet, if the peer may read it. By default refused.
+    /// Serves a proxied read for a peer, if it is authorized. The default implementation refuses.
     async fn lend(&self, _peer: &str, _read: ReadRequest) -> ReadAnswer {
         ReadAnswer::Refused("this site does not serve proxied reads".into())
     }
-    /// Answers which versions this site holds in ranges of keys, as far as the peer (siteID, name of its Peer
-    /// document) may know. By default refused.
+    /// Serves a comparison request for key ranges, limited to what the peer may see. The peer is identified by its
+    /// siteID and Peer resource name. The default implementation refuses.
     async fn answer(&self, _site: &str, _peer: &str, _question: Question) -> Answer {
         Answer::Refused("this site does not support comparisons".into())
     }
-    /// Returns the settings of a bucket at this site, as far as the peer may know, and joins the bucket documents in
-    /// the question. By default refused.
+    /// Returns a local bucket's settings and merges any bucket configuration in the request, as far as the peer is
+    /// authorized. The default implementation refuses.
     async fn bucket(&self, _site: &str, _peer: &str, _ask: BucketAsk) -> Answer {
         Answer::Refused("this site does not support bucket requests".into())
     }
-    /// Returns hashes of the bytes that this site reads of versions, as far as the peer may know. By default refused.
+    /// Returns hashes of the object data of versions that the peer may see. The default implementation refuses.
     async fn contents(&self, _site: &str, _peer: &str, _ask: ContentAsk) -> Answer {
         Answer::Refused("this site does not support content comparisons".into())
     }
-    /// Performs one step of a drill at this site, if the peer may ask for it. By default refused.
+    /// Performs one step of a drill at this site, if the peer is authorized. The default implementation refuses.
     async fn drill(&self, _site: &str, _peer: &str, _ask: DrillAsk) -> Answer {
         Answer::Refused("this site does not support failover drills".into())
     }

@@ -112,7 +112,7 @@ pub struct Replicator {
 }
 
 impl Replicator {
-    /// A replicator that has started nothing yet.
+    /// Creates a replicator without starting any task.
     pub fn new(
         site: &SiteDoc,
         shared: SiteResources,
@@ -162,7 +162,7 @@ impl Replicator {
         }
     }
 
-    /// Uses another network than TCP to call peers.
+    /// Replaces TCP with another transport for connections to peers.
     pub fn dialling(mut self, dial: Arc<dyn Dial>) -> Self {
         self.dial = dial;
         self
@@ -174,25 +174,25 @@ impl Replicator {
         self
     }
 
-    /// Tells where the own store ended before anybody could write to it in this process: so a loss of data is noticed
-    /// for certain.
+    /// Records the end of the local change feed before this process accepts writes, so that new writes cannot hide data
+    /// loss.
     pub fn store_ended_at(&self, end: Cursor) {
         self.refill.store_ended_at(end);
     }
 
-    /// What the peer listener passes incoming versions to.
+    /// The handler to which the peer listener passes incoming versions.
     pub fn receiver(&self) -> Arc<SiteReceiver> {
         self.receive.clone()
     }
 
-    /// This site's own store.
+    /// This site's local store.
     pub fn store(&self) -> &Arc<dyn Store> {
         &self.shared.store
     }
 
-    /// Carries out each new rule set until `stop`, then drains the links while their lines are still open. A link
-    /// that has not drained after [`shutdown::DRAIN`] is logged and cut. What it had in flight is sent again after a
-    /// restart; the same is true if this future is dropped.
+    /// Applies each new rule set until `stop`, then drains the links while their connections are still open. A link
+    /// that has not drained after [`shutdown::DRAIN`] is logged and aborted. Its in-flight versions are resent after a
+    /// restart, as they are if this future is dropped.
     pub async fn run(&self, stop: CancellationToken) {
         let stopping = self.stopping.clone();
         tokio::join!(
@@ -292,7 +292,7 @@ impl Replicator {
         }
     }
 
-    /// Name of the Site document this process serves.
+    /// Name of the Site resource this process serves.
     pub fn site_name(&self) -> &str {
         &self.site
     }
@@ -309,13 +309,13 @@ impl Replicator {
         state.links.keys().chain(state.ending.keys()).any(|name| name.rule == rule_uid)
     }
 
-    /// Whether the links of a rule that is gone have ended: none runs here, and the journal knows none.
+    /// Whether a deleted rule has been fully cleaned up, with no link running here or recorded in the journal.
     pub async fn has_left(&self, rule_uid: &str) -> bool {
         !self.runs_links_of(rule_uid)
             && self.shared.journal.links(Some(rule_uid)).await.is_ok_and(|links| links.is_empty())
     }
 
-    /// Whether rules were planned and the process is not stopping.
+    /// Whether the first rule set has been applied and the process is not shutting down.
     pub fn is_ready(&self) -> bool {
         self.ready.load(Ordering::Relaxed)
     }

@@ -24,24 +24,24 @@ use crate::report::ProblemReport;
 use std::collections::BTreeMap;
 use storage_engine::version::Origin;
 
-/// Maximum versions in flight on one link. At a round trip of 200 ms that allows 20,000 a second. The goal is half of
-/// it, because the time in both stores adds to the round trip.
+/// The maximum number of versions in flight on one link. At a 200 ms round trip this allows 20,000 per second, less the
+/// time spent in both stores.
 pub const WINDOW_VERSIONS: usize = 4096;
 /// Maximum bytes in flight on one link: 1 Gbit/s at a round trip of 200 ms needs 25 MB.
 pub const WINDOW_BYTES: u64 = 32 << 20;
 
-/// All valid documents of one namespace, by name.
+/// All valid resources of one namespace, by name.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RuleSet {
-    /// Usually one; several where a namespace serves several replicators.
+    /// The Site resources: usually one, or several if replicators of different sites share a namespace.
     pub sites: BTreeMap<String, SiteDoc>,
-    /// Other sites' replicators.
+    /// The Peer resources that are other isthmus sites.
     pub peers: BTreeMap<String, PeerDoc>,
-    /// Bare S3 endpoints. Both kinds are Peer documents, so no name is in both maps.
+    /// The Peer resources that are external S3 targets. A name is never in both this map and `peers`.
     pub foreign: BTreeMap<String, ForeignDoc>,
     /// Valid rules, each with only those destinations that exist.
     pub rules: BTreeMap<String, Rule>,
-    /// Who may sign S3 requests at the own store, besides those of its configuration.
+    /// The StoreUser resources, which add to the users in the store's configuration.
     pub users: BTreeMap<String, StoreUserDoc>,
 }
 
@@ -49,24 +49,23 @@ pub struct RuleSet {
 #[derive(Clone, Debug, PartialEq)]
 pub struct SiteDoc {
     pub name: String,
-    /// Origin of every version born here.
+    /// The site ID, recorded as the origin of every version written here.
     pub site_id: String,
-    /// Private API of its store, where that is another process: `host:port`, host, and the Secret with the
-    /// certificate shown to it and the CA it must chain to.
+    /// The `host:port` of the store's private API, if the store runs in another process.
     pub api_endpoint: String,
     pub api_server_name: String,
     pub api_secret: String,
     /// SPIFFE trust domain of the site's own identity.
     pub trust_domain: String,
-    /// `host:port` that peers dial.
+    /// The `host:port` to which peers connect.
     pub advertised_endpoint: String,
     /// Secret with tls.crt, tls.key and ca.crt.
     pub tls_secret: String,
-    /// Nothing is sent or received.
+    /// Whether all replication to and from this site is paused.
     pub suspend: bool,
-    /// Bytes a second to all peers together.
+    /// The bandwidth limit for all peers together, in bytes per second.
     pub bandwidth: Option<u64>,
-    /// Versions in flight to all peers together.
+    /// The maximum number of versions in flight to all peers together.
     pub transfers_max: Option<usize>,
 }
 
@@ -74,38 +73,38 @@ pub struct SiteDoc {
 #[derive(Clone, Debug, PartialEq)]
 pub struct PeerDoc {
     pub name: String,
-    /// siteID of that site.
+    /// The peer's siteID.
     pub site_id: String,
-    /// `host:port` to dial.
+    /// The peer's address as `host:port`.
     pub endpoint: String,
-    /// Name sent as SNI and looked for in its certificate.
+    /// The server name sent with SNI and expected in the peer's certificate.
     pub server_name: String,
-    /// CA bundle its certificate must chain to.
+    /// The CA bundle to which the peer's certificate must chain.
     pub ca: FileRef,
-    /// Revocation lists, where they are wanted.
+    /// The certificate revocation lists, if configured.
     pub crl: Option<FileRef>,
-    /// Secret with the certificate shown to it; `None`: the Site's own.
+    /// The Secret with the client certificate for this peer, or `None` to use the Site's certificate.
     pub client_secret: Option<String>,
-    /// URI SANs; its certificate carries exactly one and it is one of these.
+    /// The accepted URI SANs. The peer's certificate must contain exactly one URI, which must be one of these.
     pub identities: Vec<String>,
-    /// What it may write here; nothing else.
+    /// The peer's write permissions at this site. Anything not listed is denied.
     pub inbound: Vec<Grant>,
-    /// Whether it may inject a drill's fault here.
+    /// Whether the peer may run failover drills against this site.
     pub drills: bool,
-    /// Whether it may have buckets made here, and grants for them.
+    /// Whether the peer may create buckets at this site and receive grants for them.
     pub offers: bool,
-    /// Whether it may fetch the users that verbs made here.
+    /// Whether the peer may fetch the users created with the CLI at this site.
     pub give_users: bool,
-    /// Whether the users that verbs made there count here.
+    /// Whether users created with the CLI at the peer are valid at this site.
     pub take_users: bool,
-    /// Nothing is sent to it or taken from it.
+    /// Whether replication to and from this peer is paused.
     pub suspend: bool,
-    /// Bytes a second to it by all rules together.
+    /// The bandwidth limit for all rules to this peer, in bytes per second.
     pub bandwidth: Option<u64>,
 }
 
 impl PeerDoc {
-    /// A Peer named like its site, with a CA and no rights here; tests and simulations start from it.
+    /// Creates a minimal Peer, named after its site, with a CA and no permissions. For tests and simulations.
     pub fn bare(name: &str) -> PeerDoc {
         PeerDoc {
             name: name.into(),
@@ -127,7 +126,7 @@ impl PeerDoc {
     }
 }
 
-/// A Peer that is a bare S3 endpoint: a destination only.
+/// A Peer that is an external S3 target. It can only be a destination.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ForeignDoc {
     pub name: String,
@@ -137,40 +136,40 @@ pub struct ForeignDoc {
     pub region: String,
     /// Whether the bucket is named in the path; otherwise in the host name.
     pub path_style: bool,
-    /// Secret with accessKeyId and secretAccessKey; `None`: the SDK's own chain.
+    /// The Secret with accessKeyId and secretAccessKey, or `None` to use the AWS SDK's default credential chain.
     pub credentials_secret: Option<String>,
-    /// CA bundle its certificate must chain to; `None`: the system's.
+    /// The CA bundle for the target's certificate, or `None` to use the system's CAs.
     pub ca: Option<FileRef>,
-    /// Which extensions to S3 it has; `Auto`: found out by probing.
+    /// The S3 extensions that the target supports. `Auto` detects them.
     pub dialect: Dialect,
-    /// Time between two probes.
+    /// The interval between health checks.
     pub probe_interval_millis: u64,
-    /// Time after which a probe has failed.
+    /// The timeout of one health check.
     pub probe_timeout_millis: u64,
-    /// Failed probes in a row after which it counts as down.
+    /// The number of consecutive failed health checks after which the target counts as down.
     pub probe_failures: u32,
-    /// Nothing is sent to it.
+    /// Whether replication to this target is paused.
     pub suspend: bool,
-    /// Bytes a second to it by all rules together.
+    /// The bandwidth limit for all rules to this target, in bytes per second.
     pub bandwidth: Option<u64>,
 }
 
-/// A StoreUser: somebody who may sign S3 requests at the own store.
+/// A StoreUser resource: an S3 user of the local store.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StoreUserDoc {
     pub name: String,
-    /// Secrets with accessKeyId and secretAccessKey, and the Unix milliseconds from which on each key is refused.
+    /// The Secrets that hold the user's access keys, each with an optional expiry time in Unix milliseconds.
     pub keys: Vec<(String, Option<u64>)>,
-    /// Names of its policies.
+    /// The names of the policies attached to the user.
     pub policies: Vec<String>,
-    /// Names of its groups.
+    /// The names of the user's groups.
     pub groups: Vec<String>,
-    /// A policy of its own.
+    /// The user's inline policy.
     pub policy: Option<serde_json::Value>,
     pub disabled: bool,
 }
 
-/// What is at the far end of a link.
+/// The Peer resource at a link's destination: another site or an external S3 target.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FarDoc {
     Site(PeerDoc),
@@ -178,7 +177,7 @@ pub enum FarDoc {
 }
 
 impl FarDoc {
-    /// Name of the Peer document.
+    /// Name of the Peer resource.
     pub fn name(&self) -> &str {
         match self {
             FarDoc::Site(peer) => &peer.name,
@@ -192,7 +191,7 @@ impl FarDoc {
             FarDoc::S3(target) => format!("s3:{}", target.endpoint),
         }
     }
-    /// Whether its document says that nothing is sent to it.
+    /// Whether the Peer resource has `suspend` set.
     pub fn is_suspended(&self) -> bool {
         match self {
             FarDoc::Site(peer) => peer.suspend,
@@ -213,9 +212,9 @@ pub struct FileRef {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     pub bucket: String,
-    /// Keys begin with this; empty: every key.
+    /// The key prefix that the peer may write to. Empty allows all keys.
     pub prefix: String,
-    /// Sites whose versions it may bring; empty: its own; `*`: all.
+    /// The sites whose versions the peer may send. Empty allows only its own, and `*` allows all.
     pub origins: Vec<String>,
     pub deletes: bool,
     pub version_deletes: bool,
@@ -225,10 +224,10 @@ pub struct Grant {
 /// A ReplicationRule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rule {
-    /// The object's uid, or in a folder a hash of (siteID, kind, namespace, name).
+    /// The resource's UID. In a rules directory this is a hash of siteID, kind, namespace and name.
     pub uid: String,
     pub name: String,
-    /// Name of the Site it belongs to.
+    /// The name of the Site to which the rule belongs.
     pub site: String,
     pub bucket: String,
     pub active_active: bool,
@@ -240,20 +239,20 @@ pub struct Rule {
     pub forward_all: bool,
     /// Whether a GET may be answered from a peer.
     pub read_from_peers: bool,
-    /// Gives way to interactive rules when the link is full.
+    /// Whether the rule has bulk priority and yields bandwidth to interactive rules.
     pub is_bulk: bool,
     /// Versions are applied at the peer in commit order.
     pub commit_order: bool,
-    /// When mass deletes are held back.
+    /// The thresholds of the mass-delete brake.
     pub brake: Brake,
-    /// Raised to release what the brake holds.
+    /// A counter that releases the deletes held by the brake when it is increased.
     pub brake_release: u64,
-    /// Bytes a second over all its peers.
+    /// The bandwidth limit for all of the rule's destinations, in bytes per second.
     pub bandwidth: Option<u64>,
     /// Longest acceptable lag.
     pub rpo_millis: Option<u64>,
     pub suspend: bool,
-    /// Rises with every change of the spec; in a folder counted since the journal was made.
+    /// Increases with every change of the spec. In a rules directory it is counted since the journal was created.
     pub generation: u64,
 }
 
@@ -262,9 +261,9 @@ pub struct Rule {
 pub struct Destination {
     /// Name of the Peer.
     pub peer: String,
-    /// Bucket there.
+    /// The bucket name at the peer.
     pub bucket: String,
-    /// Bytes a second of this rule to this peer.
+    /// The bandwidth limit for this rule and peer, in bytes per second.
     pub bandwidth: Option<u64>,
     pub suspend: bool,
 }
@@ -280,14 +279,14 @@ pub struct Replicate {
     pub bucket_documents: bool,
 }
 
-/// Something wrong in a document. All other documents stay in force.
+/// A validation problem in one resource. Other resources stay active.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// `kind/namespace/name`, or the file where no document could be read.
+    /// The resource as `kind/namespace/name`, or the file name if no resource could be parsed.
     pub document: String,
-    /// `file:line`, and the field where one is meant.
+    /// The location as `file:line`, with the field if one applies.
     pub place: String,
-    /// One word, CamelCase, as a condition's reason.
+    /// The reason code in CamelCase, as used in Kubernetes conditions.
     pub reason: &'static str,
     /// What is wrong, and what to write instead.
     pub message: String,
@@ -307,10 +306,10 @@ impl From<&Problem> for ProblemReport {
 }
 
 impl RuleSet {
-    /// The Site a process serves: the one named, or the only one.
+    /// Returns the Site that this process serves: the named one, or the only one.
     ///
     /// # Errors
-    /// A sentence that says which Sites there are and what to write.
+    /// Returns a message that lists the available Sites and says how to choose one.
     pub fn own_site(&self, name: Option<&str>) -> Result<&SiteDoc, String> {
         let names = || self.sites.keys().cloned().collect::<Vec<_>>().join(", ");
         match (name, self.sites.len()) {

@@ -6,9 +6,10 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// Longest time for a graceful stop; then the process ends anyway.
+/// The time limit for graceful shutdown, after which the process exits anyway.
 pub const DEADLINE: Duration = Duration::from_secs(30);
-/// The part of it in which links may wait for their last pushes to be answered and recorded. The rest is for the store.
+/// The part of the shutdown time in which links may finish and record their in-flight transfers. The rest is for the
+/// store.
 pub const DRAIN: Duration = Duration::from_secs(15);
 
 /// A token that is cancelled by SIGTERM or SIGINT.

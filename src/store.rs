@@ -19,21 +19,21 @@ pub use storage_engine::object::{
 pub use storage_engine::s3::provision::settings::{ProvisionAnswer, ProvisionRequest};
 use storage_engine::version::{Hlc, Version, VersionId};
 
-/// A store, as its replicator uses it.
+/// The replicator's interface to its local store.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
-    /// The bucket, or [`Error::NoSuchBucket`].
+    /// Returns a bucket's settings, or [`Error::NoSuchBucket`].
     async fn bucket(&self, name: &str) -> Result<BucketInfo, Error>;
-    /// Changes after `cursor` (`None`: from the beginning), at most `limit`; waits until there is one. An empty batch
-    /// means that the changes read need not be sent; its cursor is behind them.
+    /// Reads up to `limit` changes after `cursor` (`None` for the beginning), waiting until there is one. An empty
+    /// batch means that the changes read need no replication, and its cursor has moved past them.
     async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error>;
-    /// The end of a bucket's feed: everything acked so far lies before it.
+    /// Returns the end of a bucket's change feed. Every write acknowledged so far is before it.
     async fn head(&self, bucket: &str) -> Result<Cursor, Error>;
-    /// The whole record of a version; `None`: the store has nothing of it.
+    /// Returns a version's complete record, or `None` if the store has no record of it.
     async fn stat(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error>;
-    /// The bytes of a version.
+    /// Streams a version's object data.
     async fn read_version(&self, bucket: &str, key: &str, id: VersionId) -> Result<Body, Error>;
-    /// Joins a version made at another site; its id, order and origin are kept.
+    /// Merges a version from another site into the store, preserving its ID, order and origin.
     async fn apply_version(
         &self,
         bucket: &str,
@@ -43,7 +43,8 @@ pub trait Store: Send + Sync + 'static {
     ) -> Result<Applied, Error>;
     /// Every version of one key that S3 lists, newest first.
     async fn versions_of(&self, bucket: &str, key: &str) -> Result<Vec<Version>, Error>;
-    /// The same, but those born before `since` may be left out, so that a long history costs nothing.
+    /// Like [`Store::versions_of`], but may omit versions created before `since`, so that a long history is cheap to
+    /// query.
     async fn versions_since(&self, bucket: &str, key: &str, _since: Option<Hlc>) -> Result<Vec<Version>, Error> {
         self.versions_of(bucket, key).await
     }
@@ -54,10 +55,11 @@ pub trait Store: Send + Sync + 'static {
         after: Option<(String, VersionId)>,
         limit: usize,
     ) -> Result<Vec<Version>, Error>;
-    /// All records of about `limit` keys with `prefix` after `after`, tombstones included, keys ascending.
+    /// Returns all records, including tombstones, of about `limit` keys that have `prefix` and come after `after`, in
+    /// key order.
     async fn stretch(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error>;
-    /// Registers a consumer of the feed; returns its committed floor if it was registered before. `keeps_versioning`:
-    /// versioning of the bucket cannot be suspended while the consumer exists.
+    /// Registers a change feed consumer, and returns its committed low-water mark (floor) if it was already registered.
+    /// With `keeps_versioning`, the bucket's versioning cannot be suspended while the consumer exists.
     async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error>;
     /// Commits how far a consumer has read (`cursor`), and up to where everything is durable at its destination
     /// (`floor`).
@@ -77,72 +79,74 @@ pub trait Store: Send + Sync + 'static {
     async fn set_destinations(&self, _destinations: Destinations) -> Result<(), Error> {
         Err(Error::Invalid("this store does not support replication status".into()))
     }
-    /// Forgets a consumer.
+    /// Removes a change feed consumer.
     async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error>;
-    /// The consumers of all buckets; none from a store that keeps none.
+    /// Lists the change feed consumers of all buckets. The list is empty for a store that does not track them.
     async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error> {
         Ok(Vec::new())
     }
-    /// What the lifecycle of a bucket takes, and how far it is.
+    /// Reports what a bucket's lifecycle rules affect, and their progress.
     async fn lifecycle(&self, _question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error> {
         Err(Error::Invalid("this store does not support lifecycle queries".into()))
     }
-    /// How much of an interest lies behind a cursor.
+    /// Measures the changes after `cursor` that match `interest`.
     async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error>;
-    /// Joins a bucket document that was written at another site; returns whether it took effect. Only our own stores
-    /// take them.
+    /// Merges a bucket configuration written at another site, and returns whether it took effect. Only isthmus stores
+    /// support this.
     async fn join_document(&self, _bucket: &str, _document: BucketDocument) -> Result<bool, Error> {
         Err(Error::Invalid("this store does not support replicated bucket configuration".into()))
     }
-    /// Makes a bucket that keeps versions, or has one that is there keep them. `object_lock`: of a new bucket.
+    /// Creates a versioned bucket, or enables versioning on an existing one. `object_lock` applies only to a new
+    /// bucket.
     async fn keep_versions(&self, bucket: &str, _object_lock: bool) -> Result<(), Error> {
         Err(Error::Invalid(format!(
             "create bucket {bucket} with versioning at that site first; its store creates buckets only through the S3 \
              API or its configuration file"
         )))
     }
-    /// How large versions are transferred in pieces; `None`: only as a whole.
+    /// The interface for chunked transfer of large versions, or `None` if the store does not support it.
     fn pieces(&self) -> Option<&dyn Pieces> {
         None
     }
-    /// How to answer readers that want versions not yet here; `None`: the store asks a peer itself, or not at all.
+    /// The interface for proxying the store's reads to peers, or `None` if the store does so itself or not at all.
     fn readers(&self) -> Option<&dyn Readers> {
         None
     }
-    /// How a drill writes to the store like a client; `None`: not from here.
+    /// The interface through which drills write test objects, or `None` if the store does not support it.
     fn client(&self) -> Option<&dyn Client> {
         None
     }
-    /// The store's health; `None`: it does not report any.
+    /// Returns the store's health, or `None` if the store does not report it.
     async fn health(&self) -> Result<Option<StoreHealth>, Error> {
         Ok(None)
     }
-    /// Why the store cannot be reached right now; `None`: it can, or it is in this process.
+    /// Why the store is currently unreachable, or `None` if it is reachable or in this process.
     fn trouble(&self) -> Option<String> {
         None
     }
 }
 
-/// Shows and changes who may sign S3 requests at the own store.
+/// Manages the users, groups, policies and access keys of the local store.
 #[async_trait]
 pub trait Administration: Send + Sync {
-    /// Does what a person asks for; it counts on return. After [`Error::Unavailable`] it may still take effect.
+    /// Executes an account request. The change is effective on return. After [`Error::Unavailable`] it may still take
+    /// effect.
     async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error>;
 }
 
 /// Describes and creates the buckets of the local store.
 #[async_trait]
 pub trait Provisioning: Send + Sync {
-    /// Answers the request; `None`: the store is of an earlier version, which does not know such requests.
+    /// Executes a provisioning request. Returns `None` if the store runs an older release that does not support it.
     async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error>;
 }
 
-/// Transfers large versions in pieces, so that an interrupted transfer continues where it stopped.
+/// Chunked transfer of large versions, so that an interrupted transfer can resume.
 #[async_trait]
 pub trait Pieces: Send + Sync {
     /// The bytes of a version in `range`.
     async fn read_range(&self, bucket: &str, key: &str, id: VersionId, range: Range<u64>) -> Result<Body, Error>;
-    /// Stores one piece, durable on return. It is invisible until the version is assembled.
+    /// Stores one chunk durably. It is invisible to clients until the version is assembled.
     async fn put_piece(
         &self,
         bucket: &str,
@@ -152,9 +156,10 @@ pub trait Pieces: Send + Sync {
         crc64nvme: u64,
         body: Body,
     ) -> Result<(), Error>;
-    /// The numbers of the pieces that are durable here.
+    /// Lists the numbers of the chunks that are durably stored.
     async fn held_pieces(&self, bucket: &str, id: VersionId, layout: PieceLayout) -> Result<Vec<u32>, Error>;
-    /// Like [`Store::apply_version`], with the bytes taken from the pieces; `NeedsBody`: some are missing.
+    /// Like [`Store::apply_version`], with the object data taken from stored chunks. Returns `NeedsBody` if some are
+    /// missing.
     async fn apply_pieces(
         &self,
         bucket: &str,
@@ -162,35 +167,35 @@ pub trait Pieces: Send + Sync {
         layout: PieceLayout,
         traceparent: Option<String>,
     ) -> Result<Applied, Error>;
-    /// Deletes the pieces of versions that were never assembled, if the newest piece was written before this time;
-    /// returns how many.
+    /// Deletes the chunks of unassembled versions whose newest chunk is older than `before_millis`, and returns the
+    /// count.
     async fn forget_pieces(&self, bucket: &str, before_millis: u64) -> Result<u64, Error>;
 }
 
-/// Lets a replicator answer the readers of a store in another process. That store opens no connections, so its
-/// replicator asks what is wanted.
+/// Lets a replicator proxy reads for a store in another process. The store never connects to its replicator, so the
+/// replicator polls for requests.
 #[async_trait]
 pub trait Readers: Send + Sync {
-    /// Waits, for `wait` at most, until a reader wants something from one of these buckets. Also tells the store whether
-    /// it has lost data and does not have all of it back.
+    /// Waits up to `wait` for a read that needs proxying in one of these buckets. It also tells the store whether a
+    /// resync after data loss is in progress.
     async fn wanted(
         &self,
         buckets: Vec<String>,
         is_incomplete: bool,
         wait: Duration,
     ) -> Result<Option<RemoteRead>, Error>;
-    /// Delivers the answer; with [`RemoteAnswer::Bytes`] also the bytes.
+    /// Returns the result of a proxied read to the store, with the object data for [`RemoteAnswer::Bytes`].
     async fn lend(&self, number: u64, found: RemoteAnswer, body: Body) -> Result<(), Error>;
 }
 
-/// What a drill does in its own site's store. It takes the same code paths as S3 requests, but does not go through
-/// the S3 listener. It acts on the drill's own bucket, or on its reserved prefix in a user's bucket.
+/// The operations that a drill performs on the local store. They use the same code as S3 requests but bypass the S3
+/// listener, and affect only the drill's canary bucket or its reserved prefix in a user bucket.
 #[async_trait]
 pub trait Client: Send + Sync {
     /// Performs one action on a drill's bucket or reserved prefix; nothing else is touched.
     async fn drill(&self, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error>;
 
-    /// Creates a bucket with versioning; [`Error::BucketExists`].
+    /// Creates a versioned bucket, or fails with [`Error::BucketExists`].
     async fn make_bucket(&self, name: &str) -> Result<(), Error> {
         self.drill(name, DrillRequest::Make).await.map(drop)
     }
@@ -211,7 +216,8 @@ pub trait Client: Send + Sync {
     async fn clear(&self, bucket: &str, prefix: &str) -> Result<(), Error> {
         self.drill(bucket, DrillRequest::Clear { prefix: prefix.into() }).await.map(drop)
     }
-    /// Refuses the clients of a bucket at the S3 listener, for `ttl` at most; a `ttl` of 0 lifts the fence.
+    /// Makes the S3 listener reject a bucket's writes, and with `shuts_reads` its reads, for at most `ttl`. A `ttl` of
+    /// 0 removes the fence.
     async fn fence(&self, bucket: &str, drill: &str, shuts_reads: bool, ttl: Duration) -> Result<(), Error> {
         let ttl_millis = ttl.as_millis().try_into().unwrap_or(u64::MAX);
         self.drill(bucket, DrillRequest::Fence { drill: drill.into(), shuts_reads, ttl_millis }).await.map(drop)

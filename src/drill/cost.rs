@@ -9,31 +9,31 @@ use serde::{Deserialize, Serialize};
 /// One version in this many may be late: the objective is 99.9 % over 30 days (docs/operations/monitoring.md).
 const LATE_ONE_IN: u64 = 1_000;
 
-/// Versions that the drill's links sent in one direction.
+/// Counts of the versions replicated in one direction during a drill.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OneWayCost {
-    /// Versions acked, or found late, from just before the fault until everything had caught up.
+    /// The versions that were acknowledged or became late between just before the fault and the end of catch-up.
     pub versions: u64,
-    /// How many of them were not at the other site 60 s after their commit.
+    /// The number of versions that had not reached the other site 60 s after their commit.
     pub late: u64,
 }
 
-/// What the drill cost while it ran.
+/// A drill's impact on the replication SLO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Cost {
-    /// From the site that drives the drill; absent: not known.
+    /// The counts for replication from the site that runs the drill, if known.
     pub from_here: Option<OneWayCost>,
-    /// From the peer; absent: not known, or the peer's build is too old to say.
+    /// The counts for replication from the peer. `None` if unknown or if the peer is too old to report them.
     pub from_there: Option<OneWayCost>,
-    /// The longest that a version waited for the other site, in either direction. An upper bound; versions that came
-    /// and went between two measurements are not seen. Absent: not known for both.
+    /// An upper bound on the longest observed replication delay in either direction. Versions that were written and
+    /// replicated between two measurements are not observed. `None` unless both directions are known.
     pub longest_wait_seconds: Option<f64>,
-    /// How many of this many versions the objective allows to be late.
+    /// The number of late versions that the SLO allows for this volume of writes.
     pub late_allowed: f64,
 }
 
 impl OneWayCost {
-    /// What was counted between two moments; `None`: a link restarted its count in between.
+    /// Returns the difference between two counter snapshots, or `None` if a link reset its counters in between.
     pub fn between(before: Judged, after: Judged) -> Option<OneWayCost> {
         let late = after.late.checked_sub(before.late)?;
         let in_time = after.in_time.checked_sub(before.in_time)?;
@@ -42,21 +42,21 @@ impl OneWayCost {
 }
 
 impl Cost {
-    /// Takes the counts of both directions, and the longest wait in milliseconds.
+    /// Creates a cost from the counts of both directions and the longest delay in milliseconds.
     pub fn new(from_here: Option<OneWayCost>, from_there: Option<OneWayCost>, longest_millis: Option<u64>) -> Cost {
         let longest_wait_seconds = longest_millis.map(|ms| ms as f64 / 1000.0);
         let versions: u64 = [from_here, from_there].into_iter().flatten().map(|way| way.versions).sum();
         Cost { from_here, from_there, longest_wait_seconds, late_allowed: versions as f64 / LATE_ONE_IN as f64 }
     }
 
-    /// The sum of the directions that are known; `None`: neither is.
+    /// Returns the sum of the known directions, or `None` if neither is known.
     pub fn known(&self) -> Option<OneWayCost> {
         let add =
             |a: OneWayCost, b: OneWayCost| OneWayCost { versions: a.versions + b.versions, late: a.late + b.late };
         [self.from_here, self.from_there].into_iter().flatten().reduce(add)
     }
 
-    /// The cost in one sentence; `is_live`: the versions belonged to users.
+    /// Describes the cost in one sentence. `is_live` says whether the versions belonged to users.
     pub fn sentence(&self, is_live: bool) -> String {
         let allowed_seconds = IN_TIME_MS / 1000;
         let way = |(way, from): (Option<OneWayCost>, &str)| match way {
@@ -86,7 +86,7 @@ impl Cost {
     }
 }
 
-/// Tracks the longest time that a version of some links waited, from the commit time of the oldest one waiting.
+/// Tracks the longest replication delay of a set of links, from the commit time of their oldest pending version.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Wait {
     oldest: Option<u64>,
@@ -103,7 +103,7 @@ impl Wait {
         self.oldest = oldest;
     }
 
-    /// The longest so far, milliseconds.
+    /// The longest delay observed so far, in milliseconds.
     pub fn longest_millis(&self) -> u64 {
         self.longest_millis
     }

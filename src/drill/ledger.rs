@@ -9,7 +9,7 @@ use storage_engine::version::VersionId;
 /// The most versions named in a report; all are counted.
 const SAMPLES: usize = 20;
 
-/// A write that the client was told had succeeded.
+/// A write that was acknowledged to the drill's test client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acked {
     pub bucket: String,
@@ -21,7 +21,7 @@ pub struct Acked {
     pub is_delete: bool,
 }
 
-/// All answers the client got.
+/// The results of all requests made by the drill's test client.
 #[derive(Debug, Default)]
 pub struct Ledger {
     acked: Vec<Acked>,
@@ -31,32 +31,32 @@ pub struct Ledger {
 /// The client's requests by outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientCounts {
-    /// Puts and deletes that were acked, and the bytes of the puts.
+    /// The number of acknowledged puts.
     pub puts: u64,
     pub deletes: u64,
     pub bytes: u64,
-    /// Refused by the fence.
+    /// Requests rejected by the drill's write fence.
     pub refused: u64,
-    /// Failed or not answered: the client cannot know the outcome.
+    /// Requests that failed or timed out, so their outcome is unknown.
     pub failed: u64,
-    /// Not started, because too many were under way.
+    /// Requests skipped because too many were in flight.
     pub skipped: u64,
-    /// Probes at the peer: served, and not served.
+    /// The number of probes that the peer served successfully.
     pub served_there: u64,
     pub not_served_there: u64,
 }
 
-/// What would be lost if this site were gone at the fault.
+/// The acknowledged writes that would have been lost if this site had failed at the time of the fault.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct AtRisk {
     /// Versions acked before the fault and missing at the peer.
     pub versions: u64,
     pub bytes: u64,
-    /// Age of the oldest of them at the fault; 0: there is none.
+    /// The age of the oldest unreplicated version at the fault, or 0 if there was none.
     pub seconds: f64,
-    /// How many were acked before the fault in all.
+    /// The total number of writes acknowledged before the fault.
     pub acked: u64,
-    /// The first few of them, as `key version-id`.
+    /// A few of the unreplicated versions, as `key version-id`.
     pub samples: Vec<String>,
 }
 
@@ -75,23 +75,23 @@ impl Ledger {
         }
     }
 
-    /// Changes the counts of requests that are not acked writes.
+    /// Updates the counters for requests other than acknowledged writes.
     pub fn count(&mut self, change: impl FnOnce(&mut ClientCounts)) {
         change(&mut self.counted);
     }
 
-    /// The counts so far.
+    /// Returns the current request counts.
     pub fn counted(&self) -> ClientCounts {
         self.counted.clone()
     }
 
-    /// The bucket and key of an earlier acked write, chosen by number; `None`: there is none.
+    /// Picks the bucket and key of an acknowledged write by `number`. Returns `None` if there are no such writes.
     pub fn key(&self, number: usize) -> Option<(String, String)> {
         let puts = self.acked.len();
         (puts > 0).then(|| &self.acked[number % puts]).map(|acked| (acked.bucket.clone(), acked.key.clone()))
     }
 
-    /// Which writes acked up to the fault are in `missing`, the versions that the peer lacks.
+    /// Summarizes the writes acknowledged before the fault that are in `missing`, the set of versions the peer lacks.
     pub fn at_risk(&self, fault_at: u64, missing: &BTreeSet<(String, VersionId)>) -> AtRisk {
         let mut at_risk = AtRisk::default();
         for acked in self.acked.iter().filter(|a| a.at <= fault_at) {
@@ -105,7 +105,7 @@ impl Ledger {
 }
 
 impl AtRisk {
-    /// Adds a version that would be lost: its bytes, and its age at the fault.
+    /// Adds an unreplicated version, with its size and its age at the fault.
     pub fn add(&mut self, key: &str, version_id: VersionId, bytes: u64, age_millis: u64) {
         self.versions += 1;
         self.bytes += bytes;

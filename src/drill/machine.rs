@@ -7,40 +7,40 @@ use super::ledger::AtRisk;
 use super::{Plan, Type};
 use serde::{Deserialize, Serialize};
 
-/// One step. `replicator/drill/conduct.rs` performs it and answers with an [`Event`].
+/// One step of a drill. `replicator/drill/conduct.rs` performs it and reports the result as an [`Event`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
-    /// Create the canary at both sites and wait until its links run. Live: find the links at both sites.
+    /// Create the canary bucket at both sites and wait for its links. A live drill selects existing links instead.
     Prepare,
     /// Write for a while without a fault.
     Baseline,
-    /// Cut the links, in one direction or both. Site loss: also refuse writes here.
+    /// Block replication in one or both directions. A site-loss drill also rejects local writes.
     Cut,
-    /// Refuse writes here.
+    /// Reject client writes at this site.
     Fence,
-    /// Wait until everything acked here is at the peer.
+    /// Wait until every locally acknowledged write has reached the peer.
     Drain,
     /// Write, read back, list and delete at the peer, until all of it succeeds.
     Takeover,
-    /// Find out which writes acked before the fault the peer lacks.
+    /// Find the writes that were acknowledged before the fault but are missing at the peer.
     Measure,
-    /// Let the fault last, or the peer serve, for the planned time.
+    /// Keep the fault in place for the planned duration.
     Hold,
     /// Refuse writes at the peer, drain its backlog, serve here again.
     FailBack,
-    /// Lift the fault at both sites.
+    /// Remove the injected fault at both sites.
     Heal,
     /// Wait until both directions have caught up.
     CatchUp,
     /// Compare the two sites, in both directions.
     Verify,
-    /// Lift what is left of the fault; at both sites remove the canary, or what a live drill wrote.
+    /// Remove any remaining fault, and delete the canary bucket or test objects at both sites.
     CleanUp,
 }
 
 impl Step {
-    /// All steps in the order of a switchover, with cuts before fences.
+    /// All steps, in the order in which they are numbered.
     pub const ALL: [Step; 13] = [
         Step::Prepare,
         Step::Baseline,
@@ -57,13 +57,13 @@ impl Step {
         Step::CleanUp,
     ];
 
-    /// Its position in [`Step::ALL`], starting at 1: the value of a gauge.
+    /// The step's 1-based position in [`Step::ALL`], used as a gauge value.
     pub fn number(self) -> u8 {
         // The variants are declared in the same order; the test `steps_are_numbered_in_their_order` checks it.
         self as u8 + 1
     }
 
-    /// As people read it.
+    /// The step's display name.
     pub fn name(self) -> &'static str {
         match self {
             Step::Prepare => "prepare",
@@ -83,8 +83,8 @@ impl Step {
     }
 }
 
-/// The steps of a plan. In an unplanned failure the peer takes over before anything is measured: nobody would wait
-/// for figures.
+/// Returns the steps of a plan in order. After an unplanned failure the peer takes over before the RPO is measured, as
+/// it would in a real outage.
 pub fn steps(plan: &Plan) -> &'static [Step] {
     use Step::{
         Baseline, CatchUp, CleanUp, Cut, Drain, FailBack, Fence, Heal, Hold, Measure, Prepare, Takeover, Verify,
@@ -102,7 +102,7 @@ pub fn steps(plan: &Plan) -> &'static [Step] {
     }
 }
 
-/// What a step found out.
+/// The result of a completed drill step.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Found {
     Nothing,
@@ -112,20 +112,20 @@ pub enum Found {
         shown_lag_millis: Option<u64>,
     },
     AtRisk(AtRisk),
-    /// The peer served at this time.
+    /// The time at which the peer first served the test client.
     Served {
         at: u64,
     },
-    /// The fault has lasted for the planned time. For a cut in one direction: how long the open direction took, at
-    /// the end, to deliver everything.
+    /// The fault has lasted for the planned duration. For a one-way partition, this includes how long the open
+    /// direction took to catch up.
     Held {
         other_way_millis: Option<u64>,
     },
-    /// This site served again, this long after writes were refused at the peer.
+    /// The time from rejecting writes at the peer until this site served clients again.
     ServedHere {
         millis: u64,
     },
-    /// Versions of the drill's own that could not be removed, because retention or legal hold protects them.
+    /// The number of test versions that Object Lock prevented the drill from removing.
     Left {
         versions: u64,
     },
@@ -138,15 +138,15 @@ pub enum Found {
     },
 }
 
-/// What can happen to a drill.
+/// An input to the drill's state machine.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
     Begin,
     Done(Found),
     Failed(String),
-    /// A person aborted it.
+    /// An operator aborted the drill.
     Abort,
-    /// Its deadline passed.
+    /// The drill's deadline passed.
     Deadline,
 }
 
@@ -161,38 +161,38 @@ pub enum Order {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepRun {
     pub step: Step,
-    /// Unix milliseconds.
+    /// When the step started, in Unix milliseconds.
     pub began_at: u64,
-    /// Absent: it is running.
+    /// When the step ended, or `None` while it is running.
     pub ended_at: Option<u64>,
-    /// Why it did not finish.
+    /// The error that stopped the step, if any.
     pub failure: Option<String>,
 }
 
-/// What was measured; a field is absent if the drill did not get that far.
+/// The measurements of a drill. A field is `None` if the drill did not reach the step that measures it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Figures {
     pub fault_at: Option<u64>,
     /// The link's lag as reported just before the fault.
     pub shown_lag_seconds: Option<f64>,
     pub at_risk: Option<AtRisk>,
-    /// From the fault to the first write that was served and read back at the peer.
+    /// The measured RTO: the time from the fault until the peer first accepted and returned a write.
     pub rto_seconds: Option<f64>,
-    /// For a cut in one direction: how long the open direction took, during the cut, to deliver everything.
+    /// For a one-way partition, how long the open direction took to catch up.
     #[serde(default)]
     pub other_way_seconds: Option<f64>,
-    /// From the fence at the peer to the first write that was served and read back here.
+    /// The failback time: from rejecting writes at the peer until this site accepted and returned a write.
     pub fail_back_seconds: Option<f64>,
-    /// From the end of the fault until both directions had caught up.
+    /// The time from removing the fault until both directions had caught up.
     pub catch_up_seconds: Option<f64>,
-    /// Versions that differ afterwards, at the peer and here, and how many were compared.
+    /// The number of versions that differ at the peer after the drill.
     pub differences_there: Option<u64>,
     pub differences_here: Option<u64>,
     pub versions_compared: Option<u64>,
     /// In a live drill: pairs of concurrent versions that this site saw since the fault; both are kept.
     #[serde(default)]
     pub conflicts: Option<u64>,
-    /// Versions of the drill's own that stay here, hidden by delete markers, because object lock protects them.
+    /// The number of test versions that remain behind delete markers because Object Lock protects them.
     #[serde(default)]
     pub left_versions: Option<u64>,
 }
@@ -205,7 +205,7 @@ pub enum Stopped {
     Deadline,
 }
 
-/// A drill's progress.
+/// The state machine that tracks a drill's progress.
 #[derive(Clone, Debug)]
 pub struct Machine {
     plan: Plan,
@@ -218,12 +218,12 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A drill that has not begun.
+    /// Creates the state machine for a drill that has not started.
     pub fn new(plan: Plan) -> Self {
         Machine { plan, at: 0, went: Vec::new(), figures: Figures::default(), stopped: None, healed_at: None }
     }
 
-    /// Takes an event; returns what to do next. [`Order::End`] comes once.
+    /// Handles an event and returns the next action. [`Order::End`] is returned only once.
     pub fn step(&mut self, now: u64, event: Event) -> Order {
         let steps = steps(&self.plan);
         let current = steps[self.at];

@@ -17,7 +17,7 @@ pub enum Verdict {
     Pass,
     Fail,
     Aborted,
-    /// The checks before it found a problem; no fault was made.
+    /// The preflight checks failed, so no fault was injected.
     Refused,
 }
 
@@ -34,7 +34,7 @@ impl Verdict {
     }
 }
 
-/// One figure and its objective.
+/// One measurement compared with its objective.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Check {
     pub what: String,
@@ -43,30 +43,30 @@ pub struct Check {
     pub holds: bool,
 }
 
-/// A drill, for people and for programs.
+/// The report of a drill, in a form that can be printed or serialized.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     #[serde(flatten)]
     pub plan: Plan,
-    /// The siteID of the site that drives the drill.
+    /// The siteID of the site that runs the drill.
     pub site: String,
     pub verdict: Verdict,
-    /// Why it was refused or ended early.
+    /// Why the drill was refused, failed or ended early.
     pub reason: Option<String>,
-    /// Unix milliseconds.
+    /// When the drill started, in Unix milliseconds.
     pub began_at: u64,
     pub ended_at: Option<u64>,
     pub steps: Vec<StepRun>,
     pub figures: Figures,
     pub client: ClientCounts,
-    /// What it cost in service level; absent: the drill has not made its fault.
+    /// The drill's impact on the replication SLO, or `None` if no fault has been injected.
     #[serde(default)]
     pub cost: Option<Cost>,
     pub checks: Vec<Check>,
-    /// Compared with earlier drills; absent: it has no verdict of its own.
+    /// The comparison with earlier drills, or `None` unless this drill passed or failed.
     #[serde(default)]
     pub trend: Option<Trend>,
-    /// What the drill cannot do or check.
+    /// Manual actions for the operator, covering what the drill cannot do or check.
     pub left_to_a_person: Vec<String>,
 }
 
@@ -97,7 +97,7 @@ impl Report {
         }
     }
 
-    /// Updates the steps, figures and counts.
+    /// Copies the current steps, measurements and client counts into the report.
     pub fn show(&mut self, machine: &Machine, client: ClientCounts) {
         self.steps.clone_from(&machine.went);
         self.figures.clone_from(&machine.figures);
@@ -137,7 +137,7 @@ impl Report {
         self.trend.as_ref().map(|trend| trend.line(rpo_seconds, self.figures.rto_seconds))
     }
 
-    /// The objective for the age of writes at risk, if it is known.
+    /// The RPO that the drill must meet, if it is known.
     pub fn rpo_objective_seconds(&self) -> Option<f64> {
         rpo_objective_seconds(&self.plan, &self.figures)
     }
@@ -147,7 +147,7 @@ impl Report {
         self.verdict != Verdict::Running
     }
 
-    /// Verdict and figures in one line.
+    /// Formats the verdict and main results as one line.
     pub fn headline(&self) -> String {
         let (plan, f) = (&self.plan, &self.figures);
         let mut line = format!("{}  {} {} -> {}", self.verdict.word(), kind(plan), self.site, plan.peer);

@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 /// The most earlier drills that are listed.
 const BEFORE_MAX: usize = 5;
 
-/// The figures of one earlier drill.
+/// The results of one earlier drill.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Past {
     pub id: String,
-    /// Unix milliseconds.
+    /// When the drill started, in Unix milliseconds.
     pub began_at: u64,
     pub verdict: Verdict,
-    /// Absent: not measured.
+    /// The measured RPO, if any.
     pub rpo_seconds: Option<f64>,
     pub rto_seconds: Option<f64>,
 }
@@ -24,7 +24,7 @@ pub struct Past {
 pub struct Trend {
     /// Earlier drills, the newest first, five at most.
     pub before: Vec<Past>,
-    /// How many of the kept drills passed, of how many, this one included.
+    /// The number of stored drills that passed, including this one.
     pub passed: u64,
     pub of: u64,
 }
@@ -41,14 +41,15 @@ fn is_alike(a: &Report, b: &Report) -> bool {
         && rules(a) == rules(b)
 }
 
-/// How many of these passed, of how many that passed or failed.
+/// Returns the number of reports that passed, and the number that either passed or failed.
 pub fn passed<'a>(reports: impl IntoIterator<Item = &'a Report>) -> (u64, u64) {
     let count = |(passed, of), report: &Report| (passed + u64::from(report.verdict == Verdict::Pass), of + 1);
     reports.into_iter().filter(|report| is_judged(report)).fold((0, 0), count)
 }
 
 impl Trend {
-    /// Compares a finished drill with the kept reports, newest first; `None`: it neither passed nor failed.
+    /// Compares a finished drill with the stored reports, which are ordered newest first. Returns `None` unless the
+    /// drill passed or failed.
     pub fn of(report: &Report, kept: &[Report]) -> Option<Trend> {
         let is_earlier = |other: &&Report| {
             other.plan.id != report.plan.id && other.began_at <= report.began_at && is_alike(report, other)
@@ -65,7 +66,7 @@ impl Trend {
         is_judged(report).then(|| Trend { before: earlier.iter().take(BEFORE_MAX).map(past).collect(), passed, of })
     }
 
-    /// One line: this drill's figures and the earlier ones, newest first.
+    /// Formats this drill's RTO and RPO and those of earlier drills, newest first, as one line.
     pub fn line(&self, rpo_seconds: Option<f64>, rto_seconds: Option<f64>) -> String {
         if self.before.is_empty() {
             return "no earlier report of this kind of drill is stored at this site".into();

@@ -3,12 +3,12 @@
 use super::Error;
 use crate::link::BrakeState;
 
-/// Encodes the state for the column.
+/// Serializes the brake state as JSON for its database column.
 pub fn to_text(brake: &BrakeState) -> String {
     serde_json::to_string(brake).expect("the value serializes to JSON")
 }
 
-/// Decodes the column.
+/// Parses the brake state from its database column.
 ///
 /// # Errors
 /// [`Error::Unusable`]: the text is damaged.

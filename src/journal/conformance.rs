@@ -14,7 +14,7 @@ use storage_engine::clock::{Clock, SystemClock};
 use storage_engine::feed::Cursor;
 use storage_engine::version::VersionId;
 
-/// Runs the whole suite.
+/// Runs the conformance suite against the journal that `open` returns.
 pub async fn run(mut open: impl AsyncFnMut() -> Arc<dyn Journal>) {
     what_is_kept_is_counted(&*open().await).await;
     epochs_rise_and_fence(&*open().await).await;

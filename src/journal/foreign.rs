@@ -5,25 +5,25 @@
 //! and does not create duplicates.
 use storage_engine::version::VersionId;
 
-/// One of our versions at a foreign target.
+/// The mapping of a local version to its copy at an external S3 target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mapped {
     pub key: String,
     pub version_id: VersionId,
-    /// The id that the target gave it.
+    /// The version ID that the target assigned.
     pub remote_id: String,
-    /// When it was created, as the bits of its HLC: so the newest version of a key is found without reading the
-    /// store.
+    /// The version's creation time as a hybrid logical clock value, so that a key's newest version can be found without
+    /// reading the store.
     pub born: u64,
-    /// Hash of the state that was sent, as the rule compares it; 0: not known, so it must be compared.
+    /// A hash of the state that was sent, or 0 if the state is unknown and must be compared.
     pub state: u128,
 }
 
-/// An unfinished multipart upload at a foreign target.
+/// An incomplete multipart upload at an external S3 target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upload {
     pub key: String,
     pub version_id: VersionId,
-    /// The target's id for the upload; the target also knows which parts it has.
+    /// The upload ID assigned by the target.
     pub upload_id: String,
 }

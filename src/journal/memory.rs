@@ -52,7 +52,7 @@ struct Link {
 }
 
 impl MemoryJournal {
-    /// An empty journal whose claims end by this clock.
+    /// Creates an empty journal whose leases expire by `clock`.
     pub fn with_clock(clock: Arc<dyn Clock>) -> Self {
         MemoryJournal { state: Arc::default(), clock }
     }

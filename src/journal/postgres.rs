@@ -53,24 +53,25 @@ pub enum Tls {
     Off,
     /// The certificate must chain to the CA.
     VerifyCa,
-    /// …and name the host.
+    /// The certificate must chain to the CA and match the host name.
     VerifyFull,
 }
 
-/// Where the database is.
+/// The connection settings of a PostgreSQL journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// File that holds `postgres://user:password@host:port/database`; a host that is a folder is a Unix socket.
+    /// A file that contains `postgres://user:password@host:port/database`. A directory as the host selects a Unix
+    /// socket.
     pub url_file: PathBuf,
-    /// Unix sockets are never encrypted.
+    /// The TLS mode for TCP connections. Unix sockets are never encrypted.
     pub tls: Tls,
-    /// The CA of the server's certificate, PEM; `None`: the CAs that come with the program.
+    /// The CA of the server's certificate in PEM format, or `None` to use the built-in root CAs.
     pub ca_file: Option<PathBuf>,
-    /// The most connections.
+    /// The maximum size of the connection pool.
     pub connections_max: u32,
 }
 
-/// A journal in a database.
+/// A journal stored in PostgreSQL.
 pub struct PostgresJournal {
     pool: PgPool,
     settings: Settings,
@@ -99,13 +100,13 @@ impl Failure {
 }
 
 impl PostgresJournal {
-    /// Connects and updates the tables to this version; several processes may do so at once.
+    /// Connects and migrates the schema. Several processes may do so concurrently.
     ///
-    /// It waits up to 30 s for a database that cannot be reached.
+    /// It waits up to 30 s for an unreachable database.
     ///
     /// # Errors
-    /// [`Error::Unusable`]: the settings are wrong, the database refuses the user, or a newer version wrote it.
-    /// [`Error::Unavailable`]: it cannot be reached.
+    /// [`Error::Unusable`]: the settings are invalid, authentication failed, or the schema is from a newer release.
+    /// [`Error::Unavailable`]: the database is unreachable.
     pub async fn open(settings: Settings) -> Result<Self, Error> {
         let options = read_options(&settings).await?;
         let connect = || async { PgConnection::connect_with(&options).await.map_err(|e| open_error(&options, e)) };

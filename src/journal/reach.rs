@@ -36,7 +36,7 @@ struct PassColumn {
     compares: bool,
 }
 
-/// Encodes the value for the column.
+/// Serializes the backfill state as JSON for its database column.
 pub fn to_text(reach: &Reach) -> String {
     let pass = |e: &ExistingPass| PassColumn {
         cursor: e.cursor.as_ref().map(|c| c.0.to_vec()),
@@ -49,7 +49,7 @@ pub fn to_text(reach: &Reach) -> String {
     serde_json::to_string(&column).expect("the value serializes to JSON")
 }
 
-/// Decodes the column.
+/// Parses the backfill state from its database column.
 ///
 /// # Errors
 /// [`Error::Unusable`]: the text is damaged, or a newer version wrote it.

@@ -44,7 +44,7 @@ impl From<sqlx::Error> for Error {
     }
 }
 
-/// The tables that grow.
+/// The tables whose size grows with use.
 pub const GROWING_TABLES: [&str; 8] =
     ["checkpoint", "link_row", "version_map", "upload", "inbound_epoch", "conflict", "accepted_spec", "verb_state"];
 

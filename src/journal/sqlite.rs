@@ -38,7 +38,7 @@ const ROWS_PER_STATEMENT: usize = 512;
 /// not.
 const OPEN_WAIT: Duration = Duration::from_millis(500);
 
-/// A journal in a file.
+/// A journal stored in a SQLite file.
 pub struct SqliteJournal {
     path: PathBuf,
     connection: Mutex<SqliteConnection>,

@@ -13,9 +13,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// A drill that this process has claimed.
 pub(crate) enum Claim {
-    /// The claim was written; the drill begins once the claim shows in its status.
+    /// The claim was written to the drill's status. The drill starts once the watcher sees that update.
     Written,
-    /// The drill was begun or refused. Dropping this value ends it.
+    /// The drill was started or refused. Dropping this value aborts it.
     Begun { first: Stage, _stop: Option<DropGuard> },
 }
 

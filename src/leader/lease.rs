@@ -39,18 +39,18 @@ impl Default for Terms {
     }
 }
 
-/// What to do about the Lease.
+/// The next action in leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nobody holds it, or its holder has let it expire.
+    /// Acquire the Lease, which is free or has expired.
     Acquire,
     Renew,
-    /// Another process holds it.
+    /// Wait, because another process holds the Lease.
     Wait,
 }
 
-/// Decides what to do. `holder` is the holder of the Lease (empty: nobody), `lasts` its duration, and `unchanged` for
-/// how long this process has seen it unchanged.
+/// Chooses the next election action. `holder` is the Lease's holder (empty if none), `lasts` is its duration, and
+/// `unchanged` is how long this process has seen it unchanged.
 pub fn decide(holder: &str, me: &str, lasts: Duration, unchanged: Duration) -> Step {
     match holder {
         "" => Step::Acquire,
@@ -76,7 +76,7 @@ pub struct Election {
 }
 
 impl Election {
-    /// An election that has asked nobody yet; `leadership` receives who leads.
+    /// Creates an election participant without contacting the API server. Changes of leader are sent to `leadership`.
     pub fn new(
         cluster: &Cluster,
         name: &str,
@@ -89,7 +89,7 @@ impl Election {
         Election { api, name: name.into(), me, terms, clock, leadership, seen: None, renewed: None }
     }
 
-    /// Takes part until `stop`, then gives the Lease back if this process holds it.
+    /// Takes part in the election until `stop`, then releases the Lease if this process holds it.
     pub async fn run(mut self, stop: CancellationToken) {
         loop {
             // Neither an attempt nor the pause after it may outlast the lead: others take the Lease soon after.

@@ -22,9 +22,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Shortest time between two writes of one object's numbers.
+/// The minimum interval between status writes that change only numbers.
 pub const NUMBERS_EVERY: Duration = Duration::from_secs(10);
-/// Writes under way at once: enough for a thousand rules within seconds, without flooding the server.
+/// The maximum number of concurrent status writes: enough for a thousand rules within seconds, without flooding the API
+/// server.
 pub const WRITES_AT_ONCE: usize = 8;
 /// Time after which a round starts no further writes. The rest is written in the next round, after anything more
 /// urgent.
@@ -69,14 +70,14 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// A writer that has written nothing yet; `process` names this process in Events.
+    /// Creates a status writer. `process` identifies this process in Events.
     pub fn new(cluster: Cluster, process: &str) -> Writer {
         let reporter = Reporter { controller: MANAGER.into(), instance: Some(process.into()) };
         Writer { recorder: Recorder::new(cluster.client.clone(), reporter), cluster, written: BTreeMap::new() }
     }
 
-    /// Writes the statuses that are due, and Events for what has changed, for about one round. What the server
-    /// refuses or what there is no time for is tried again with the next call.
+    /// Writes the statuses that are due and publishes Events, for about one round. Failed and remaining writes are
+    /// retried on the next call.
     pub async fn write(&mut self, objects: &Objects, wanted: impl IntoIterator<Item = WantedStatus>) {
         let now = Instant::now();
         self.written.retain(|id, written| objects.get(id).is_some_and(|o| o.uid == written.uid));
@@ -112,12 +113,12 @@ impl Writer {
         }
     }
 
-    /// Forgets what was written: another process leads, and may write something else.
+    /// Clears the cache of written statuses, because another leader may overwrite them.
     pub fn forget(&mut self) {
         self.written.clear();
     }
 
-    /// Adds our finalizer to an object, or removes it; false: try again.
+    /// Adds or removes the isthmus finalizer. Returns false if the caller should retry.
     pub async fn set_finalizer(&self, object: &Object, holds: bool) -> bool {
         let finalizers = if holds { vec![FINALIZER] } else { vec![] };
         // With the uid, the patch cannot create an object anew that was deleted in the meantime.
@@ -128,7 +129,7 @@ impl Writer {
         is_done(patched.map(drop), object.kind, &object.name, "set the finalizer of")
     }
 
-    /// Deletes an object whose `ttlAfterFinished` has passed; false: try again.
+    /// Deletes an object whose `ttlAfterFinished` has passed. Returns false if the caller should retry.
     pub async fn delete(&self, object: &Object) -> bool {
         let only = Preconditions { uid: Some(object.uid.clone()), ..Preconditions::default() };
         let how = DeleteParams::default().preconditions(only);

@@ -13,10 +13,10 @@ use storage_engine::version::{Version, VersionKind};
 /// A window is counted in this many slots: it slides in steps of 1/64 of its length.
 const SLOTS: u64 = 64;
 
-/// When deletes count as a mass delete.
+/// The thresholds at which the mass-delete brake engages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms {
-    /// Share of the bucket's versions, 1..=100.
+    /// The threshold as a percentage of the bucket's versions, from 1 to 100.
     pub percent: u32,
     pub window_millis: u64,
     /// Fewer deletes than this within the window never engage the brake.
@@ -33,10 +33,10 @@ impl Terms {
     }
 }
 
-/// A brake's state, as the journal keeps it.
+/// The state of the mass-delete brake, as saved in the journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrakeState {
-    /// Since when deletes are held back, Unix milliseconds; `None`: they are sent.
+    /// When the brake engaged, in Unix milliseconds, or `None` if it is not engaged.
     pub engaged_at: Option<Millis>,
     /// Deletes committed up to this time are sent: they were released, or are older than the link.
     pub released_through: Millis,
@@ -54,12 +54,12 @@ pub(super) enum Verdict {
 /// What the link must do about the deletes that wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
-    /// Nothing: they may be sent.
+    /// No action is needed, and the deletes may be sent.
     Nothing,
-    /// The number of versions in the bucket is not known: whether to `ask` for it now, and whether the deletes must
-    /// `wait` for it.
+    /// The bucket's version count is unknown. `ask` says whether to request it now, and `wait` whether deletes must
+    /// wait for it.
     Count { ask: bool, wait: bool },
-    /// The brake has engaged: the link must read again what it took in.
+    /// The brake has just engaged, so the link must discard and reread its queued changes.
     Engaged,
 }
 

@@ -25,12 +25,12 @@ impl Scope {
 }
 
 impl Link {
-    /// Versions not changed since this time are not copied; `None`: all that the settings cover is sent.
+    /// The time before which unchanged versions are not replicated, or `None` if existing versions are replicated.
     pub fn copies_since(&self) -> Option<Millis> {
         self.existing.since()
     }
 
-    /// Which versions are at the peer. The caller fills in `destination` and `start`.
+    /// Summarizes which versions have reached the peer. The caller sets `destination` and `start`.
     pub fn delivered(&self, now: Millis) -> Progress {
         let rows = |state: RowState| {
             let ids = self.rows.ids_in(state).take(EXCEPTIONS_MAX);

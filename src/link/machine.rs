@@ -26,9 +26,9 @@ pub(super) use flight::{Flight, Load};
 const CLOCK_SLACK_MS: Millis = 1_000;
 
 impl Link {
-    /// A link as the journal has it: stopped at its checkpoint, with the peer not yet seen.
+    /// Restores a link from its checkpoint and retry rows. The peer is initially considered unreachable.
     ///
-    /// `seed` is used for the jitter of retries only.
+    /// `seed` is used only for retry jitter.
     pub fn new(settings: Settings, checkpoint: Option<Checkpoint>, rows: Vec<Row>, seed: u64) -> Link {
         let checkpoint = checkpoint.unwrap_or_default();
         let Checkpoint { cursor, floor, committed_through, reach, brake } = checkpoint.clone();
@@ -65,10 +65,10 @@ impl Link {
         }
     }
 
-    /// Takes an event in; returns what the caller must do, in this order.
+    /// Handles an event and returns the actions that the caller must perform, in order.
     ///
-    /// Answers to pushes from before a `PeerDown` and to old records are ignored, so late and repeated answers do no
-    /// harm.
+    /// Results of transfers started before a `PeerDown`, and of old journal writes, are ignored, so late or duplicate
+    /// results are harmless.
     pub fn step(&mut self, now: Millis, event: Event) -> Vec<Action> {
         let mut out = Vec::new();
         if self.is_stopped {

@@ -2,24 +2,24 @@
 //! labels.
 use storage_engine::version::{Hlc, Version, VersionKind};
 
-/// What a link sends to a peer with a version in its current state.
+/// The type of change that a link sends for a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// An object.
+    /// A new object version.
     Put,
     /// A delete marker.
     Marker,
     /// A permanent delete.
     Purge,
-    /// Tags, retention or a legal hold, set since the version was born.
+    /// A change of tags, retention or legal hold after the version was created.
     Meta,
 }
 
 impl Op {
-    /// All of them.
+    /// All types of change.
     pub const ALL: [Op; 4] = [Op::Put, Op::Marker, Op::Purge, Op::Meta];
 
-    /// The last change to a version counts: an object that was tagged before it was sent is `Meta`.
+    /// Classifies a version by its latest change. For example, an object that was tagged before it was sent is `Meta`.
     pub fn of(version: &Version) -> Self {
         let born = version.birth.as_ref().map_or(Hlc::ZERO, |b| b.order.hlc);
         match version.birth.as_ref().map(|b| b.kind) {
@@ -30,7 +30,7 @@ impl Op {
         }
     }
 
-    /// Its name in metrics.
+    /// The label value used in metrics.
     pub fn word(self) -> &'static str {
         match self {
             Op::Put => "put",

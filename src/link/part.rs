@@ -3,8 +3,8 @@ use super::Settings;
 use super::planted::{self, Planted};
 use storage_engine::version::{Guards, Origin, Version};
 
-/// The parts of `version` to send. A relay sends all of it, other links only what this site made. Parts that the rule
-/// does not replicate are removed; `None`: nothing is left.
+/// Returns the parts of `version` to send, or `None` if there are none. A relay sends all parts, and other links only
+/// those written at this site. Parts that the rule excludes are removed.
 pub fn to_send(settings: &Settings, version: &Version) -> Option<Version> {
     let all = settings.forward_all || planted::has(Planted::ReplicaResentAsOwn);
     let part = if all { Some(version.clone()) } else { own_part(version, &settings.own_origin) };

@@ -1,46 +1,46 @@
 //! Injected bugs (mutants) that show that the simulations in `e2e` can detect such faults. They exist only in builds
 //! with debug assertions, and are disabled until a test enables one for its own thread.
 
-/// One planted bug, named after what goes wrong.
+/// An injected bug, named after its effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// A change that failed gets no row, and the cursor passes it.
+    /// A failed change gets no retry row, and the cursor passes it.
     CursorPastFailed,
-    /// The floor ignores rows.
+    /// The checkpoint's floor ignores retry rows.
     FloorFromCursor,
-    /// What is in flight when the peer goes down becomes rows.
+    /// In-flight versions become retry rows when the peer goes down.
     RowForDownPeer,
-    /// After a broken connection the feed is read on from where it was, not from the settled cursor.
+    /// After a connection failure, reading continues without rewinding to the checkpoint.
     NoRewind,
-    /// Replicas are sent on as if they were made here.
+    /// Replicas are forwarded as if they were local writes.
     ReplicaResentAsOwn,
-    /// Rows do not count as lag.
+    /// Failed versions do not count towards lag.
     LagWithoutRows,
     /// A version ahead of the peer's clock is treated as refused.
     ClockAheadParked,
-    /// After an expired cursor the link goes on at the head of the feed, and compares nothing.
+    /// After its cursor expires, the link skips to the end of the feed without comparing.
     ExpiredGoesOn,
-    /// A comparison takes versions that both sides hold for equal, whatever their state.
+    /// A comparison treats versions that both sides have as equal, even if their states differ.
     UnlikeTakenForEqual,
     /// A widened rule does not send the versions that already existed.
     WidenedSendsNothing,
     /// The cursor passes the deletes that the brake holds.
     CursorPastBraked,
-    /// A suspended link goes on sending what it had read.
+    /// A suspended link keeps sending the changes it has already read.
     SuspendedGoesOn,
-    /// Guards are not sent to the peer.
+    /// Retention and legal holds are not replicated.
     GuardsStayHere,
     /// A row whose retry time is far off, because the clock was set back, is not brought forward.
     WaitsForOldClock,
     /// A parked row stays parked even if the peer does not refuse a newer change of its version.
     ParkedForGood,
-    /// A receiver takes versions of other sites from a peer that may only send its own.
+    /// A receiver accepts other sites' versions from a peer that may send only its own.
     ForeignOriginTaken,
-    /// A receiver takes keys outside the prefix it granted.
+    /// A receiver accepts keys outside the granted prefix.
     PrefixOfGrantIgnored,
-    /// A store's clock forgets how far it had come when the store restarts.
+    /// A store's hybrid logical clock is reset by a restart.
     ClockForgotten,
-    /// A store does not keep a purge of a version it does not have.
+    /// A store drops a permanent delete that arrives before its version.
     EarlyPurgeForgotten,
     /// A newer null version of another site overwrites the one that is held.
     HeldNullOverwritten,
@@ -48,13 +48,13 @@ pub enum Planted {
     OlderNullDropped,
     /// A client that overwrites or deletes a null version leaves no tombstone for its displaced form.
     NullLeavesNoTombstone,
-    /// An eighth of the credit that is due is never given back.
+    /// An eighth of the flow-control credit is never returned.
     CreditLeaked,
-    /// A read that is cancelled half way forgets the bytes it had of a frame.
+    /// A cancelled read loses the partial frame it had received.
     HalfReadForgotten,
     /// Data frames are sent without waiting for the connection's credit.
     CreditIgnored,
-    /// A receiver that closes the connection does not wait for the acks of what it took.
+    /// A receiver closes the connection before sending its outstanding acknowledgements.
     GoodbyeBeforeAcks,
     /// A body that was cut off by a broken connection counts as complete.
     CutBodyTakenForWhole,
@@ -67,7 +67,7 @@ mod switch {
 
     thread_local! { static PLANTED: Cell<Option<Planted>> = const { Cell::new(None) }; }
 
-    /// Switches a planted bug on for this thread, or all off with `None`.
+    /// Enables an injected bug for this thread, or disables all of them with `None`.
     pub fn plant(bug: Option<Planted>) {
         PLANTED.set(bug);
     }

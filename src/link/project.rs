@@ -10,17 +10,17 @@ use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use storage_engine::version::{Guards, Origin, Purges, Stamp, Version, VersionKind};
 
-/// How a rule sees a version.
+/// Selects the parts of a version that a rule replicates, so that only those are compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Projection {
     pub prefix: String,
     /// A version must have all of these tags; empty: no condition.
     pub tags: BTreeMap<String, String>,
-    /// What rules of a higher priority send.
+    /// The filters of higher-priority rules, whose versions are not compared.
     pub yields_to: Vec<Filter>,
-    /// The site that sends on the link, and asks.
+    /// The link's source site, which starts the comparison.
     pub source: Origin,
-    /// The site that receives on it, and answers.
+    /// The link's destination site, which responds.
     pub target: Origin,
     /// The source relays: changes made at other sites are compared too, except those made only at the target.
     pub forward_all: bool,
@@ -30,7 +30,8 @@ pub struct Projection {
     pub object_tags: bool,
     /// Retention and legal hold are compared.
     pub object_lock: bool,
-    /// Unix milliseconds. Versions not changed since are not compared, because the rule does not copy them.
+    /// If set, versions last changed before this time (Unix milliseconds) are not compared, because the rule does not
+    /// replicate them.
     pub since: Option<u64>,
 }
 
@@ -52,8 +53,8 @@ impl Projection {
         }
     }
 
-    /// The projection for finding what the peer has of the versions that this site wrote, whatever the link sends of
-    /// them by now.
+    /// The projection for finding the peer's copies of versions written at this site, regardless of the rule's current
+    /// scope.
     pub fn of_own(settings: &Settings) -> Self {
         Projection {
             prefix: settings.prefix.clone(),
@@ -62,7 +63,7 @@ impl Projection {
         }
     }
 
-    /// The same link, as if its rule replicated every version of the bucket and every change of them.
+    /// Returns this projection without the rule's exclusions, so that it covers every version and change in the bucket.
     pub fn without_exclusions(&self) -> Self {
         Projection {
             prefix: String::new(),
@@ -77,16 +78,16 @@ impl Projection {
         }
     }
 
-    /// The version as the rule compares it: the parts that the link sends. `None`: the rule does not cover it.
+    /// Returns the comparison item for the replicated parts of a version, or `None` if the rule does not cover it.
     pub fn item(&self, version: &Version) -> Option<Item> {
         let item = self.projected(version)?.1;
         let twin = version.twin().and_then(|twin| self.projected(&twin)).map(|(_, twin)| Box::new(twin));
         Some(Item { twin, ..item })
     }
 
-    /// The item of a version of which this projection compares more than `rule` does; `None` for all others.
+    /// Returns the comparison item of a version if `rule` excludes a part of it that this projection includes.
     ///
-    /// A version that is deleted here matches one that is deleted at the peer, whoever deleted it there.
+    /// A version deleted here matches one deleted at the peer, regardless of who deleted it there.
     pub fn excluded_by(&self, rule: &Projection, version: &Version) -> Option<Item> {
         let item = self.item(version).filter(|item| item.hash.is_some())?;
         if rule.projected(version).is_some_and(|(_, sent)| sent.hash == item.hash) {
@@ -96,14 +97,16 @@ impl Projection {
         Some(if version.purged().is_some() { Item { beside: Some(any_delete()), ..item } } else { item })
     }
 
-    /// Whether the link sends this permanent delete, if it was made at a site that the link speaks for.
+    /// Whether the link replicates this permanent delete, assuming that it comes from a site whose changes the link
+    /// sends.
     pub fn sends_purge(&self, purge: &Stamp) -> bool {
         sends_purge(self.delete_markers, self.version_deletes, purge)
     }
 
-    /// The same for the side that answers. It lists all guards and purges it holds, so that the asking side can see
-    /// that none is missing. For versions that are older than the rule, or that the rule does not cover as they are
-    /// held here, it also gives the state, outside of every digest: the asking side may have changed them since.
+    /// Returns a version's comparison item at the responding site. It lists all Object Lock changes and permanent
+    /// deletes, so that the requesting site can check that none is missing. For a version that is older than the rule
+    /// or outside its scope here, the state is included but left out of digests, because the requesting site may have
+    /// changed it since.
     pub fn answer(&self, version: &Version) -> Option<Item> {
         let (guards, purges) = (self.replicated_guards(version.guards()), version.purges.clone());
         let Some((core, item)) = self.projected(version) else {
@@ -139,9 +142,8 @@ impl Projection {
         Some((core, Item { key: version.key.clone(), version_id: version.id, hash, beside, purged_at, twin: None }))
     }
 
-    /// Whether the birth of a version held here and its tags or access list were made by sites that the source does not
-    /// speak for. If the peer still has those of the source, it has not yet heard of the newer ones here; the site that
-    /// set them will send them.
+    /// Whether a version's creation and its tags or ACL come from sites whose changes the source does not send. If the
+    /// peer still has the source's older values, the site that set the newer ones is responsible for sending them.
     pub fn is_overwritten(&self, version: &Version) -> bool {
         let is_others = |origin: &Origin| !self.sends_from(origin);
         version.birth.as_ref().is_some_and(|b| is_others(&b.order.origin))

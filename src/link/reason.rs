@@ -2,34 +2,36 @@
 //! human-readable message.
 use std::fmt;
 
-/// The kind of reason. The words are kept in journals and travel in frames: never reuse one for another meaning.
+/// The reason code for a replication failure. The codes are stored in journals and sent to peers, so their meanings
+/// must never change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
-    /// The peer's `inbound` does not allow it, or the peer has no Peer document for this site.
+    /// The peer's `inbound` does not allow it, or the peer has no Peer resource for this site.
     Grant,
     /// The bucket does not exist at the peer.
     Bucket,
-    /// The far end never accepts this version, however often it is sent.
+    /// The destination rejects this version permanently.
     Rejected,
-    /// The far end cannot take it now: drives, journal, space or time.
+    /// The destination is temporarily unable to accept the version, because of its drives, journal, free space or a
+    /// timeout.
     Unavailable,
-    /// Its bytes arrived damaged.
+    /// The object data failed its checksum on arrival.
     Digest,
-    /// This site's store does not return it.
+    /// The local store cannot return the version.
     OwnStore,
-    /// It is stamped too far ahead of the peer's clock.
+    /// The version's timestamp is too far ahead of the peer's clock.
     ClockAhead,
-    /// An older version of its key must be sent first.
+    /// An older version of the same key must be sent first.
     Order,
-    /// A drill cuts the link.
+    /// A failover drill has disconnected the link.
     Drill,
-    /// Unknown: an older build recorded no reason.
+    /// The reason is unknown, for example because an older release did not record it.
     #[default]
     Other,
 }
 
 impl Reason {
-    /// All of them.
+    /// All reason codes.
     pub const ALL: [Reason; 10] = [
         Reason::Grant,
         Reason::Bucket,
@@ -42,10 +44,10 @@ impl Reason {
         Reason::Drill,
         Reason::Other,
     ];
-    /// The reasons for which a version may be parked; the others pass by themselves.
+    /// The reasons for which a version can be parked. The others resolve without manual action.
     pub const PARK: [Reason; 5] = [Reason::Grant, Reason::Bucket, Reason::Rejected, Reason::OwnStore, Reason::Other];
 
-    /// The word in journals, frames and metrics.
+    /// The reason code as written in journals, frames and metrics.
     pub fn word(self) -> &'static str {
         match self {
             Reason::Grant => "grant",
@@ -61,13 +63,13 @@ impl Reason {
         }
     }
 
-    /// The reason with this word; an unknown word, from a newer build, is [`Reason::Other`].
+    /// Parses a reason code. An unknown code from a newer release becomes [`Reason::Other`].
     pub fn of(word: &str) -> Self {
         Reason::ALL.into_iter().find(|reason| reason.word() == word).unwrap_or_default()
     }
 }
 
-/// A reason, and the sentence for a person.
+/// A reason code with a human-readable message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Why {
     pub reason: Reason,

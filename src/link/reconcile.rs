@@ -18,7 +18,8 @@ use storage_engine::version::{Guards, Purges, Version, VersionId};
 /// A range of at most this many items is exchanged item by item: it costs about as many bytes as one more round of
 /// digests.
 pub const LEAF_ITEMS: usize = 32;
-/// A range that differs is split into this many: 4 rounds take a page of 65,536 items down to its leaves.
+/// The number of subranges into which a differing range is split. Four rounds reduce a page of 65,536 items to single
+/// items.
 pub const FANOUT: usize = 16;
 
 /// One version in a comparison.
@@ -26,50 +27,51 @@ pub const FANOUT: usize = 16;
 pub struct Item {
     pub key: String,
     pub version_id: VersionId,
-    /// Hash of key, id and state of the version, as the rule compares it: equal hashes mean nothing is to be done.
-    /// `None`: the version is held but the rule does not compare it. Then it is in no digest; it only shows that the
-    /// version is not missing.
+    /// A hash of the version's key, ID and replicated state. `None` means that the version exists but the rule does not
+    /// compare it, so it is left out of digests.
     pub hash: Option<u128>,
-    /// Guards and purges. They are only ever added, so a side that holds more of them lacks nothing. `None`: it has
-    /// neither.
+    /// The version's Object Lock changes and permanent deletes, if any. These sets only grow, so a side that has a
+    /// superset is up to date.
     pub beside: Option<Box<Beside>>,
-    /// Time of the purge that counts, Unix milliseconds. For counting tombstones only: it is neither compared nor
-    /// sent.
+    /// When the version was permanently deleted, in Unix milliseconds. It is used only to count tombstones and is
+    /// neither compared nor sent.
     pub purged_at: Option<u64>,
-    /// The same write in the other form in which the peer may hold it ([`Version::twin`]). Only the asking side has it, and
-    /// it is not sent.
+    /// The same write under the other version ID that the peer may use for it ([`Version::twin`]). Only the requesting
+    /// side has this, and it is not sent.
     pub twin: Option<Box<Item>>,
 }
 
-/// The part of a version that is compared as a whole. Guards and purges are compared separately, see [`Beside`].
+/// The part of a version that is compared for equality. Object Lock changes and permanent deletes are compared as sets;
+/// see [`Beside`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Core {
-    /// Held but not compared: another site purged it, or the rule leaves it as it is.
+    /// The version exists but is not compared, because another site deleted it or the rule excludes it.
     Settled,
-    /// Nothing is held except guards and purges.
+    /// Only Object Lock changes or permanent deletes of the version are present.
     Absent,
-    /// Purged by the site that sends.
+    /// The source site permanently deleted the version.
     Gone,
-    /// Hash of birth and tags, as far as the link sends them.
+    /// A hash of the version's creation record and tags, as far as the link replicates them.
     State(u128),
 }
 
-/// A version's guards and purges, and the core they belong to.
+/// A version's Object Lock changes (guards) and permanent deletes (purges), with the core state they belong to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Beside {
     pub core: Core,
-    /// The guards and purges, encoded as a version without key, birth and tags. Decoded only if two sides differ.
+    /// The Object Lock changes and permanent deletes, encoded as an otherwise empty version. They are decoded only if
+    /// the two sides differ.
     pub gathered: Box<[u8]>,
 }
 
 impl Beside {
-    /// `None` without guards and purges: then the item's hash says everything.
+    /// Builds the value, or returns `None` if there are no Object Lock changes or permanent deletes.
     pub fn of(core: Core, guards: Guards, purges: Purges) -> Option<Box<Beside>> {
         let is_nothing = guards.is_empty() && purges.is_empty();
         (!is_nothing).then(|| Beside::with(core, guards, purges))
     }
 
-    /// The same, even without guards and purges.
+    /// Builds the value even if there are no Object Lock changes or permanent deletes.
     pub fn with(core: Core, guards: Guards, purges: Purges) -> Box<Beside> {
         let gathered = Version { later_guards: guards, purges, ..Version::blank("", VersionId::NULL) };
         Box::new(Beside { core, gathered: gathered.to_bytes().into() })
@@ -91,40 +93,40 @@ pub struct Digest {
     pub sum: u128,
 }
 
-/// What to ask the other side.
+/// A comparison request about key ranges.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RangeQuestion {
-    /// The digest of each of these ranges.
+    /// Requests the digest of each range.
     Digests(Vec<KeyRange>),
-    /// The items of this range after `behind`, ascending by key and id, as many as fit in one answer.
+    /// Requests the items of a range after `behind`, ordered by key and version ID, up to the size of one response.
     Items { range: KeyRange, behind: Option<(String, VersionId)> },
 }
 
 /// A version that differs between the two sides.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Difference {
-    /// The other side does not have it, or answers that it is missing; `state`: its hash here.
+    /// The version is missing at the other side. `state` is its local hash.
     OnlyHere { key: String, version_id: VersionId, state: u128 },
-    /// This side does not have it, or lost what it had set on it; `is_gone`: the other side holds it as purged from
-    /// here.
+    /// This side lacks the version, or has lost its own changes to it. `is_gone` means that the other side has it as
+    /// permanently deleted by this site.
     OnlyThere { key: String, version_id: VersionId, is_gone: bool },
-    /// Both hold it, in different states; `state`: its hash here.
+    /// Both sides have the version, in different states. `state` is its local hash.
     Unlike { key: String, version_id: VersionId, state: u128 },
 }
 
-/// The other side's answer does not fit the question; the page must be compared again.
+/// The peer's response does not match the request, so the page must be compared again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid response from the peer to a comparison request: {0}")]
 pub struct Misfit(&'static str);
 
 impl Item {
-    /// The part that is compared as a whole.
+    /// The part of the item that is compared for equality.
     pub fn core(&self) -> Core {
         let whole = || self.hash.map_or(Core::Settled, Core::State);
         self.beside.as_ref().map_or_else(whole, |beside| beside.core)
     }
 
-    /// About how many bytes it takes in an answer.
+    /// The approximate encoded size of the item in bytes.
     pub fn bytes(&self) -> usize {
         self.key.len() + 40 + self.beside.as_ref().map_or(0, |beside| beside.gathered.len() + 24)
     }
@@ -145,7 +147,8 @@ impl Item {
         is_core_there && self.has_gathered_within(there)
     }
 
-    /// The ID under which `there`, ascending by key and ID, holds this write in its other form, with everything it has here.
+    /// Finds this write in `there` under its alternative version ID, with all of its local state. `there` must be
+    /// sorted by key and ID.
     pub fn twin_in(&self, there: &[Item]) -> Option<VersionId> {
         let twin = self.twin.as_deref()?;
         let theirs = twin.same_id_in(there)?;
@@ -204,7 +207,7 @@ impl Digest {
     }
 }
 
-/// The comparison of one page: ask, answer, and so on until [`Descent::ask`] returns `None`.
+/// The state of comparing one page. Send each request and pass in its response until [`Descent::ask`] returns `None`.
 #[derive(Debug)]
 pub struct Descent {
     /// This side's items, ascending by key and id.
@@ -234,7 +237,7 @@ impl Descent {
         Descent { here, open: vec![span], leaves: Vec::new(), there: Vec::new(), differences: Vec::new() }
     }
 
-    /// The next question; `None`: the comparison is over.
+    /// Returns the next request, or `None` when the comparison is complete.
     pub fn ask(&self) -> Option<RangeQuestion> {
         if !self.open.is_empty() {
             return Some(RangeQuestion::Digests(self.open.iter().map(|span| span.range.clone()).collect()));
@@ -244,10 +247,10 @@ impl Descent {
         Some(RangeQuestion::Items { range: leaf.range.clone(), behind })
     }
 
-    /// Takes the digests that were asked for, in the order of the ranges.
+    /// Handles the peer's digests, which must be in the order of the requested ranges.
     ///
     /// # Errors
-    /// [`Misfit`]: there are more or fewer of them than ranges.
+    /// [`Misfit`]: the number of digests differs from the number of ranges.
     pub fn digests(&mut self, there: &[Digest]) -> Result<(), Misfit> {
         if there.len() != self.open.len() {
             return Err(Misfit("expected one digest per key range"));
@@ -265,7 +268,7 @@ impl Descent {
         Ok(())
     }
 
-    /// Takes the items that were asked for; `is_last`: the range has no more.
+    /// Handles a batch of the peer's items. `is_last` means that the range has no more.
     ///
     /// # Errors
     /// [`Misfit`]: items are out of order or out of range, or none came although more are promised.

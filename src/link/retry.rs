@@ -11,8 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage_engine::feed::Cursor;
 use storage_engine::version::VersionId;
 
-/// Rows a link keeps at most; at this limit nothing new is taken in. They take about 5 MiB, and are far more than a
-/// person reads.
+/// The maximum number of retry rows per link, about 5 MiB. At this limit the link stops reading new changes.
 pub const ROWS_MAX: usize = 10_000;
 /// The shortest pause before another attempt.
 const BACKOFF_MIN_MS: Millis = 100;

@@ -14,7 +14,7 @@ const HEAD_BYTES: u64 = 256;
 /// Which objects of a bucket a rule covers; all conditions must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filter {
-    /// Keys must begin with this.
+    /// The prefix that keys must have.
     pub prefix: String,
     /// The object must have all of these tags.
     pub tags: BTreeMap<String, String>,
@@ -25,7 +25,7 @@ impl Filter {
     pub fn covers(&self, version: &Version) -> bool {
         version.key.starts_with(&self.prefix) && has_tags(version, &self.tags)
     }
-    /// Whether one object could be covered by both filters.
+    /// Whether an object could match both filters.
     pub fn meets(&self, other: &Filter) -> bool {
         let prefixes = self.prefix.starts_with(&other.prefix) || other.prefix.starts_with(&self.prefix);
         prefixes && self.tags.iter().all(|(name, value)| other.tags.get(name).is_none_or(|v| v == value))
@@ -47,21 +47,23 @@ pub(super) fn has_tags(version: &Version, tags: &BTreeMap<String, String>) -> bo
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
     pub filter: Filter,
-    /// What rules of a higher priority send.
+    /// The filters of higher-priority rules, whose versions this link skips.
     pub yields_to: Vec<Filter>,
     pub delete_markers: bool,
     pub version_deletes: bool,
-    /// Journals of older builds lack this field: those builds sent tags.
+    /// Whether tags are replicated. Older journals lack this field, and their releases always replicated tags.
     #[serde(default = "default_true")]
     pub object_tags: bool,
-    /// Journals of older builds lack this field: those builds sent guards.
+    /// Whether retention and legal holds are replicated. Older journals lack this field, and their releases always
+    /// replicated them.
     #[serde(default = "default_true")]
     pub object_lock: bool,
     pub forward_all: bool,
 }
 
 impl Settings {
-    /// What the store counts as this link's backlog. It is less exact than [`Scope`]: a store can judge it quickly.
+    /// The filter with which the store counts this link's backlog. It is coarser than [`Scope`], so the store can
+    /// evaluate it quickly.
     pub fn interest(&self) -> Interest {
         let own = (!self.forward_all).then(|| self.own_origin.clone());
         let peer = self.forward_all.then(|| self.peer_origin.clone());
@@ -71,7 +73,7 @@ impl Settings {
     pub fn sends_purge(&self, purge: &Stamp) -> bool {
         sends_purge(self.delete_markers, self.version_deletes, purge)
     }
-    /// What a link with these settings sends.
+    /// The scope of changes that a link with these settings replicates.
     pub fn scope(&self) -> Scope {
         Scope {
             filter: Filter { prefix: self.prefix.clone(), tags: self.tags.clone() },
@@ -90,7 +92,7 @@ fn default_true() -> bool {
 }
 
 impl Scope {
-    /// Whether `outer` certainly covers everything that this scope covers. It may answer no where the answer is yes.
+    /// Whether `outer` is certain to cover everything in this scope. False negatives are possible.
     pub fn is_within(&self, outer: &Scope) -> bool {
         let is_left_out = |left: &Filter| self.yields_to.iter().any(|own| left.is_within(own));
         self.filter.is_within(&outer.filter)
@@ -177,7 +179,7 @@ pub(super) fn body_bytes(version: &Version) -> u64 {
     if version.is_live() { version.birth.as_ref().map_or(0, |b| b.size_bytes) } else { 0 }
 }
 
-/// What a version counts for in the bandwidth, bytes.
+/// The number of bytes that a version counts against bandwidth limits.
 pub fn weight_of(version: &Version) -> u64 {
     weight(body_bytes(version))
 }

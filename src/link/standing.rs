@@ -7,23 +7,23 @@ use super::scope::why_not;
 use super::{Link, Millis, Row};
 use storage_engine::version::Version;
 
-/// How far one version has come on one link.
+/// The replication status of one version on one link.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Standing {
-    /// The link does not send it, and why.
+    /// The link does not replicate the version, for the given reason.
     OutOfScope(&'static str),
-    /// In flight: sent, no answer yet.
+    /// The version was sent and is awaiting acknowledgement.
     Flying,
     /// Waiting in the queue; the change was committed at this time.
     Queued { pending_since: Millis },
-    /// It failed, and has a row.
+    /// The version failed to replicate and has this retry row.
     Row(Row),
-    /// The link holds nothing of it.
+    /// The link has no record of the version: it is already replicated or not yet read.
     NotHeld,
 }
 
 impl Link {
-    /// Where `version`, as this site's store holds it now, is on this link.
+    /// Returns the replication status of `version`, given its current local record.
     pub fn standing(&self, version: &Version) -> Standing {
         if let Some(why) = why_not(&self.settings, version) {
             return Standing::OutOfScope(why);
@@ -45,7 +45,7 @@ impl Link {
         }
     }
 
-    /// Versions that failed while the peer answered, parked ones first, at most `limit`.
+    /// Lists up to `limit` failed versions, parked ones first.
     pub fn rows(&self, limit: usize) -> Vec<Row> {
         self.rows.all(limit)
     }

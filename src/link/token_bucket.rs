@@ -10,14 +10,14 @@ const GIVES_WAY: u32 = 7;
 /// How long a bulk link waits after it gave way.
 const GIVE_WAY_MICROS: u64 = 1_000;
 
-/// Who gives way when the limit is reached.
+/// The priority class of traffic under a bandwidth limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
     Interactive,
     Bulk,
 }
 
-/// The state of one limit.
+/// The state of one bandwidth limit.
 #[derive(Debug, Default)]
 pub struct TokenBucket {
     /// Bytes a second; `None`: no limit.
@@ -44,10 +44,10 @@ impl TokenBucket {
         self.rate.map(|rate| (rate / 10).max(1))
     }
 
-    /// Takes `bytes`, or returns when to ask again. `is_wanted`: an interactive link is waiting.
+    /// Consumes `bytes` from the limit. `is_wanted` says whether an interactive link is waiting.
     ///
     /// # Errors
-    /// When to ask again, in microseconds on the clock of `now_micros`.
+    /// Returns the time at which to try again, on the same clock as `now_micros`.
     pub fn take(&mut self, now_micros: u64, bytes: u64, class: Class, is_wanted: bool) -> Result<(), u64> {
         let Some(rate) = self.rate else { return Ok(()) };
         if self.free_at_micros > now_micros {

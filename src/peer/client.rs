@@ -44,11 +44,11 @@ const READS_AT_ONCE: usize = 16;
 /// The peer to connect to, and how it must identify itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// `host:port`.
+    /// The peer's address as `host:port`.
     pub endpoint: String,
-    /// The DNS name or IP address that its certificate must contain; usually the host of the endpoint.
+    /// The DNS name or IP address that the peer's certificate must contain, usually the endpoint's host.
     pub server_name: String,
-    /// The accepted URIs: its certificate must contain exactly one URI, and that must be one of these.
+    /// The accepted identities. The peer's certificate must contain exactly one URI, which must be one of these.
     pub identities: Vec<String>,
     /// This site's siteID.
     pub site: String,
@@ -56,49 +56,49 @@ pub struct Target {
     pub peer_site: String,
 }
 
-/// Why there is no connection, or no ack.
+/// An error from connecting to a peer or sending it a request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The peer does not answer, or the connection broke; worth another try.
+    /// The peer did not respond or the connection failed. The attempt can be retried.
     #[error("cannot reach {endpoint}: {reason}")]
     Unreachable { endpoint: String, reason: String },
-    /// Something answers, but it is not the site that the Peer document names: a person must look.
+    /// The server is not the site named in the Peer resource. This needs manual action.
     #[error("the peer at {endpoint} failed authentication: {reason}")]
     WrongIdentity { endpoint: String, reason: String },
     /// The connection ended, and whether the version arrived is unknown. Sending it again is safe.
     #[error("lost the connection to the peer: {0}")]
     PeerGone(Ended),
-    /// The bytes could not be read here. The peer was told, and keeps nothing of them.
+    /// The object data could not be read locally. The transfer was aborted, and the peer stores nothing.
     #[error("cannot read the object data: {0}")]
     Body(#[source] std::io::Error),
-    /// The link has another owner, or may have one. The peer drops what it received of the version.
+    /// This process may no longer own the link. The peer discards the partial version.
     #[error("this process no longer owns the link")]
     NotOwned,
-    /// The peer's build does not compare ranges of keys.
+    /// The peer's release does not support key range comparisons.
     #[error("the peer does not support comparisons; upgrade it")]
     NoReconcile,
-    /// The peer's build does not answer questions about its buckets.
+    /// The peer's release does not support bucket checks.
     #[error("the peer does not support bucket checks; upgrade it")]
     NoBuckets,
-    /// The peer's build does not take part in such drills.
+    /// The peer's release does not support this kind of drill.
     #[error("the peer does not support {0}; upgrade it")]
     NoDrills(&'static str),
-    /// The peer's build does not return hashes of what it reads.
+    /// The peer's release does not support content comparisons.
     #[error("the peer does not support content comparisons (compare: Content); upgrade it, or use compare: Checksum")]
     NoContents,
-    /// The version's record alone does not fit the peer's window: it can never be sent there.
+    /// The version's metadata alone exceeds the peer's receive window, so it can never be sent.
     #[error("the version's metadata ({bytes} bytes) exceeds the peer's receive window")]
     TooLarge { bytes: usize },
 }
 
 impl Error {
-    /// Whether the connection failed, and not the version.
+    /// Whether the error concerns the connection rather than a particular version.
     pub fn is_peer_gone(&self) -> bool {
         matches!(self, Error::PeerGone(_) | Error::Unreachable { .. } | Error::WrongIdentity { .. })
     }
 }
 
-/// How to connect to a peer. Called once per connection; frames do not pass through it.
+/// Opens connections to peers. Simulations implement it to replace TCP.
 #[async_trait]
 pub trait Dial: Send + Sync + 'static {
     /// Like [`PeerClient::connect`], over any network.
@@ -131,7 +131,7 @@ impl PeerClient {
         PeerClient::connect_over(tcp, target, identity, tasks).await
     }
 
-    /// The same over the stream that `opening` returns.
+    /// Like [`PeerClient::connect`], over the stream that `opening` returns.
     ///
     /// # Errors
     /// As [`PeerClient::connect`].
@@ -207,7 +207,7 @@ fn hello(site: &str, links: Vec<String>) -> Frame {
     Frame::connection(Message::Hello(Hello { versions, site: site.into(), links, ..Hello::default() }))
 }
 
-/// An open connection. The pushes share it by reference; dropping it closes it.
+/// An open connection to a peer, shared by concurrent transfers. Dropping it closes the connection.
 pub struct Connection {
     shared: Arc<Shared>,
 }
@@ -310,12 +310,13 @@ impl Connection {
         Connection { shared }
     }
 
-    /// Whether the peer takes large versions in pieces.
+    /// Whether the peer supports chunked transfer of large versions.
     pub fn takes_pieces(&self) -> bool {
         self.shared.abilities.takes_pieces
     }
 
-    /// Whether the peer keeps no version plain that must be encrypted. Earlier builds would.
+    /// Whether the peer encrypts or rejects versions that must be encrypted. Older releases would store them as
+    /// plaintext.
     pub fn encrypts(&self) -> bool {
         self.shared.abilities.encrypts
     }
@@ -325,7 +326,7 @@ impl Connection {
         self.shared.abilities.undeletes
     }
 
-    /// Waits for a permit to send a piece. Few are given out, because each piece is in memory. Fails with
+    /// Waits for a permit to send a chunk. Permits are few because each chunk is held in memory. Fails with
     /// [`Error::PeerGone`].
     pub async fn piece_turn(&self) -> Result<tokio::sync::SemaphorePermit<'_>, Error> {
         self.shared.pieces.acquire().await.map_err(|_| self.shared.gone())
@@ -338,7 +339,7 @@ impl Connection {
         seen.ok().and_then(|e| e.clone()).unwrap_or(Ended::Stopped)
     }
 
-    /// Abilities of current builds that the peer's build lacks.
+    /// Lists the features of this release that the peer does not support.
     pub fn lacks(&self) -> Vec<&'static str> {
         self.shared.abilities.lacks()
     }

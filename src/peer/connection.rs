@@ -10,17 +10,17 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 
-/// How often each end pings: twice within [`SILENCE_MAX`], so that one late answer does not count as silence.
+/// The ping interval. Two pings fit in [`SILENCE_MAX`], so one late response does not cause a timeout.
 pub const PING_INTERVAL: Duration = Duration::from_secs(2);
-/// After this much silence a sender treats its peer as down. Any byte counts, so a slow connection is not silent.
+/// The idle timeout after which a sender considers its peer down. Any received byte resets it, so slow connections stay
+/// up.
 pub const SILENCE_MAX: Duration = Duration::from_secs(4);
-/// After this much silence a receiver closes the connection; longer than the sender's limit, since nothing here waits
-/// for the sender.
+/// The idle timeout after which a receiver closes the connection. It is longer than the sender's, because the receiver
+/// is not waiting for anything.
 pub const SENDER_SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Time limit for TCP connect, TLS handshake and Hello together, so that a caller that says nothing cannot occupy a
-/// connection.
+/// The combined timeout for TCP connect, TLS handshake and Hello, so that an idle client cannot hold a connection slot.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-/// The largest Data frame: small enough that many bodies take turns on a slow connection.
+/// The maximum size of a Data frame, small enough for many transfers to interleave on a slow connection.
 pub const DATA_BYTES_MAX: usize = 256 << 10;
 /// The largest body that is sent inside its Put.
 pub const INLINE_BYTES_MAX: u64 = 1 << 20;
@@ -46,13 +46,13 @@ pub enum Ended {
     Silent,
     #[error(transparent)]
     Frame(#[from] frame::Error),
-    /// The other end broke a rule of the protocol.
+    /// The remote side violated the protocol.
     #[error("protocol violation: {0}")]
     Protocol(&'static str),
     /// The other end said Goodbye, and everything in flight is finished.
     #[error("the remote side closed the connection gracefully: {0}")]
     Goodbye(String),
-    /// This end stopped.
+    /// The connection was closed locally.
     #[error("the connection was closed locally")]
     Stopped,
 }
@@ -66,7 +66,8 @@ impl From<std::io::Error> for Ended {
     }
 }
 
-/// Hands frames to the writing task; cheap to clone. Frames in one lane keep their order.
+/// A queue of frames for the connection's writer task; cheap to clone. Control frames and data frames each keep their
+/// order.
 #[derive(Clone)]
 pub struct Outbox {
     /// Ping, Pong, Credit, Ack, Goodbye: few and small (one Ack per stream, one Credit per eighth of a window).
@@ -114,10 +115,10 @@ impl Outbox {
         }
     }
 
-    /// Checks that the other end reads the answers it causes.
+    /// Checks that the remote side is reading its responses.
     ///
     /// # Errors
-    /// [`Ended::Protocol`]: it does not.
+    /// [`Ended::Protocol`]: too many responses are queued.
     pub fn check_waiting(&self) -> Result<(), Ended> {
         if self.control_waiting.load(Ordering::Relaxed) > CONTROL_FRAMES_MAX {
             return Err(Ended::Protocol("the remote side is not reading responses"));
@@ -125,12 +126,12 @@ impl Outbox {
         Ok(())
     }
 
-    /// Ends all waiting for room with an error.
+    /// Closes the outbox, so that every task waiting for space gets an error.
     pub fn close(&self) {
         self.room.close();
     }
 
-    /// Waits for room, in order of arrival. If dropped while waiting, nothing was taken.
+    /// Waits for space in the outbox, in FIFO order. Cancel-safe.
     pub async fn room(&self, bytes: &Bytes) -> Result<OwnedSemaphorePermit, Ended> {
         let wanted = u32::try_from(bytes.len().min(OUTBOX_BYTES)).expect("the outbox is below 4 GiB");
         self.room.clone().acquire_many_owned(wanted).await.map_err(|_| Ended::Stopped)
@@ -242,7 +243,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         FrameReader { line, buffer: BytesMut::with_capacity(READ_BYTES), silence_max, silent_at, read }
     }
 
-    /// The next frame, with its cost in credit. If dropped while waiting, nothing is lost.
+    /// Reads the next frame and returns it with its flow-control cost. Cancel-safe.
     ///
     /// # Errors
     /// [`Ended`]: no more frames will come.
@@ -276,7 +277,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 }
 
-/// A flow-control window, as the receiver keeps it: what the sender may still send, and the credit it is owed.
+/// The receiver's side of a flow-control window: how much the sender may still send, and how much credit is due to be
+/// returned.
 pub struct Window {
     size: u64,
     /// Bytes that the sender may still send.
@@ -290,7 +292,7 @@ impl Window {
         Window { size: size.into(), open: AtomicU64::new(size.into()), owed: AtomicU64::new(0) }
     }
 
-    /// Counts bytes that arrived; `false`: the sender had no credit for them.
+    /// Accounts for received bytes. Returns `false` if the sender exceeded its credit.
     pub fn arrived(&self, cost: usize) -> bool {
         let spend = |open: u64| open.checked_sub(cost as u64);
         self.open.fetch_update(Ordering::AcqRel, Ordering::Acquire, spend).is_ok()
@@ -310,7 +312,7 @@ impl Window {
     }
 }
 
-/// Checks the windows that the other end announced: too small ones would block a frame for ever.
+/// Validates the window sizes that the remote side announced. A window that is too small would block a frame forever.
 ///
 /// # Errors
 /// [`Ended::Protocol`].

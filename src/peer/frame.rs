@@ -45,8 +45,8 @@ const LARGE_FRAME_BYTES: Range<usize> = (128 << 10)..(2 << 20);
 const LENGTH_BYTES: usize = 4;
 /// Bytes of type, flags and stream.
 const HEADER_BYTES: usize = 6;
-/// What a Put or Data frame costs in credit besides its payload. It limits how many tiny frames fit into a window,
-/// since each takes memory at the receiver.
+/// The fixed flow-control cost of a Put or Data frame in addition to its payload. It limits the number of tiny frames
+/// per window, each of which uses memory at the receiver.
 pub const CREDIT_PER_FRAME: usize = 64;
 /// Bits of the flags byte, by frame type.
 mod flag {
@@ -79,13 +79,13 @@ impl<'b, C, const N: usize, T: Decode<'b, C>> Decode<'b, C> for AtMost<N, T> {
     }
 }
 
-/// Bytes that are not a frame; the connection cannot continue after them.
+/// An invalid frame. The connection cannot be used after this error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The length word is above the limit.
+    /// The frame's length exceeds the limit.
     #[error("a frame of {bytes} bytes exceeds the limit of {FRAME_BYTES_MAX} bytes")]
     Oversized { bytes: u64 },
-    /// The payload is not what the type promises.
+    /// The payload is not valid for the frame type.
     #[error("malformed frame: {0}")]
     Malformed(String),
 }
@@ -117,29 +117,29 @@ pub enum Message {
         /// The clock of the end that answers, Unix milliseconds; `None`: it does not tell.
         clock_millis: Option<u64>,
     },
-    /// Send nothing new; what is in flight may finish.
+    /// Starts a graceful close: no new requests may be sent, but those in flight may finish.
     Goodbye(String),
     /// Asks which versions the other side holds in ranges of keys. There are two frame types: for digests and for
     /// items.
     Question(Box<Question>),
     Answer(Answer),
-    /// Asks for a bucket's settings, and brings documents for it.
+    /// Requests a bucket's settings, and may carry bucket configuration.
     Bucket(Box<BucketAsk>),
     /// Asks for a version and some of its bytes.
     Read(Box<ReadRequest>),
     Found(ReadAnswer),
-    /// Asks for hashes of the bytes that the other side reads of versions.
+    /// Requests hashes of the object data of versions.
     Contents(Box<ContentAsk>),
     /// A step of a failover drill.
     Drill(Box<DrillAsk>),
-    /// A frame of a type that this build does not know. It is skipped: newer builds may have more types.
+    /// A frame of a type that this release does not know. It is skipped: newer builds may have more types.
     Unknown(u8),
 }
 
-/// One frame.
+/// One frame of the peer protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Frame {
-    /// The stream it belongs to, one per version or question; 0 is the connection itself.
+    /// The stream ID. Each version or request has its own stream, and 0 is the connection itself.
     pub stream: u32,
     pub message: Message,
 }
@@ -171,7 +171,7 @@ impl Frame {
         Frame { stream: 0, message }
     }
 
-    /// The frame as bytes, its length word included.
+    /// Encodes the frame, including its length prefix.
     ///
     /// # Errors
     /// [`Error::Oversized`]: it would be larger than [`FRAME_BYTES_MAX`].
@@ -208,8 +208,8 @@ fn announced(buffer: &[u8]) -> Result<Option<usize>, Error> {
     }
 }
 
-/// Makes room for the next read into a buffer without a complete frame. A large frame gets memory of
-/// exactly its size, which [`Frame::decode`] hands on without a copy.
+/// Reserves space for the next read in a buffer that holds no complete frame. A large frame gets an allocation of
+/// exactly its size, so that [`Frame::decode`] need not copy it.
 pub fn make_room(buffer: &mut BytesMut, read_bytes: usize) {
     match announced(buffer).ok().flatten().filter(|bytes| LARGE_FRAME_BYTES.contains(bytes)) {
         None => buffer.reserve(read_bytes),
@@ -262,7 +262,7 @@ pub fn on_stream(encoded: Bytes, stream: u32) -> Bytes {
     frame.freeze()
 }
 
-/// What sending `encoded` (a Put or Data frame) costs of a window; the receiver counts the same.
+/// The flow-control credit needed to send an encoded Put or Data frame. The receiver calculates the same value.
 pub fn credit_cost(encoded: &Bytes) -> usize {
     encoded.len() - LENGTH_BYTES - HEADER_BYTES + CREDIT_PER_FRAME
 }

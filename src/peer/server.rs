@@ -35,7 +35,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub struct Settings {
     /// The flow-control windows of each connection.
     pub windows: Windows,
-    /// The most connections at once, of all peers together.
+    /// The maximum number of concurrent connections from all peers.
     pub connections_max: usize,
     /// How many versions of one connection are written to the store at once; more wait, within the windows.
     pub receives_max: usize,
@@ -64,9 +64,9 @@ impl Default for Settings {
 pub struct KnownPeer {
     /// Its siteID.
     pub site: String,
-    /// The name of its Peer document.
+    /// The name of its Peer resource.
     pub peer: String,
-    /// The CAs that may sign its certificate: another peer's CA must not sign in its name.
+    /// The CAs that may sign this peer's certificate, so that another peer's CA cannot impersonate it.
     pub authority: CaBundle,
 }
 
@@ -78,23 +78,23 @@ pub type Resolver = Arc<dyn Fn(&str) -> Option<KnownPeer> + Send + Sync>;
 pub enum Refusal {
     /// TLS failed: no certificate, a wrong CA, an expired one.
     Certificate,
-    /// The certificate contains no URI, or several.
+    /// The certificate does not contain exactly one URI.
     Name,
     /// The URI belongs to no peer.
     UnknownPeer,
-    /// Hello names another site than the certificate.
+    /// The site ID in Hello does not match the certificate.
     ForgedSite,
     /// No common protocol version.
     ProtocolVersion,
-    /// No Hello in time.
+    /// The handshake failed or timed out before a valid Hello.
     Handshake,
     /// Too many connections.
     ConnectionLimit,
-    /// A frame above the limit.
+    /// A frame exceeded the size limit.
     Oversized,
-    /// Bytes that are no frame.
+    /// A frame could not be decoded.
     Malformed,
-    /// The peer broke a rule of the protocol: credit, streams, order of frames.
+    /// The peer violated the protocol's rules for flow control, streams or frame order.
     Protocol,
     /// A frame of an unknown type was skipped; the connection continues.
     UnknownFrame,
@@ -116,7 +116,7 @@ impl Refusal {
         Refusal::UnknownFrame,
     ];
 
-    /// The value of the label.
+    /// The reason's metric label value.
     pub fn label(self) -> &'static str {
         match self {
             Refusal::Certificate => "certificate",
@@ -144,7 +144,7 @@ pub struct Counters {
     pub connections: AtomicU64,
     /// Versions handed to the receiver.
     pub versions: AtomicU64,
-    /// Bytes of frames, after TLS.
+    /// The number of frame bytes received, excluding TLS overhead.
     pub bytes_in: Arc<AtomicU64>,
     pub bytes_out: Arc<AtomicU64>,
 }
@@ -169,7 +169,7 @@ pub struct Server {
     pub clock: Arc<dyn Clock>,
     pub settings: Settings,
     pub counters: Arc<Counters>,
-    /// Answers callers that do not replicate; `None`: nobody does, and they are treated as any other.
+    /// The handler for join and setup requests. With `None`, such clients are treated like replication clients.
     pub reception: Option<Arc<dyn Reception>>,
 }
 
@@ -180,10 +180,10 @@ struct RefusedCaller {
     detail: String,
 }
 
-/// Where callers come from: TCP, or a simulated network.
+/// A source of incoming connections: TCP, or a simulated network.
 pub trait Listen: Send + 'static {
     type Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static;
-    /// The next caller and its address.
+    /// Accepts the next connection and returns it with the client's address.
     fn accept(&mut self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
 }
 

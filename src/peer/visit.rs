@@ -21,52 +21,52 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// What a caller without a certificate comes for: to join.
+/// The ALPN protocol name for join requests, whose client has no trusted certificate yet.
 pub const JOIN: &[u8] = b"isthmus-join/1";
-/// What a peer comes for: to ask for something once.
+/// The ALPN protocol name for a single request from an authenticated peer.
 pub const ASK: &[u8] = b"isthmus-ask/1";
 /// Longest question, which anybody may send: an introduction with its CA has a few KiB.
 const QUESTION_BYTES_MAX: u32 = 64 << 10;
 /// Longest message: an answer may have all users of a store, 384 KiB.
 const MESSAGE_BYTES_MAX: u32 = 512 << 10;
-/// Longest visit. To answer, the other end may have to call back, and to wait until a document is in force.
+/// The timeout for one exchange. The responder may have to connect back and wait for a resource to become active.
 pub const VISIT_MAX: Duration = Duration::from_secs(30);
-/// Longest wait for a site that is called back, so that two addresses can be tried within a visit.
+/// The timeout for connecting back to a site, short enough to try two addresses in one exchange.
 pub const CALL_MAX: Duration = Duration::from_secs(5);
 /// Label of the bytes that both ends of a connection, and nobody else, can derive from it (RFC 8446, 7.5).
 const EXPORTER: &[u8] = b"EXPORTER-isthmus-join";
 
-/// Bytes that only the two ends of one TLS connection know.
+/// Keying material exported from a TLS connection, known only to its two ends and used for channel binding.
 pub type Channel = [u8; 32];
 
-/// Who asks.
+/// The client of a join or setup request.
 #[derive(Clone, Debug)]
 pub struct Visitor {
     pub from: SocketAddr,
-    /// The peer that its certificate proves; `None`: it showed none.
+    /// The peer authenticated by the client certificate, or `None` if there was no certificate.
     pub peer: Option<KnownPeer>,
     pub channel: Channel,
 }
 
-/// Answers visitors.
+/// Handles join and setup requests.
 #[async_trait]
 pub trait Reception: Send + Sync + 'static {
-    /// The answer to a question. Both are JSON.
+    /// Returns the response to a request. Both are JSON.
     async fn answer(&self, visitor: Visitor, question: Vec<u8>) -> Vec<u8>;
 }
 
-/// Why there is no answer.
+/// The error for a request that got no response.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct NoAnswer(pub String);
 
-/// The end that answered.
+/// The server that responded to a request.
 pub struct Host {
     pub channel: Channel,
     pub certificates: Vec<CertificateDer<'static>>,
 }
 
-/// The settings of a listener for callers that join: it shows its certificate and asks for none.
+/// Returns the server TLS configuration for join requests, which asks for no client certificate.
 pub fn settings_for_strangers(listener: &ServerConfig) -> Arc<ServerConfig> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13]);
@@ -76,15 +76,15 @@ pub fn settings_for_strangers(listener: &ServerConfig) -> Arc<ServerConfig> {
     Arc::new(settings)
 }
 
-/// The settings of a listener for peers that ask: as for any peer.
+/// Returns the server TLS configuration for requests from peers, with the usual client authentication.
 pub fn settings_for_peers(listener: &ServerConfig) -> Arc<ServerConfig> {
     let mut settings = listener.clone();
     settings.alpn_protocols = vec![ASK.into()];
     Arc::new(settings)
 }
 
-/// The settings of a caller that joins. With `roots` the other end must chain to them; without, its certificate is looked
-/// at only after the secret was proven.
+/// Returns the client TLS configuration for joining. With `roots`, the server's certificate must chain to them.
+/// Otherwise it is checked only after the server has proven that it knows the secret.
 pub fn settings_to_join(roots: Option<RootCertStore>) -> ClientConfig {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(&[&TLS13]);
@@ -136,10 +136,10 @@ impl ServerCertVerifier for ProvenLater {
     }
 }
 
-/// Checks a chain as a connection does that trusts only `authorities` and calls `server_name`.
+/// Verifies a server's certificate chain against `authorities` and `server_name`, as a TLS client would.
 ///
 /// # Errors
-/// Why it does not hold.
+/// Returns why the chain is invalid.
 pub fn check(
     chain: &[CertificateDer<'_>],
     authorities: Vec<CertificateDer<'_>>,
@@ -157,10 +157,10 @@ pub fn check(
     verifier.verify_server_cert(leaf, between, &name, &[], now).map(drop).map_err(|e| e.to_string())
 }
 
-/// Calls `endpoint` (`host:port`) and asks one question, which may depend on the connection.
+/// Connects to `endpoint` (`host:port`) and sends one request, which may depend on the connection's channel binding.
 ///
 /// # Errors
-/// [`NoAnswer`]: nobody is there, it is another program, or its build is older.
+/// [`NoAnswer`]: the endpoint is unreachable, is not isthmus, or runs an older release.
 pub async fn ask(
     endpoint: &str,
     server_name: &str,

@@ -6,25 +6,25 @@ use crate::journal::{Error, Journal};
 use crate::rule::watch_folder::AcceptedSpec;
 use std::collections::BTreeMap;
 
-/// The documents that were in force before the process started, as generation and spec, for the watcher to restore.
+/// Loads the generation and spec of each resource that was active before the restart.
 ///
 /// # Errors
-/// Those of the journal.
+/// Returns the journal's errors.
 pub async fn restore(journal: &dyn Journal) -> Result<Vec<(u64, String)>, Error> {
     let stored = journal.accepted_specs().await?;
     Ok(stored.into_iter().map(|(_, generation, spec)| (generation, spec)).collect())
 }
 
-/// The documents as this process last wrote them.
+/// The accepted resources that this process last saved in the journal.
 #[derive(Debug, Default)]
 pub struct AcceptedDocuments(BTreeMap<String, AcceptedSpec>);
 
 impl AcceptedDocuments {
-    /// Brings the journal to `accepted`: writes what differs and removes what is gone. Documents that this process
-    /// never had belong to another one and are left alone.
+    /// Updates the journal to match `accepted`. Resources that this process has never seen belong to another process
+    /// and are left unchanged.
     ///
     /// # Errors
-    /// Those of the journal; the next call writes what is missing.
+    /// Returns the journal's errors; the next call writes what is missing.
     pub async fn keep(
         &mut self,
         journal: &dyn Journal,

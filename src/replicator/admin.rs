@@ -34,7 +34,7 @@ pub struct VersionQuery {
 /// Versions on one page.
 pub const PAGE: usize = 1000;
 
-/// Routes that anybody on the network may use: nothing that shows a key.
+/// The routes served on the network port. They need no authentication, so none may reveal an object key.
 pub fn public(replicator: Arc<Replicator>) -> Router {
     Router::new()
         .route("/livez", get(|| async { "ok\n" }))
@@ -71,7 +71,7 @@ async fn status(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse 
     Json(replicator.report())
 }
 
-/// Which rule to compare.
+/// The query parameters of a verify request.
 #[derive(Debug, Deserialize)]
 pub struct VerifyQuery {
     rule: String,

@@ -17,8 +17,8 @@ use tokio::sync::watch;
 use verify::Comparison;
 
 impl Replicator {
-    /// Compares what the peers of a rule hold with this site, and sends again what they lack if `repair` is set. If a
-    /// comparison of the rule is running already, its report is returned. `None` if no such rule is in force.
+    /// Starts comparing a rule's bucket with its peers, and resends missing versions if `repair` is set. If a
+    /// comparison is already running, its report is returned. Returns `None` if the rule is not active.
     pub fn verify(&self, rule: &str, repair: bool) -> Option<VerifyReport> {
         self.verify_to(rule, None, repair, false)
     }

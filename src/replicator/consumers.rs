@@ -81,17 +81,17 @@ impl From<crate::journal::Error> for Error {
 }
 
 impl Replicator {
-    /// All consumers of the own store.
+    /// Lists the consumers of the local store's change feeds.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store is unavailable.
     pub async fn consumers(&self) -> Result<Vec<ConsumerReport>, Refused> {
         let found = self.shared.store.consumers().await.map_err(|e| Refused::Unavailable(e.to_string()))?;
         let rules = &self.rules.borrow().rules;
         Ok(found.into_iter().map(|usage| report(rules, usage)).collect())
     }
 
-    /// What the lifecycle of a bucket takes, and for which rules and peers something of it waits.
+    /// Reports what a bucket's lifecycle rules affect, and which replication rules and peers delay them.
     ///
     /// # Errors
     /// The store does not answer, or there is no such bucket.
@@ -113,7 +113,7 @@ impl Replicator {
         Ok(answer)
     }
 
-    /// Drops a consumer that is gone for good. If something waits for it, `confirmed` must be the name of its bucket.
+    /// Removes a change feed consumer permanently. If it has a backlog, `confirmed` must be the name of its bucket.
     ///
     /// # Errors
     /// [`Refused`]; nothing is dropped then.

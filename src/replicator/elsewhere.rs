@@ -10,7 +10,7 @@ use crate::report::LinkReport;
 use crate::rule::plan::{self, LinkView};
 
 impl Replicator {
-    /// Reports on the links that another process pushes. A link whose state cannot be found out is left out.
+    /// Reports on the links that other processes own. Links whose state cannot be determined are omitted.
     pub async fn others(&self) -> Vec<LinkReport> {
         let standby: Vec<LinkReport> = self.report().links.into_iter().filter(|l| l.state == "standby").collect();
         if standby.is_empty() {

@@ -32,12 +32,12 @@ impl PeerLine {
         }
     }
 
-    /// The same, to wait for changes.
+    /// Returns a watch channel for the connection.
     pub fn watch(&self) -> Far {
         self.standing.subscribe()
     }
 
-    /// Closes the connection and stops dialling.
+    /// Closes the connection and stops reconnecting.
     pub fn stop(&self) {
         self.stop.cancel();
     }

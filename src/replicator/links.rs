@@ -25,15 +25,15 @@ const END_MAX: Duration = Duration::from_secs(30);
 /// Commands that may wait for one link: only people send them, so there are few.
 const COMMANDS: usize = 16;
 
-/// What other tasks can watch of a running link.
+/// The state of a running link that other tasks can watch.
 #[derive(Clone)]
 pub struct LinkWatch {
-    /// The far end, while it can be reached.
+    /// The link's destination, while it is reachable.
     pub far_end: Far,
-    /// What is needed to push on it, while this process owns the link.
+    /// The context for sending on the link, while this process owns it.
     pub route: watch::Receiver<Option<Arc<Route>>>,
     pub report: watch::Receiver<LinkReport>,
-    /// What does not fit between its two buckets.
+    /// Any incompatibilities between the source and destination buckets.
     pub conditions: watch::Receiver<Vec<ConditionReport>>,
 }
 
@@ -41,7 +41,7 @@ pub struct LinkWatch {
 pub(super) struct LinkHandle {
     pub commands: mpsc::Sender<Command>,
     pub watch: LinkWatch,
-    /// Why the far end cannot be reached.
+    /// Why the destination is unreachable, if it is.
     pub trouble: watch::Receiver<Option<String>>,
     /// For a link to an S3 endpoint: passes changes of the rule to its gate.
     gate: Option<watch::Sender<LinkView>>,

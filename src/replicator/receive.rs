@@ -49,9 +49,9 @@ pub struct SiteReceiver {
     pub journal: Arc<dyn Journal>,
     pub clock: Arc<dyn Clock>,
     pub metrics: Arc<Metrics>,
-    /// This site's parts in failover drills.
+    /// The failover drills in which this site takes part.
     pub drills: Arc<Drills>,
-    /// What is known of losses of data, here and at the peers.
+    /// The data loss and resync state of this site and its peers.
     pub refill: Arc<Refill>,
     /// The highest epoch seen of each incoming link, and when the journal last confirmed it in Unix milliseconds.
     pub epochs: Mutex<BTreeMap<String, (u64, u64)>>,

@@ -35,7 +35,7 @@ const SKEW_MS: u64 = 10_000;
 /// A link of a peer that has not asked for this long does not run any more.
 const LINK_SILENT: Duration = Duration::from_secs(30);
 
-/// What a site knows of losses of data, at itself and at its peers.
+/// Tracks data loss and resync progress at this site and its peers.
 pub struct Refill {
     store: Arc<dyn Store>,
     journal: Arc<dyn Journal>,
@@ -95,13 +95,13 @@ impl MarkRow {
     }
 }
 
-/// Whether the states in a journal tell how far the site's own store had come.
+/// Whether the journal's saved states include a high-water mark of the local store.
 pub fn knows_store(states: &[(String, String)]) -> bool {
     states.iter().any(|(subject, _)| subject.strip_prefix(ROOT) == Some("own"))
 }
 
 impl Refill {
-    /// Knows nothing yet; [`Refill::learn`] adds what the journal has.
+    /// Creates an empty tracker. [`Refill::learn`] loads the state from the journal.
     pub fn new(store: Arc<dyn Store>, journal: Arc<dyn Journal>, clock: Arc<dyn Clock>) -> Self {
         let (memory, judging, is_started, last_loss) = Default::default();
         Refill { store, journal, clock, memory, judging, is_started, last_loss }

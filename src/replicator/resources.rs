@@ -7,7 +7,7 @@ use crate::telemetry::metrics::Metrics;
 use std::sync::Arc;
 use storage_engine::clock::Clock;
 
-/// What all links of a site share.
+/// The components shared by all links of a site.
 #[derive(Clone)]
 pub struct SiteResources {
     pub store: Arc<dyn Store>,
@@ -16,6 +16,6 @@ pub struct SiteResources {
     pub metrics: Arc<Metrics>,
     /// The links this process owns.
     pub claims: Arc<Claims>,
-    /// How much load the continuous proof may cause.
+    /// The rate limits of background verification.
     pub pace: Pace,
 }

@@ -39,29 +39,29 @@ use storage_engine::clock::Clock;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// What the replicator tells a running link.
+/// A command from the replicator to a running link.
 #[derive(Debug)]
 pub enum Command {
     Alter(Box<LinkView>),
     Ask(LinkQuestion),
-    /// Finish what is in flight, then end. The link continues from there at its next start.
+    /// Finish in-flight transfers and stop. The link resumes from there at its next start.
     Drain,
-    /// The same, for good: the rule no longer has this link.
+    /// Finish in-flight transfers and stop permanently, because the rule no longer has this link.
     Remove,
 }
 
 /// Why a link's loop ended.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// A person or a rule ended it.
+    /// The link drained after a command to stop.
     Drained,
-    /// Drained, and the rule no longer has it.
+    /// The link drained and has been removed from its rule.
     Removed,
-    /// Drained, so that another process can take the link over.
+    /// The link drained so that another process can take it over.
     CalledBack,
-    /// The bucket is gone, or there is another one under its name.
+    /// The source bucket was deleted or recreated.
     BucketGone,
-    /// The claim on the link has ended: nothing more may be sent or recorded.
+    /// The link's lease was lost, so nothing more may be sent or recorded.
     Lost,
     /// The receiver or the journal has seen another owner of the link, under this epoch.
     Fenced { highest: u64 },

@@ -18,7 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// What the store calls them, where somebody wants to change one by hand.
 const SOURCE: &str = "a StoreUser document";
 
-/// Brings the users at every change until `stop`. May be dropped at any time.
+/// Syncs the StoreUser resources to the store after every change, until `stop`. Cancel-safe.
 pub async fn bring(
     mut rules: watch::Receiver<Snapshot>,
     refs: Refs,

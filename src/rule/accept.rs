@@ -12,19 +12,19 @@ use super::{Brake, Destination, FileRef, Filter, ForeignDoc, Grant, PeerDoc, Rep
 use std::net::IpAddr;
 use storage_engine::access::{Owner, Policy};
 
-/// A document that is valid by itself, as a plain value.
+/// An individually valid resource, converted to a plain value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Doc {
     Site(SiteDoc),
     Peer(PeerDoc),
     Foreign(ForeignDoc),
-    /// Its `uid` is empty if the document has none; `rule/validate.rs` then derives one.
+    /// A ReplicationRule. Its `uid` is empty if the resource has none, and `rule/validate.rs` then derives one.
     Rule(Rule),
     User(StoreUserDoc),
 }
 
 impl Doc {
-    /// `(kind, name)` of the document.
+    /// `(kind, name)` of the resource.
     pub fn id(&self) -> (&'static str, &str) {
         match self {
             Doc::Site(site) => ("Site", &site.name),
@@ -36,7 +36,7 @@ impl Doc {
     }
 }
 
-/// A field that cannot be used, and what to write instead.
+/// An invalid field, with a message that says how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {message}")]
 pub struct UnusableField {
@@ -222,7 +222,7 @@ fn destinations(spec: &ReplicationRuleSpec) -> Result<Vec<Destination>, Unusable
     spec.destinations.iter().map(one).collect()
 }
 
-/// Converts a duration to milliseconds; `None`: the text is no duration.
+/// Converts a duration to milliseconds, or returns `None` if it is invalid.
 pub fn parse_duration(duration: &Duration) -> Option<u64> {
     parse_millis("", duration).ok()
 }
@@ -279,7 +279,7 @@ pub fn parse_rate(field: &'static str, limit: &Option<Bytes>) -> Result<Option<u
 /// Converts a quantity such as `100Mi` to bytes.
 ///
 /// # Errors
-/// A sentence that says what to write instead.
+/// Returns a message with an example of a valid quantity.
 pub fn parse_bytes(Bytes(text): &Bytes) -> Result<u64, String> {
     let wrong = |why: &str| format!("`{text}` {why}");
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());

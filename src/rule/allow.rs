@@ -6,23 +6,23 @@ use super::{Grant, PeerDoc};
 use crate::link::planted::{self, Planted};
 use storage_engine::version::{Version, VersionKind};
 
-/// What a frame wants to do.
+/// The properties of an incoming write that determine whether it is authorized.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts<'a> {
-    /// Bucket of this site.
+    /// The destination bucket at this site.
     pub bucket: &'a str,
     pub key: &'a str,
-    /// Every site that wrote a part of the version: its birth, its tags, its purge.
+    /// Every site that wrote a part of the version, such as its creation, its tags or its permanent delete.
     pub origins: &'a [&'a str],
     /// The version is a delete marker.
     pub is_delete_marker: bool,
-    /// The version is deleted for good.
+    /// Whether the version is permanently deleted.
     pub is_purge: bool,
-    /// Flagged as relay or reconciliation: it may carry other origins than the sender's own.
+    /// Whether the frame is flagged as a relay or repair, which may carry other sites' changes.
     pub relayed: bool,
 }
 
-/// Why the peer may not do it.
+/// Why a peer's request was denied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The peer is suspended here: it may try again later.
@@ -34,19 +34,19 @@ pub enum Refusal {
     /// The key lies outside of the grant.
     #[error("the inbound entry for bucket {bucket} allows only keys with prefix {prefix:?}")]
     Prefix { bucket: String, prefix: String },
-    /// Delete markers are not taken.
+    /// The grant does not allow delete markers.
     #[error("the inbound entry for bucket {bucket} does not allow deletes")]
     Deletes { bucket: String },
-    /// Permanent deletes are not taken.
+    /// The grant does not allow permanent deletes.
     #[error("the inbound entry for bucket {bucket} does not allow versionDeletes")]
     VersionDeletes { bucket: String },
-    /// Bucket documents are not taken.
+    /// The grant does not allow bucket configuration.
     #[error("the inbound entry for bucket {bucket} does not allow documents (bucket configuration)")]
     Documents { bucket: String },
-    /// A policy never comes from another site.
+    /// Bucket policies are never accepted from a peer.
     #[error("the policy of bucket {bucket} cannot be set by a peer; bucket policies are not replicated")]
     Policy { bucket: String },
-    /// The version comes from a site the peer may not speak for.
+    /// The version's origin site is not allowed by the grant.
     #[error("site {origin} is not among the allowed origins of the inbound entry for bucket {bucket}")]
     Origin { bucket: String, origin: String },
     /// The version comes from another site and the frame is not flagged as relayed.
@@ -61,7 +61,7 @@ impl Refusal {
     }
 }
 
-/// Whether `peer` may do what the frame wants.
+/// Checks that `peer` is authorized for the write described by `facts`.
 ///
 /// # Errors
 /// [`Refusal`]; its text is sent to the peer.
@@ -114,7 +114,8 @@ pub(crate) fn facts<'a>(bucket: &'a str, version: &'a Version, origins: &'a [&'a
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permission {
     Granted,
-    /// It may remove delete markers but no data, and says that this is a marker. The receiver must check that claim.
+    /// The peer may remove delete markers but not data, and claims that this version is a delete marker. The receiver
+    /// must verify that.
     IfMarker,
 }
 
@@ -136,8 +137,8 @@ pub fn may_apply(peer: &PeerDoc, bucket: &str, version: &Version, relayed: bool)
     }
 }
 
-/// The peer with what it may bring back to `own_site` after a loss of data there: also what that site wrote itself,
-/// because the peer has it from there. A grant that lists `origins` means what it lists.
+/// Returns the Peer with its grants extended for a resync, so that it may also return versions written at `own_site`.
+/// Grants with an explicit `origins` list are not extended.
 pub fn returning(peer: &PeerDoc, own_site: &str) -> PeerDoc {
     let mut peer = peer.clone();
     for grant in peer.inbound.iter_mut().filter(|grant| grant.origins.is_empty()) {
@@ -146,8 +147,8 @@ pub fn returning(peer: &PeerDoc, own_site: &str) -> PeerDoc {
     peer
 }
 
-/// Whether `peer` may set a bucket document written at `origin`. A document that never `travels` is accepted from
-/// nobody.
+/// Checks that `peer` may set a bucket configuration written at `origin`. If `travels` is false, that kind of
+/// configuration is never accepted from a peer.
 ///
 /// # Errors
 /// [`Refusal`]; its text is sent to the peer.

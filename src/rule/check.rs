@@ -20,20 +20,20 @@ use crate::drill::Plan;
 use serde::Serialize;
 use std::path::Path;
 
-/// Where a replicator will read the documents from.
+/// Where a replicator will read the resources from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// Its `rules_dir`: every document there counts.
+    /// A rules directory (`rules_dir`), in which every YAML document is checked.
     Folder,
-    /// An API server. Documents of other kinds are skipped there, and jobs and drills are allowed. `namespace`: that of
-    /// documents which name none, like `kubectl --namespace`.
+    /// A Kubernetes API server. Objects of other kinds are skipped, and jobs and drills are allowed. `namespace` is the
+    /// default namespace, as with `kubectl --namespace`.
     ApiServer { namespace: Option<String> },
 }
 
 /// The text of a file or of standard input.
 #[derive(Clone, Debug)]
 pub struct Text {
-    /// Its name in diagnostics.
+    /// The file name shown in diagnostics.
     pub file: String,
     pub text: String,
 }
@@ -41,53 +41,53 @@ pub struct Text {
 /// The result of a check.
 #[derive(Debug, Default, Serialize)]
 pub struct Checked {
-    /// Every document of ours, in the order of the files.
+    /// All isthmus resources, in file order.
     pub documents: Vec<Document>,
-    /// Sorted by file and line.
+    /// The errors, sorted by file and line.
     pub problems: Vec<Diagnostic>,
     /// Fields that are accepted but have no effect, sorted by file and line.
     pub warnings: Vec<Diagnostic>,
-    /// Documents of other projects.
+    /// The Kubernetes objects that are not isthmus resources.
     pub skipped: Vec<Skipped>,
-    /// What would be in force.
+    /// The rule set that would become active.
     #[serde(skip)]
     pub rules: RuleSet,
 }
 
-/// A document of ours.
+/// An isthmus resource found in the input.
 #[derive(Debug, Serialize)]
 pub struct Document {
     pub file: String,
-    /// Its first line, from 1.
+    /// The 1-based line on which the resource starts.
     pub line: u64,
     pub kind: String,
-    /// Empty where it has none.
+    /// The resource's name, or empty if it has none.
     pub name: String,
-    /// Whether it would be in force as it is written.
+    /// Whether the resource would be accepted as written.
     pub in_force: bool,
-    /// What it asks for, in a few words; empty where it could not be read.
+    /// A short summary of the resource, or empty if it could not be parsed.
     pub says: String,
     #[serde(skip)]
     node: Node,
 }
 
-/// Something wrong, and where.
+/// An error or warning with its location.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Diagnostic {
     pub file: String,
-    /// From 1; `None`: the whole file or folder is meant.
+    /// The 1-based line, or `None` for the whole file or directory.
     pub line: Option<u64>,
-    /// `kind/name`; empty where no document could be read.
+    /// The resource as `kind/name`, or empty if none could be parsed.
     pub object: String,
-    /// Such as `spec.destinations[0].peer`; empty: the whole document is meant.
+    /// The field path, such as `spec.destinations[0].peer`, or empty for the whole resource.
     pub field: String,
-    /// One word, as a condition's reason.
+    /// The reason code, as used in Kubernetes conditions.
     pub reason: String,
     /// What is wrong, and what to write instead.
     pub message: String,
 }
 
-/// A document that no process of isthmus reads.
+/// A YAML document that is not an isthmus resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Skipped {
     pub file: String,
@@ -105,7 +105,7 @@ struct Candidates {
     requests: Vec<(usize, Option<String>, Request)>,
 }
 
-/// Checks all documents of `texts` as one set, that of one site.
+/// Validates all resources in `texts` together, as the configuration of one site.
 pub fn check(texts: &[Text], source: &Source) -> Checked {
     let mut checked = Checked::default();
     let mut candidates = Candidates::default();
@@ -250,8 +250,8 @@ impl Checked {
         }));
     }
 
-    /// Adds warnings for the fields of the served Site that a process ignores if it contains its store. `name` is the
-    /// `site_name` of its configuration.
+    /// Adds warnings for Site fields that are ignored when the store runs in the same process. `name` is the configured
+    /// `site_name`.
     pub fn check_one_process_site(&mut self, name: Option<&str>) {
         let Ok(site) = self.rules.own_site(name) else { return };
         if let Some(at) = self.documents.iter().position(|d| d.kind == "Site" && d.name == site.name) {
@@ -280,7 +280,7 @@ impl Checked {
         self.problems.push(diagnostic);
     }
 
-    /// Adds a diagnostic about the document in force of this kind and name.
+    /// Adds a diagnostic for the accepted resource with this kind and name.
     pub fn report_on(&mut self, kind: &str, name: &str, field: &str, reason: &str, message: String) {
         // If two have the same name, the first one is in force.
         if let Some(at) = self.documents.iter().position(|d| d.kind == kind && d.name == name) {
@@ -289,7 +289,7 @@ impl Checked {
         }
     }
 
-    /// Adds a diagnostic for each missing file that a document in force refers to.
+    /// Adds a diagnostic for each missing file that an accepted resource refers to.
     pub fn check_files(&mut self, refs: &Refs) {
         for Problem { document, place, reason, message } in refs.missing(&self.rules) {
             let (kind, name) = document.split_once('/').unwrap_or_default();
@@ -297,8 +297,8 @@ impl Checked {
         }
     }
 
-    /// Why no process could serve these documents: there is no Site, or none of this name. `None` as well if a Site is
-    /// invalid or could be in a file that is not YAML, because that has its own diagnostic.
+    /// Returns an error message if the resources contain no Site, or none named `name`. Returns `None` if a Site is
+    /// invalid or a file could not be parsed, because those have their own diagnostics.
     pub fn without_site(&self, name: Option<&str>) -> Option<String> {
         let is_broken = self.documents.iter().any(|d| d.kind == "Site" && !d.in_force)
             || self.problems.iter().any(|f| f.reason == "NotYaml");
@@ -312,7 +312,7 @@ impl Checked {
 }
 
 impl Document {
-    /// `kind/name`, as far as it has them.
+    /// Formats the resource as `kind/name`, omitting missing parts.
     pub fn object(&self) -> String {
         if self.name.is_empty() { self.kind.clone() } else { format!("{}/{}", self.kind, self.name) }
     }

@@ -13,29 +13,29 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-/// A document that is valid by itself.
+/// A resource that passed individual validation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ValidDocument {
-    /// `file:line`; empty for an object of an API server.
+    /// The location as `file:line`, or empty for a Kubernetes object.
     pub place: String,
     pub resource: Resource,
-    /// Counts the changes of its spec.
+    /// The generation, which increases with each change of the spec.
     pub generation: u64,
-    /// What the replicator works with.
+    /// The resource converted to the plain value that the replicator uses.
     pub value: accept::Doc,
 }
 
-/// A mistake in a document.
+/// A validation error in a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub line: u64,
-    /// Such as `spec.destinations[0].peer`.
+    /// The field path, such as `spec.destinations[0].peer`.
     pub field: String,
     pub reason: &'static str,
     pub message: String,
 }
 
-/// A valid document in the form in which the journal stores it.
+/// A valid resource in the form in which the journal stores it.
 #[derive(Serialize, Deserialize)]
 pub struct StoredDocument {
     /// Empty for an object of an API server.
@@ -46,7 +46,7 @@ pub struct StoredDocument {
 }
 
 impl StoredDocument {
-    /// Writes a document that came from `file` as JSON.
+    /// Writes a resource that came from `file` as JSON.
     pub fn encode(file: PathBuf, document: &ValidDocument) -> String {
         let stored = StoredDocument {
             file,
@@ -57,7 +57,7 @@ impl StoredDocument {
         serde_json::to_string(&stored).expect("the value serializes to JSON")
     }
 
-    /// Reads the JSON of [`StoredDocument::encode`]. `None`: this version cannot read it, and the document counts as
+    /// Reads the JSON of [`StoredDocument::encode`]. `None`: this version cannot read it, and the resource counts as
     /// never accepted.
     pub fn decode(generation: u64, json: &str) -> Option<(PathBuf, ValidDocument)> {
         let StoredDocument { file, place, kind, document } = serde_json::from_str(json).ok()?;
@@ -68,25 +68,24 @@ impl StoredDocument {
 }
 
 impl ValidDocument {
-    /// The parts that `rule/validate.rs` needs to check documents against each other.
+    /// The parts that `rule/validate.rs` needs to check resources against each other.
     pub fn draft(&self) -> Draft {
         let namespace = self.resource.namespace().map(str::to_string);
         Draft { place: self.place.clone(), namespace, value: self.value.clone() }
     }
 
-    /// `kind/namespace/name`.
+    /// Formats the resource's name as `kind/namespace/name`.
     pub fn name(&self) -> String {
         let namespace = self.resource.namespace().unwrap_or(super::validate::NAMESPACE);
         format!("{}/{namespace}/{}", self.resource.kind(), self.resource.name())
     }
 }
 
-/// Judges a document of a kind that describes replication. `last` is its form in force. If an API server does not give
-/// a `generation`, it is counted here: one more than the last if the document differs.
+/// Validates a Site, Peer, ReplicationRule or StoreUser. `last` is its currently active version. Without a `generation`
+/// from the API server, the last generation is incremented if the resource has changed.
 ///
 /// # Errors
-/// All mistakes that the schema finds; if there are none, all broken CEL rules; otherwise the first value that cannot
-/// be used.
+/// Returns all schema violations or, if there are none, all failed CEL rules, or else the first unusable value.
 pub fn judge(
     node: &Node,
     place: String,
@@ -111,10 +110,10 @@ pub fn judge(
     Ok(ValidDocument { place, resource, generation, value })
 }
 
-/// Judges a ReplicationJob or a FailoverDrill by itself, as an API server does before it accepts one.
+/// Validates a ReplicationJob or FailoverDrill on its own, as an API server does on admission.
 ///
 /// # Errors
-/// All mistakes that the schema finds; if there are none, all broken CEL rules.
+/// Returns all schema violations or, if there are none, all failed CEL rules.
 pub fn judge_request(node: &Node) -> Result<Request, Vec<Finding>> {
     let kind = node.text("kind").unwrap_or_default();
     let json = check_schema(node, kind, &REQUEST_KINDS)?;

@@ -19,15 +19,15 @@ pub struct LinkName {
 /// What to do with one link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Drain it, then remove its cursor, so that the store keeps no changes for it.
+    /// Drain the link and remove its cursor, so that the store retains no changes for it.
     Stop(LinkName),
-    /// Start it, from its cursor if the journal has one.
+    /// Start the link, from its saved cursor if it has one.
     Start(LinkName),
-    /// Continue it with new settings.
+    /// Update the running link's settings.
     Alter(LinkName),
 }
 
-/// Everything a link depends on. While it stays equal, the link is left alone.
+/// All configuration that a link depends on. The link is updated only when this changes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LinkView {
     pub rule: Rule,
@@ -44,8 +44,8 @@ impl LinkView {
         let yields_to = self.yields_to.clone();
         link::Settings { yields_to, ..link_settings(&self.rule, &self.destination, &self.site, &self.peer) }
     }
-    /// The far end as the journal names it. If the Peer becomes another site, or the destination another bucket, this
-    /// is a new link that has sent nothing yet.
+    /// The destination's name in the journal. If the Peer's site or the destination bucket changes, the name changes
+    /// and the link starts from scratch.
     pub fn far_end(&self) -> String {
         format!("{}@{}/{}", self.peer.name(), self.peer.site_id(), self.destination.bucket)
     }

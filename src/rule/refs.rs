@@ -10,7 +10,7 @@ use storage_engine::identity::{self, CaBundle, IdentityFiles};
 /// Keys of a Secret with credentials for an S3 endpoint.
 pub const CREDENTIALS: [&str; 2] = ["accessKeyId", "secretAccessKey"];
 
-/// The folder of references, refs_dir.
+/// The directory of referenced Secrets and ConfigMaps (`refs_dir`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refs {
     dir: PathBuf,
@@ -19,26 +19,26 @@ pub struct Refs {
 /// The three files of a kubernetes.io/tls Secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// tls.crt: own certificate and what leads to its CA.
+    /// `tls.crt`: the certificate and its chain.
     pub certificate: PathBuf,
-    /// tls.key: its private key.
+    /// `tls.key`: the private key.
     pub key: PathBuf,
-    /// ca.crt: the CA it was issued by.
+    /// `ca.crt`: the issuing CA.
     pub ca: PathBuf,
 }
 
-/// The name could lead out of the folder.
+/// A name that is invalid because it could escape the directory.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a valid Secret, ConfigMap or key name: use letters, digits, `-`, `_` and `.`")]
 pub struct BadName(pub String);
 
 impl Refs {
-    /// References below `dir`.
+    /// Resolves references relative to `dir`.
     pub fn new(dir: &Path) -> Self {
         Refs { dir: dir.into() }
     }
 
-    /// Path of one key.
+    /// Returns the path of one key of a Secret or ConfigMap.
     ///
     /// # Errors
     /// [`BadName`]: the reference is not a plain name.
@@ -53,7 +53,7 @@ impl Refs {
         Ok(self.dir.join(kind).join(&reference.name).join(&reference.key))
     }
 
-    /// Folder of a Secret or ConfigMap.
+    /// Directory of a Secret or ConfigMap.
     ///
     /// # Errors
     /// As [`Refs::file`].
@@ -71,7 +71,8 @@ impl Refs {
         Ok(TlsFiles { certificate: file("tls.crt")?, key: file("tls.key")?, ca: file("ca.crt")? })
     }
 
-    /// Own certificate and key from a TLS Secret. The other end must chain to the CA in the same Secret.
+    /// Returns the certificate and key of a TLS Secret. The remote side's certificate must chain to the CA in the same
+    /// Secret.
     ///
     /// # Errors
     /// As [`Refs::file`].
@@ -98,7 +99,7 @@ impl Refs {
         Ok(CaBundle { authorities: self.file(&peer.ca)?, revocations })
     }
 
-    /// Files that the documents name and that do not exist. The rules stay in force: a file may appear a moment later.
+    /// Reports referenced files that do not exist. The rules stay active, because a file may appear shortly afterwards.
     pub fn missing(&self, set: &RuleSet) -> Vec<Problem> {
         let mut problems = Vec::new();
         for site in set.sites.values() {
@@ -132,7 +133,8 @@ impl Refs {
 /// Reasons of [`Refs::missing`].
 pub const MISSING_REASONS: [&str; 2] = ["SecretNotFound", "ConfigMapNotFound"];
 
-/// Names of all Secrets (true) and ConfigMaps (false) in the documents, including the certificate for the own store.
+/// Lists all Secrets (`true`) and ConfigMaps (`false`) that the resources refer to, including the client certificate
+/// for the local store.
 pub fn named(set: &RuleSet) -> BTreeSet<(bool, String)> {
     let of_store = set.sites.values().map(|site| secret(&site.api_secret, "tls.crt"));
     let all = set.sites.values().flat_map(of_site).chain(set.peers.values().flat_map(of_peer)).chain(of_store);
@@ -158,7 +160,8 @@ fn of_peer(peer: &PeerDoc) -> Vec<FileRef> {
     std::iter::once(peer.ca.clone()).chain(peer.crl.clone()).chain(own).collect()
 }
 
-/// The condition's reason for an error in a peer's `files`: a revocation list, or a certificate.
+/// Returns the reason code for an error in a peer's `files`, which says whether a revocation list or a certificate is
+/// at fault.
 pub fn unusable(files: &IdentityFiles, e: &identity::Error) -> &'static str {
     use identity::Error::{Pem, Read, Unusable};
     let (Read { path, .. } | Pem { path, .. } | Unusable { path, .. }) = e else { return "InvalidCertificate" };

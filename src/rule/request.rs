@@ -4,11 +4,11 @@
 pub mod drill;
 pub mod job;
 
-/// Why a request cannot be carried out: a condition's reason and a message.
+/// Why a job or drill cannot run, as a reason code and message.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Obstacle {
-    /// It may resolve itself, for example when a missing document is applied.
+    /// The problem may resolve later, for example when a missing resource is applied.
     Waiting(&'static str, String),
-    /// It remains until the request is changed.
+    /// The problem persists until the request is changed.
     Refused(&'static str, String),
 }

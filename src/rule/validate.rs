@@ -9,30 +9,31 @@ use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-/// A document that is valid by itself and still has to be checked against the others.
+/// A resource that is valid by itself and still has to be checked against the others.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Draft {
-    /// `file:line`; empty for an object of an API server.
+    /// The location as `file:line`, or empty for a Kubernetes object.
     pub place: String,
-    /// metadata.namespace, if the document names one.
+    /// metadata.namespace, if the resource names one.
     pub namespace: Option<String>,
     pub value: Doc,
 }
 
-/// Namespace of documents that name none.
+/// The default namespace of resources.
 pub const NAMESPACE: &str = "default";
 
-/// Why a document does not fit the others.
+/// A conflict between one resource and the others.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Mismatch<'a> {
     pub draft: &'a Draft,
-    /// Such as `spec.destinations[1].peer`.
+    /// The field path, such as `spec.destinations[1].peer`.
     pub field: String,
     pub reason: &'static str,
     pub message: String,
 }
 
-/// Returns the documents that fit together, and the problems of the others. `previous` is the set in force so far.
+/// Returns the rule set of mutually consistent resources, and the problems of the rest. `previous` is the currently
+/// active set.
 pub fn validate(drafts: &[Draft], previous: Option<&RuleSet>) -> (RuleSet, Vec<Problem>) {
     let namespace = common_namespace(drafts.iter().map(|d| d.namespace.as_deref()));
     let (set, mismatches) = validate_in(drafts, namespace, previous);
@@ -80,7 +81,7 @@ pub fn validate_in<'a>(
     (checker.set, checker.mismatches)
 }
 
-/// The namespace that all documents name, or [`NAMESPACE`] if they differ or name none.
+/// The namespace that all resources name, or [`NAMESPACE`] if they differ or name none.
 pub fn common_namespace<'a>(named: impl IntoIterator<Item = Option<&'a str>>) -> &'a str {
     let named: BTreeSet<Option<&str>> = named.into_iter().collect();
     match (named.len(), named.first()) {
@@ -89,7 +90,7 @@ pub fn common_namespace<'a>(named: impl IntoIterator<Item = Option<&'a str>>) ->
     }
 }
 
-/// Why a document that names the namespace `named` does not belong to `namespace`; `None`: it does.
+/// Returns an error message if a resource's namespace `named` differs from `namespace`.
 pub fn check_namespace(named: Option<&str>, namespace: &str) -> Option<String> {
     let named = named.unwrap_or(NAMESPACE);
     (named != namespace).then(|| {
@@ -283,7 +284,7 @@ impl<'a> Checker<'a, '_> {
     }
 }
 
-/// The uid of a document that has none: 32 hexadecimal digits. Every process that reads the document derives the same.
+/// The uid of a resource that has none: 32 hexadecimal digits. Every process that reads the resource derives the same.
 pub fn derive_uid(site_id: &str, kind: &str, namespace: &str, name: &str) -> String {
     // None of them can contain a zero byte, so different documents never give the same text.
     let digest = Sha256::digest([site_id, kind, namespace, name].join("\0"));

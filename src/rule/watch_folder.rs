@@ -21,32 +21,32 @@ use tokio_util::sync::CancellationToken;
 /// still be writing it.
 const POLL: Duration = Duration::from_millis(500);
 
-/// The rules in force, and what is wrong with the documents.
+/// The active rule set and any validation problems.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Snapshot {
     pub rules: RuleSet,
     pub problems: Vec<Problem>,
-    /// The documents in force, by `kind/namespace/name`, for the journal to keep over a restart.
+    /// The active resources by `kind/namespace/name`, which are saved in the journal for restarts.
     pub accepted: BTreeMap<String, AcceptedSpec>,
 }
 
 impl Snapshot {
-    /// Whether every document was read, so that one that is not in force does not exist.
+    /// Whether every resource could be read, so that one missing from the snapshot is known not to exist.
     pub fn is_complete(&self) -> bool {
         self.problems.iter().all(|problem| MISSING_REASONS.contains(&problem.reason))
     }
 }
 
-/// The last valid form of a document.
+/// The last valid version of a resource.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AcceptedSpec {
-    /// Counts the changes of its spec.
+    /// The generation, which increases with each change of the spec.
     pub generation: u64,
-    /// The document and where it was, as JSON (`StoredDocument` in `rule/judge.rs`).
+    /// The resource and its location as JSON (`StoredDocument` in `rule/judge.rs`).
     pub spec: String,
 }
 
-/// What was last read from a folder.
+/// The result of the last read of a rules directory.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LoadedFolder {
     files: BTreeMap<PathBuf, File>,
@@ -60,13 +60,14 @@ struct File {
     problems: Vec<Problem>,
 }
 
-/// Watches a folder until `token` is cancelled. Sends the first snapshot at once, then each one that differs. `first`
-/// is what was read or restored before. `refs` is the folder of Secrets and ConfigMaps; missing ones become problems.
+/// Watches a rules directory until `token` is cancelled. It sends a snapshot immediately and after each change. `first`
+/// is the state loaded or restored earlier. `refs` locates Secrets and ConfigMaps, and missing ones are reported as
+/// problems.
 ///
-/// A change takes effect once two looks found it the same, for people's editors write in steps; `written` says that a whole
-/// document was written, and it is read at once.
+/// Changes are debounced: they apply once two consecutive reads agree, because editors write files in several steps.
+/// `written` signals a complete write, which is read immediately.
 ///
-/// It never fails: mistakes are sent as problems. Dropping the future leaves nothing behind.
+/// It never fails, since errors are reported as problems, and it is cancel-safe.
 pub async fn watch(
     dir: PathBuf,
     refs: Option<PathBuf>,
@@ -136,10 +137,10 @@ fn read_stamps(dir: &Path) -> Stamps {
     Some(files.into_iter().filter_map(stamp).collect())
 }
 
-/// Lists the files of a folder that are read: YAML files that are not hidden. Folders below are left out.
+/// Lists the non-hidden YAML files in a directory, without descending into subdirectories.
 ///
 /// # Errors
-/// The folder cannot be listed.
+/// The directory cannot be listed.
 pub fn list(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -154,8 +155,8 @@ pub fn list(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Reads a folder. `previous` is what was in force; it stays in force for each file that cannot be read, or as a whole
-/// if the folder cannot be listed.
+/// Loads a rules directory. `previous` stays active for each file that cannot be read, or entirely if the directory
+/// cannot be listed.
 pub fn read(dir: &Path, previous: Option<&LoadedFolder>) -> LoadedFolder {
     let paths = match list(dir) {
         Ok(paths) => paths,
@@ -226,7 +227,7 @@ fn read_file(path: &Path, last: Option<&File>, previous: Option<&LoadedFolder>) 
     file
 }
 
-/// Reads a plain file of limited length. A pipe would block, and an endless file would fill the memory.
+/// Reads a regular file of limited size. A pipe could block, and an endless file would exhaust memory.
 ///
 /// # Errors
 /// The file cannot be read, is not a plain file, or is too long.
@@ -240,8 +241,8 @@ pub fn read_text(path: &Path) -> std::io::Result<String> {
 }
 
 impl LoadedFolder {
-    /// Restores the documents in force before a restart from the generations and specs in the journal. A document that
-    /// this version cannot read is left out.
+    /// Restores the resources that were active before a restart from the journal's rows. Resources that this release
+    /// cannot read are skipped.
     pub fn restore(rows: impl IntoIterator<Item = (u64, String)>) -> LoadedFolder {
         let mut files: BTreeMap<PathBuf, File> = BTreeMap::new();
         for (generation, spec) in rows {

@@ -44,10 +44,10 @@ const PAGE: u32 = 500;
 /// Shortest and longest pause after a failure. The kube crate would wait up to 30 s after the server is back.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(800), Duration::from_secs(5));
 
-/// Kind and name; all are of one namespace.
+/// Identifies an object by kind and name within the watched namespace.
 pub type ObjectId = (&'static str, String);
 
-/// Every object of the five kinds.
+/// All watched isthmus resources.
 pub type Objects = BTreeMap<ObjectId, Arc<Object>>;
 
 /// The parts of an object at the API server that are needed here.
@@ -57,14 +57,14 @@ pub struct Object {
     pub name: String,
     pub uid: String,
     pub generation: u64,
-    /// It is deleted and stays only until its finalizers are removed.
+    /// Whether the object is being deleted and is waiting for its finalizers.
     pub is_deleting: bool,
     pub finalizers: Vec<String>,
     pub spec: Json,
     pub status: Packed,
 }
 
-/// A status as JSON text. A thousand of them as maps would take most of a process's memory.
+/// A status stored as JSON text. Keeping a thousand statuses as parsed maps would dominate the process's memory use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Packed(Arc<str>);
 
@@ -85,7 +85,7 @@ impl Default for Packed {
 }
 
 impl Object {
-    /// Takes what is needed out of an object of this kind.
+    /// Extracts the needed fields from a Kubernetes object of the given kind.
     pub fn of(kind: &'static str, object: DynamicObject) -> Object {
         let DynamicObject { metadata, mut data, .. } = object;
         Object {
@@ -106,7 +106,7 @@ impl Object {
     }
 }
 
-/// Judges objects. Remembers the last valid form of each, and the set in force.
+/// Validates Kubernetes objects, and remembers the last valid version of each and the active rule set.
 #[derive(Debug, Default)]
 pub struct Judge {
     verdicts: BTreeMap<ObjectId, Verdict>,
@@ -123,7 +123,7 @@ struct Verdict {
 }
 
 impl Judge {
-    /// Restores the documents in force before a restart from the generations and specs in the journal.
+    /// Restores the resources that were active before a restart from the journal's rows.
     pub fn restore(rows: impl IntoIterator<Item = (u64, String)>) -> Judge {
         let documents = rows.into_iter().filter_map(|(generation, spec)| StoredDocument::decode(generation, &spec));
         let verdicts: BTreeMap<ObjectId, Verdict> = documents
@@ -137,7 +137,7 @@ impl Judge {
         Judge { verdicts, set }
     }
 
-    /// All objects in their last valid form, and what is wrong with those that have changed since.
+    /// Returns the last valid version of every object, with the problems of any that have since become invalid.
     pub fn snapshot(&mut self, objects: &Objects, namespace: &str) -> Snapshot {
         let is_there = |id: &ObjectId| objects.get(id).is_some_and(|o| !o.is_deleting);
         self.verdicts.retain(|id, _| is_there(id));
@@ -189,16 +189,16 @@ impl Judge {
     }
 }
 
-/// Where a watch sends what it reads.
+/// The channels on which the watcher publishes its results.
 pub struct Outputs {
-    /// `None` until every kind was listed.
+    /// The watched objects, or `None` until every kind has been listed.
     pub objects: Sender<Option<Arc<Objects>>>,
     pub rules: Sender<Snapshot>,
 }
 
-/// Watches until `token` is cancelled. Never fails: mistakes in objects are sent as problems, and a server that is away
-/// is tried again for ever. `secrets`, if given, writes the Secrets and ConfigMaps that the objects name to the folder
-/// of references.
+/// Watches the API server until `token` is cancelled. It never fails: invalid objects are reported as problems, and an
+/// unreachable server is retried indefinitely. If given, `secrets` writes the referenced Secrets and ConfigMaps to
+/// `refs_dir`.
 pub async fn watch(
     cluster: Cluster,
     mut judge: Judge,

@@ -20,17 +20,17 @@ use storage_engine::version::{Origin, Purges, Version, VersionId, VersionKind};
 
 pub const BUCKET: &str = "orders";
 
-/// Waits for `fact`, with a deadline that no healthy run comes near.
+/// Awaits `fact` with a generous timeout.
 pub async fn within<T>(fact: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(60), fact).await.expect("the fact within a minute")
 }
 
-/// Four drives, 2+2, in memory.
+/// Creates four in-memory drives for 2+2 erasure coding.
 pub fn drives() -> Vec<Arc<dyn Drive>> {
     (0..4).map(|slot| Arc::new(MemoryDrive::new(slot)) as Arc<dyn Drive>).collect()
 }
 
-/// A store of the engine that contains the test bucket.
+/// Creates a storage engine that contains the test bucket.
 pub async fn objects(origin: &str) -> Objects {
     let objects = Objects::new(drives(), 2, Arc::new(SystemClock), Origin::new(origin));
     objects.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();

@@ -54,7 +54,7 @@ impl MemoryStore {
         }
     }
 
-    /// Creates a new version of `key`; returns it as acked.
+    /// Creates a version of `key` and returns it.
     pub fn put(&mut self, now: u64, key: &str, id: VersionId, kind: VersionKind, size_bytes: u64) -> Version {
         let base = self.versions_of(key).filter_map(|v| v.birth.as_ref()).map(|b| b.order.clone()).max();
         let hlc = self.tick(now, key);
@@ -88,7 +88,7 @@ impl MemoryStore {
         Some(Version { birth: birth.filter(|_| id.is_null()), ..Version::blank(key, id) })
     }
 
-    /// Sets the tags of a live version; returns the change as acked, `None`: S3 lists no such version.
+    /// Sets the tags of a live version and returns the change, or `None` if there is no such version.
     pub fn tag(&mut self, now: u64, key: &str, id: VersionId, set: BTreeMap<String, String>) -> Option<Version> {
         let blank = self.change_of(key, id)?;
         let stamp = self.stamp(now, key);
@@ -97,7 +97,7 @@ impl MemoryStore {
         Some(change)
     }
 
-    /// Sets or lifts the legal hold of a live version; returns the change as acked, `None`: nothing changes.
+    /// Sets or removes a live version's legal hold and returns the change, or `None` if nothing changed.
     pub fn hold(&mut self, now: u64, key: &str, id: VersionId, on: bool) -> Option<Version> {
         let guards = self.get(key, id).filter(|v| v.is_live())?.guards();
         let later_guards = guards.hold(on, &self.stamp(now, key));
@@ -105,8 +105,8 @@ impl MemoryStore {
         self.join(now, &change).then_some(change)
     }
 
-    /// Sets the retention of a live version; returns the change as acked, `None`: nothing changes, or a stronger
-    /// retention exists.
+    /// Sets a live version's retention and returns the change, or `None` if nothing changed or a stronger retention
+    /// exists.
     pub fn retain(&mut self, now: u64, key: &str, id: VersionId, retention: Retention) -> Option<Version> {
         let guards = self.get(key, id).filter(|v| v.is_live())?.guards();
         let later_guards = guards.retain(Some(retention), false, &self.stamp(now, key)).ok()?;
@@ -114,7 +114,7 @@ impl MemoryStore {
         self.join(now, &change).then_some(change)
     }
 
-    /// Permanently deletes a live version; returns the change as acked, `None`: a guard forbids it.
+    /// Permanently deletes a live version and returns the change, or `None` if Object Lock forbids it.
     pub fn purge(&mut self, now: u64, key: &str, id: VersionId) -> Option<Version> {
         let held = self.get(key, id).filter(|v| v.is_live())?.clone();
         let (seen, stamp) = (held.guards(), self.stamp(now, key).removing(&held));
@@ -132,7 +132,7 @@ impl MemoryStore {
         Some(tombstone)
     }
 
-    /// Joins a version made at another site.
+    /// Merges a version written at another site.
     pub fn apply(&mut self, now: u64, version: &Version) -> Applied {
         if version.id.is_null() {
             return self.apply_null(now, version);
@@ -186,8 +186,7 @@ impl MemoryStore {
     pub fn versions(&self) -> impl Iterator<Item = (u64, &Version)> {
         self.keys.values().flat_map(|ids| ids.values().map(|h| (h.lsn, &h.version)))
     }
-    /// When the oldest change of a version was committed here that some consumer has not made durable at its
-    /// destination.
+    /// The commit time of a version's oldest change that some consumer has not yet delivered.
     pub fn pending_since(&self, key: &str, id: VersionId) -> Option<u64> {
         self.keys.get(key)?.get(&id).map(|h| h.pending_since)
     }
@@ -207,7 +206,7 @@ impl MemoryStore {
         let Some((key, id)) = after else { return all.take(limit).collect() };
         all.skip_while(|v| (&v.key, v.id) != (&key, id)).skip(1).take(limit).collect()
     }
-    /// All records of at most `limit` keys with `prefix` after `after`.
+    /// Returns all records of up to `limit` keys that have `prefix` and come after `after`.
     pub fn stretch(&self, prefix: &str, after: Option<&str>, limit: usize) -> Stretch {
         let wanted = |key: &&String| key.starts_with(prefix) && after.is_none_or(|after| key.as_str() > after);
         let mut keys = self.keys.keys().filter(wanted);
@@ -216,7 +215,7 @@ impl MemoryStore {
         Stretch { versions, through: keys.next().and(page.last().copied().cloned()) }
     }
 
-    /// At most `limit` changes after `after`, and the cursor behind them.
+    /// Returns up to `limit` changes after `after`, and the cursor that follows them.
     pub fn changes(&self, after: Option<&Cursor>, limit: usize) -> (Vec<FeedEvent>, Cursor) {
         let start = self.position(after);
         let mut end = start;
@@ -233,7 +232,7 @@ impl MemoryStore {
         (events, self.cursor(end))
     }
 
-    /// How much of an interest lies behind a cursor.
+    /// Measures the changes after a cursor that match `interest`.
     pub fn backlog(&self, after: Option<&Cursor>, interest: &Interest) -> Backlog {
         let mut backlog = Backlog::default();
         let behind = self.feed.range(self.position(after) + 1..).map(|(_, (key, id))| &self.keys[key][id]);
@@ -246,7 +245,7 @@ impl MemoryStore {
         backlog
     }
 
-    /// Registers a consumer; returns its committed floor.
+    /// Registers a change feed consumer and returns its committed low-water mark (floor).
     pub fn register(&mut self, consumer: &str) -> Option<Cursor> {
         self.consumers.entry(consumer.to_string()).or_default().1.clone()
     }
@@ -263,11 +262,11 @@ impl MemoryStore {
         let known = cursor.and_then(parse).filter(|(generation, _)| *generation == self.generation);
         known.map_or(0, |(_, lsn)| lsn)
     }
-    /// Whether the feed can be read on from a cursor; otherwise the cursor has expired.
+    /// Whether a cursor is still valid, rather than expired.
     pub fn knows(&self, cursor: Option<&Cursor>) -> bool {
         cursor.is_none_or(|c| parse(c).is_some_and(|(generation, _)| generation == self.generation))
     }
-    /// Expires all cursors handed out so far: the content belongs to this generation from now on.
+    /// Expires all existing cursors by starting a new feed generation.
     pub fn expire_cursors(&mut self, generation: u64) {
         self.generation = generation;
     }

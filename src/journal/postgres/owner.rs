@@ -34,7 +34,7 @@ fn held_by_other(row: &PgRow, holder: &str) -> Result<Option<Claim>, sqlx::Error
     Ok((is_held && !by.is_empty() && by != holder).then_some(Claim::Held { by: Some(by) }))
 }
 
-/// Grants the link if this holder already has it, or if the last claim ended at least `patience` ago.
+/// Grants the link's lease if this holder already has it, or if the previous lease ended at least `patience` ago.
 pub async fn claim(pool: &PgPool, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Failure> {
     let mut connection = pool.acquire().await?;
     // A replicator that waits for a link asks often, so the question alone takes no lock.
@@ -94,7 +94,7 @@ async fn link_number(db: &mut PgConnection, link: &LinkId) -> Result<i64, sqlx::
         .await
 }
 
-/// Renews all links of a holder in one statement, and the holder itself in another.
+/// Renews all of a holder's leases in one statement, and its heartbeat in another.
 pub async fn renew(
     pool: &PgPool,
     holder: &str,
@@ -146,7 +146,7 @@ pub async fn renew(
     Ok(Renewed { kept, holders: holders.unsigned_abs() })
 }
 
-/// Frees the link.
+/// Releases the link's lease.
 pub async fn free(pool: &PgPool, link: &LinkId, epoch: u64) -> Result<(), Failure> {
     let freed = sqlx::query(
         "UPDATE link_owner o SET holder = '', expires = clock_timestamp() FROM link l

@@ -130,7 +130,7 @@ async fn upsert(db: &mut PgConnection, link: i64, rows: &[Row]) -> Result<(), sq
     Ok(())
 }
 
-/// The checkpoint and the rows due first; `None` and no rows for a link that was never claimed.
+/// Loads a link's checkpoint and its earliest due retry rows. An unknown link has neither.
 pub async fn load(pool: &PgPool, link: &LinkId, limit: usize) -> Result<(Option<Checkpoint>, Vec<Row>), Failure> {
     let mut db = pool.acquire().await?;
     let id: Option<i64> = sqlx::query_scalar("SELECT id FROM link WHERE rule = $1 AND bucket = $2 AND peer = $3")
@@ -150,7 +150,7 @@ pub async fn load(pool: &PgPool, link: &LinkId, limit: usize) -> Result<(Option<
     Ok((checkpoint.as_ref().map(checkpoint_of).transpose()?, rows))
 }
 
-/// How many rows of a link are parked.
+/// Counts a link's parked versions.
 pub async fn parked(pool: &PgPool, link: &LinkId) -> Result<u64, Failure> {
     let count: i64 = sqlx::query_scalar(
         "SELECT count(*) FROM link_row r JOIN link l ON l.id = r.link
@@ -164,7 +164,7 @@ pub async fn parked(pool: &PgPool, link: &LinkId) -> Result<u64, Failure> {
     Ok(crate::journal::sql::uint(count, "count")?)
 }
 
-/// Deletes checkpoint, rows and everything about a foreign target; link and owner stay.
+/// Deletes a link's checkpoint, retry rows and external target state, and keeps its owner and epoch.
 pub async fn release(pool: &PgPool, link: &LinkId, epoch: u64) -> Result<(), Failure> {
     let mut tx = pool.begin().await?;
     let id = owned(&mut tx, link, epoch).await?;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// A running server.
+/// A running temporary PostgreSQL server.
 pub struct Server {
     child: Child,
     bin: PathBuf,
@@ -15,10 +15,10 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates a database cluster and starts it; `more` are settings, `name=value`.
+    /// Creates a database cluster and starts it. `more` contains extra settings as `name=value`.
     ///
     /// # Errors
-    /// Why it cannot run here: the reason for a SKIPPED line.
+    /// Returns why PostgreSQL cannot run here, for a SKIPPED message.
     pub async fn start(more: &[&str]) -> Result<Server, String> {
         let bin = binaries().ok_or("PostgreSQL is not installed (apt-get install postgresql)")?;
         let dir = tempfile::Builder::new().prefix("pg").tempdir().map_err(|e| e.to_string())?;
@@ -54,7 +54,7 @@ impl Server {
         format!("postgres:///postgres?host={}&user=isthmus", self.dir.path().display())
     }
 
-    /// Writes the URL to a file, as a journal's settings want it.
+    /// Writes the server's URL to a file, as the journal's settings require.
     pub fn url_file(&self) -> PathBuf {
         let file = self.dir.path().join("url");
         std::fs::write(&file, self.url()).expect("the temporary directory is writable");

@@ -9,20 +9,20 @@ use crate::rule::watch_kube::Object;
 /// Most examples of lost writes in a status.
 const SAMPLES_MAX: usize = 20;
 
-/// How far a drill is.
+/// The lifecycle stage of a FailoverDrill.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Stage {
-    /// Why it does not begin yet, as reason and message.
+    /// The drill cannot start yet, with a reason code and message.
     Pending(&'static str, String),
-    /// Why it can never be carried out, as reason and message.
+    /// The drill can never run, with a reason code and message.
     Refused(&'static str, String),
-    /// The leader that writes this status will begin the drill next; no other leader ever will.
+    /// This leader has claimed the drill and will start it. No other leader will.
     Claimed,
-    /// The report of the drill engine.
+    /// The drill has a report, which the status shows.
     Shown(Box<Report>),
-    /// The process that drove the drill has ended or lost the lead. Each site has lifted the fault by itself.
+    /// The process running the drill exited or lost leadership. Each site removes the fault on its own.
     Lost,
-    /// It was aborted before it began.
+    /// The drill was aborted before it started.
     Aborted,
 }
 
@@ -35,17 +35,17 @@ impl From<Obstacle> for Stage {
     }
 }
 
-/// Whether its status says that it has ended.
+/// Whether the drill's status shows that it has finished.
 pub fn is_over(object: &Object) -> bool {
     matches!(object.status.json()["phase"].as_str(), Some("Succeeded" | "Failed" | "Aborted"))
 }
 
-/// Whether a leader has claimed it.
+/// Whether a leader has claimed the drill.
 pub fn is_claimed(object: &Object) -> bool {
     object.status.json()["startTime"].is_string()
 }
 
-/// The status of a drill.
+/// Computes the status of a FailoverDrill.
 pub fn status(object: &Object, stage: &Stage, now: u64) -> FailoverDrillStatus {
     let old: FailoverDrillStatus = serde_json::from_value(object.status.json()).unwrap_or_default();
     let mut status = FailoverDrillStatus { observed_generation: i64::try_from(object.generation).ok(), ..old };

@@ -1,7 +1,7 @@
 //! Compares the old and new status of a resource and returns the Kubernetes Events to publish, without I/O.
 use serde_json::Value as Json;
 
-/// An Event to write.
+/// A Kubernetes Event to publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewEvent {
     pub is_warning: bool,
@@ -9,7 +9,7 @@ pub struct NewEvent {
     pub note: String,
 }
 
-/// The Events for a change of the status of an object of this kind.
+/// Returns the Events to publish when a resource's status changes from `before` to `after`.
 pub fn between(kind: &str, before: &Json, after: &Json) -> Vec<NewEvent> {
     match kind {
         "ReplicationRule" => of_rule(before, after),

@@ -6,16 +6,16 @@ use crate::rule::resource::job::{JobType, ReplicationJobSpec, ReplicationJobStat
 use crate::rule::watch_kube::Object;
 use serde_json::Value as Json;
 
-/// How far a job is.
+/// The lifecycle stage of a ReplicationJob.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Stage {
-    /// Why it does not run yet, as reason and message.
+    /// The job cannot start yet, with a reason code and message.
     Pending(&'static str, String),
     Suspended,
     Running(VerifyReport),
     /// The comparison has ended.
     Ended(VerifyReport),
-    /// Why it cannot be carried out, as reason and message.
+    /// The job can never run, with a reason code and message.
     Refused(&'static str, String),
 }
 
@@ -28,7 +28,7 @@ impl From<Obstacle> for Stage {
     }
 }
 
-/// Whether its status says that it has ended.
+/// Whether the job's status shows that it has finished.
 pub fn is_over(object: &Object) -> bool {
     matches!(object.status.json()["phase"].as_str(), Some("Complete" | "Failed"))
 }

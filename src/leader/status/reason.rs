@@ -9,13 +9,13 @@ fn has(text: &str, words: &[&str]) -> bool {
     words.iter().any(|word| lower.contains(&word.to_lowercase()))
 }
 
-/// Why the own store cannot be reached. A store that rejects this process's certificate closes the connection without
-/// a reason; only its own log tells.
+/// Returns the reason code for a failed connection to the local store. A store that rejects the client certificate
+/// closes the connection without a reason, which appears only in the store's log.
 pub fn of_store(why: &str) -> &'static str {
     if has(why, &["tls: ", "certificate", "handshake"]) { "TLSFailed" } else { "Unreachable" }
 }
 
-/// What is wrong with the journal, if the error of a link came from the journal.
+/// Returns the reason code for a journal error, or `None` if the error did not come from the journal.
 pub fn of_journal(error: &str) -> Option<&'static str> {
     if error.starts_with("journal cannot be used") {
         return Some("Corrupt");
@@ -24,7 +24,7 @@ pub fn of_journal(error: &str) -> Option<&'static str> {
     error.starts_with("journal is unavailable").then_some(if is_full { "Full" } else { "Unreachable" })
 }
 
-/// Which of a peer's files cannot be used: a certificate or a revocation list.
+/// Returns the reason code if a peer's certificate or revocation list is unusable.
 pub fn of_files(peer: &PeerReport) -> Option<&'static str> {
     let why = peer.last_error.as_ref().filter(|_| !peer.is_up)?;
     match why {
@@ -36,7 +36,7 @@ pub fn of_files(peer: &PeerReport) -> Option<&'static str> {
     }
 }
 
-/// Why a peer cannot be reached; `None` if it answers and something else is wrong ([`of_fit`]).
+/// Returns the reason code for an unreachable peer, or `None` if it responds but is incompatible ([`of_fit`]).
 pub fn of_line(why: &str, is_s3: bool) -> Option<&'static str> {
     Some(match () {
         () if is_s3 && has(why, &["AccessDenied", "Credentials"]) => "AccessDenied",
@@ -56,7 +56,7 @@ fn is_skewed(why: &str) -> bool {
     why.starts_with("ClockSkewed")
 }
 
-/// Why a peer that answers cannot work with this site, as reason and message.
+/// Returns the reason code and message if a responding peer is incompatible with this site.
 pub fn of_fit(peer: &PeerReport) -> Option<(&'static str, String)> {
     if let (false, Some(why)) = (peer.is_up, &peer.last_error) {
         let reason = match () {

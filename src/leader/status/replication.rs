@@ -20,9 +20,9 @@ use serde_json::Value as Json;
 const UNRESOLVED: [&str; 5] =
     ["SiteNotFound", "PeerNotFound", "ResolvedNothing", "SecretNotFound", "ConfigMapNotFound"];
 
-/// The sources of all statuses.
+/// The inputs from which resource statuses are computed.
 pub struct View<'a> {
-    /// Name of the Site document this process serves.
+    /// Name of the Site resource this process serves.
     pub site: &'a str,
     pub rules: &'a RuleSet,
     pub problems: &'a [Problem],
@@ -31,7 +31,7 @@ pub struct View<'a> {
     pub leader: &'a str,
     /// How often the leader has changed.
     pub leader_epoch: i64,
-    /// Unix milliseconds.
+    /// The current time in Unix milliseconds.
     pub now: u64,
 }
 
@@ -49,7 +49,7 @@ pub fn verdict(kind: &'static str, status: &'static str, reason: &str, message: 
     ConditionDraft { kind, status, reason: reason.into(), message: message.into() }
 }
 
-/// Converts Unix milliseconds.
+/// Converts Unix milliseconds to a Kubernetes timestamp.
 pub fn time(millis: u64) -> Time {
     let at = i64::try_from(millis).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     Time(at.unwrap_or(Timestamp::UNIX_EPOCH))

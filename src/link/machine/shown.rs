@@ -6,23 +6,23 @@ use storage_engine::feed::Cursor;
 use storage_engine::version::Version;
 
 impl Link {
-    /// Up to where the feed was read; only the store can count what lies behind.
+    /// The position up to which the change feed has been read. Only the store can count the changes after it.
     pub fn cursor(&self) -> Option<&Cursor> {
         self.progress.taken()
     }
 
-    /// Every change before it is at the peer or a row.
+    /// The feed position before which every change is replicated or has a retry row.
     pub fn place(&self) -> Option<Cursor> {
         self.progress.cursor()
     }
 
-    /// How far the pass over existing versions has come, while it has something to read.
+    /// The backfill's current position, while it has more to read.
     pub fn survey(&self) -> Option<Survey> {
         self.existing.survey()
     }
 
-    /// Set if the bucket was deleted and made again, and what it held by then is not copied: the rule's generation
-    /// when that was noticed.
+    /// The rule's generation when its bucket was found to be recreated, while the objects then in it remain
+    /// unreplicated.
     pub fn remade(&self) -> Option<u64> {
         self.existing.remade()
     }
@@ -32,13 +32,14 @@ impl Link {
         scope::includes(&self.settings, version)
     }
 
-    /// What the link does not send for now.
+    /// The changes that the link is currently holding back.
     pub fn held(&self) -> Holdback {
         let is_all = self.settings.suspend || self.is_draining;
         Holdback { all: is_all, deletes: is_all || self.brake.engaged_at().is_some() }
     }
 
-    /// The link's figures. Changes behind [`Link::cursor`] are not in them: the shell adds the store's backlog.
+    /// Returns the link's statistics. They exclude changes after [`Link::cursor`], so the caller adds the store's
+    /// backlog.
     pub fn shown(&self, now: Millis) -> LinkFigures {
         let rows = if planted::has(Planted::LagWithoutRows) { &Pending::default() } else { &self.rows.pending };
         let (braked, _) = self.brake.held();

@@ -4,18 +4,18 @@ use crate::peer::frame::{
     UNDELETES,
 };
 
-/// Which drills a peer takes part in.
+/// The optional kinds of drill that a peer supports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Drilling {
     pub any: bool,
-    /// Drills that cut one direction.
+    /// Whether the peer supports one-way partitions.
     pub one_way: bool,
-    /// Drills on live rules.
+    /// Whether the peer supports live drills.
     pub live: bool,
 }
 
 impl Drilling {
-    /// The names of drills that older builds do not support, for errors.
+    /// The feature name used in the error for a peer that does not support one-way partitions.
     pub const ONE_WAY: &str = "drills with a one-way partition";
     pub const LIVE: &str = "live drills";
 }

@@ -10,8 +10,8 @@ impl Connection {
         self.shared.pulse.rtt()
     }
 
-    /// How far the peer's clock is ahead of a clock that shows `now_millis`, milliseconds; exact to half a round
-    /// trip. `None` before the first answer to a ping, and if the peer does not tell its time.
+    /// How far the peer's clock is ahead of `now_millis`, in milliseconds, accurate to half a round trip. `None` before
+    /// the first ping response, or if the peer does not report its time.
     pub fn clock_offset_millis(&self, now_millis: u64) -> Option<i64> {
         self.shared.pulse.clock_offset_millis(now_millis)
     }

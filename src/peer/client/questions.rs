@@ -22,10 +22,10 @@ impl Connection {
         Ok(hello.epochs.get(link).copied().unwrap_or(0))
     }
 
-    /// Asks what the peer holds in ranges of keys; returns the answer and the size of both frames in bytes.
+    /// Sends a comparison request for key ranges. Returns the response and the combined size of both frames in bytes.
     ///
     /// # Errors
-    /// [`Error::PeerGone`]; [`Error::NoReconcile`]: the peer's build is too old.
+    /// [`Error::PeerGone`]; [`Error::NoReconcile`]: the peer's release is too old.
     pub async fn ask(&self, question: Question) -> Result<(Answer, u64), Error> {
         if !self.shared.abilities.reconciles {
             return Err(Error::NoReconcile);
@@ -33,10 +33,10 @@ impl Connection {
         self.exchange(Message::Question(Box::new(question))).await
     }
 
-    /// Asks for the settings of a bucket at the peer, and brings documents for it.
+    /// Requests the settings of a bucket at the peer, and optionally sends bucket configuration.
     ///
     /// # Errors
-    /// [`Error::PeerGone`]; [`Error::NoBuckets`]: the peer's build is too old.
+    /// [`Error::PeerGone`]; [`Error::NoBuckets`]: the peer's release is too old.
     pub async fn ask_bucket(&self, ask: BucketAsk) -> Result<Answer, Error> {
         if !self.shared.abilities.tells_of_buckets {
             return Err(Error::NoBuckets);
@@ -44,10 +44,10 @@ impl Connection {
         Ok(self.exchange(Message::Bucket(Box::new(ask))).await?.0)
     }
 
-    /// Asks for hashes of the bytes that the peer reads of versions, one per span.
+    /// Requests hashes of object data from the peer, one per byte range.
     ///
     /// # Errors
-    /// [`Error::PeerGone`]; [`Error::NoContents`]: the peer's build is too old.
+    /// [`Error::PeerGone`]; [`Error::NoContents`]: the peer's release is too old.
     pub async fn ask_contents(&self, ask: ContentAsk) -> Result<(Answer, u64), Error> {
         if !self.shared.abilities.tells_of_contents {
             return Err(Error::NoContents);
@@ -55,10 +55,10 @@ impl Connection {
         self.exchange(Message::Contents(Box::new(ask))).await
     }
 
-    /// Asks for one step of a drill.
+    /// Asks the peer to perform one step of a drill.
     ///
     /// # Errors
-    /// [`Error::PeerGone`]; [`Error::NoDrills`]: the peer's build is too old.
+    /// [`Error::PeerGone`]; [`Error::NoDrills`]: the peer's release is too old.
     pub async fn ask_drill(&self, ask: DrillAsk) -> Result<Answer, Error> {
         let Drilling { any, one_way, live } = self.drills();
         match &ask.act {
@@ -70,7 +70,7 @@ impl Connection {
         Ok(self.exchange(Message::Drill(Box::new(ask))).await?.0)
     }
 
-    /// Which drills the peer takes part in.
+    /// The optional kinds of drill that the peer supports.
     pub fn drills(&self) -> Drilling {
         self.shared.abilities.drills
     }
@@ -92,8 +92,7 @@ impl Connection {
         self.shared.abilities.returns
     }
 
-    /// Reads some bytes of a version that is not here yet; a peer with an older build lends nothing. Fails as `ask`
-    /// does.
+    /// Reads a byte range of a version from the peer. An older peer refuses the read. Errors are as for `ask`.
     pub async fn read(&self, read: ReadRequest) -> Result<ReadAnswer, Error> {
         if !self.shared.abilities.lends {
             return Ok(ReadAnswer::Refused("the peer does not support proxied reads; upgrade it".into()));

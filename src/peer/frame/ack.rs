@@ -4,7 +4,7 @@ use crate::link::{Reason, Why};
 use crate::peer::Ack;
 use storage_engine::wire::Fields;
 
-/// The most pieces named in one ack: a version has no more.
+/// The maximum number of chunks listed in one Ack, which is also the maximum per version.
 pub const PIECES_MAX: usize = 10_000;
 
 /// Outcomes by number; never reuse one for another meaning.

@@ -11,21 +11,21 @@ use storage_engine::wire::Fields;
 /// The most documents of one bucket: one of each kind, and room for kinds of newer builds.
 const DOCUMENTS_MAX: usize = 16;
 
-/// Asks for a bucket's settings, and brings documents for it.
+/// A request for a bucket's settings, which may also carry bucket configuration to replicate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketAsk {
-    /// The link that asks, as in a Put, and its epoch.
+    /// The name of the requesting link, as in a Put frame.
     pub link: String,
     pub epoch: u64,
-    /// The bucket, at the side that answers.
+    /// The bucket name at the responding site.
     pub bucket: String,
-    /// Documents to join there; usually none.
+    /// Bucket configuration to merge at the responding site. Usually empty.
     pub documents: Vec<BucketDocument>,
-    /// Whether the documents may come from other sites than the sender.
+    /// Whether the configuration may originate from other sites than the sender.
     pub relayed: bool,
-    /// About the stores of both sites.
+    /// The change feed positions used to detect data loss.
     pub stores: StoreNews,
-    /// Fields of a newer build.
+    /// Unknown fields from a newer release.
     pub unknown: Fields,
 }
 
@@ -34,9 +34,9 @@ pub struct BucketAsk {
 pub struct BucketState {
     pub versioned: bool,
     pub object_lock: bool,
-    /// Why the documents in the question were refused.
+    /// Why the bucket configuration in the request was rejected, if it was.
     pub refused: Option<String>,
-    /// About the stores of both sites.
+    /// The change feed positions used to detect data loss.
     pub stores: StoreNews,
 }
 

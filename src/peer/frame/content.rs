@@ -7,20 +7,20 @@ use minicbor::bytes::ByteVec;
 use storage_engine::version::VersionId;
 use storage_engine::wire::Fields;
 
-/// The most bytes in one span.
+/// The maximum size of one byte range in a content hash request.
 pub const SPAN_BYTES_MAX: u64 = 16 << 20;
-/// The most bytes in all spans of one question: a slow drive reads them in a few seconds.
+/// The maximum total size of the byte ranges in one request. A slow drive reads this much in a few seconds.
 pub const ASKED_BYTES_MAX: u64 = 32 << 20;
-/// The most spans in one question.
+/// The maximum number of byte ranges in one request.
 pub const SPANS_MAX: usize = 256;
 
-/// Asks for hashes of the bytes read of versions.
+/// A request for hashes of object data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContentAsk {
-    /// The bucket, at the side that answers.
+    /// The bucket name at the responding site.
     pub bucket: String,
     pub spans: Vec<Span>,
-    /// Fields of a newer build.
+    /// Unknown fields from a newer release.
     pub unknown: Fields,
 }
 
@@ -38,7 +38,7 @@ pub struct Span {
 pub enum Content {
     /// SHA-256 of the bytes.
     Hash([u8; 32]),
-    /// The version does not exist there, or the peer may not know of it.
+    /// The version does not exist, or the requester is not allowed to see it.
     Absent,
     /// The version exists, but its bytes cannot be read: the store's error.
     Unreadable(String),

@@ -6,54 +6,51 @@ use crate::drill::Cut;
 use crate::report::lateness::Judged;
 use storage_engine::wire::Fields;
 
-/// One request of a drill.
+/// A request for a peer to perform one step of a drill.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DrillAsk {
     /// The drill's id; the canary's name contains it.
     pub id: String,
     pub act: Act,
-    /// Fields of a newer build.
+    /// Unknown fields from a newer release.
     pub unknown: Fields,
 }
 
-/// What the side that answers must do. It acts only on this drill's canary, or on the links the live drill was staged
-/// on.
+/// A drill step for the responding site. It affects only the drill's canary bucket or the links of a live drill.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {
     /// Check whether a drill could begin.
     Check,
-    /// Create the canary; it is removed after this time, whatever happens.
+    /// Create the canary bucket, which is removed after `ttl_millis` at the latest.
     Prepare { ttl_millis: u64 },
-    /// Set the fault, for `ttl_millis` at most; without cut and fence it is lifted. The cut is seen from the side
-    /// that answers. A cut in one direction requires the ability `super::ONE_WAY_DRILLS`.
+    /// Inject a fault for at most `ttl_millis`, or remove it if neither `cut` nor `is_fenced` is set. `cut` is from the
+    /// responder's point of view. A one-way partition requires the feature `super::ONE_WAY_DRILLS`.
     Fault { cut: Cut, is_fenced: bool, ttl_millis: u64 },
     /// Write, read back, list and delete this key.
     Probe { key: String },
-    /// Report the state of the link back and of its comparison.
+    /// Report the state of the reverse link and of its comparison.
     Look,
-    /// Compare the two sites, in the direction of the link back.
+    /// Compare the two sites in the direction of the reverse link.
     Verify,
-    /// Remove the canary, or what a live drill wrote.
+    /// Remove the canary bucket or the test objects of a live drill.
     End,
-    /// Take part in a live drill on these links; it ends after this time, whatever happens. Requires the ability
-    /// `super::LIVE_DRILLS`.
+    /// Join a live drill on these links for at most `ttl_millis`. Requires the feature `super::LIVE_DRILLS`.
     Stage { ttl_millis: u64, links: Vec<LiveLink> },
-    /// An act of a newer build: refused.
+    /// A step from a newer release, which is refused.
     Unknown(u8),
 }
 
-/// A link that a live drill acts on, described by the side that pushes it.
+/// A link used by a live drill, as described by its source site.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LiveLink {
-    /// Its name in frames.
+    /// The link's name in frames.
     pub link: String,
-    /// The bucket it reads from, and the bucket it writes to.
+    /// The link's source bucket.
     pub from: String,
     pub to: String,
-    /// The prefix of the keys it sends.
+    /// The key prefix that the link replicates.
     pub prefix: String,
-    /// Whether it sends delete markers, and permanent deletes. The drill needs to know because it deletes its own
-    /// objects.
+    /// Whether the link replicates delete markers. The drill needs to know this to clean up its test objects.
     pub markers: bool,
     pub purges: bool,
 }
@@ -71,30 +68,30 @@ impl LiveLink {
     }
 }
 
-/// The state of the side that answers.
+/// The drill's state at the responding site.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DrillState {
-    /// Its clock, Unix milliseconds.
+    /// The responding site's clock, in Unix milliseconds.
     pub now_millis: u64,
-    /// How long its certificate is still valid; absent: not asked for.
+    /// The remaining lifetime of the responding site's certificate, if it was requested.
     pub certificate_millis: Option<u64>,
-    /// Age of the oldest change that the link back has not delivered, measured after the question came; absent: not
-    /// known, or the peer's build is too old to say.
+    /// The lag of the reverse link, measured after the request arrived. `None` if unknown or if the peer is too old to
+    /// report it.
     pub lag_millis: Option<u64>,
-    /// How many versions the link back has not delivered, measured after the question came; absent: not known.
+    /// The backlog of the reverse link, measured after the request arrived. `None` if unknown.
     pub backlog_versions: Option<u64>,
-    /// The verdict of the comparison, and the differences that remain; absent: no comparison was started.
+    /// The verdict of the comparison, or `None` if none was started.
     pub verdict: Option<String>,
     pub differences: u64,
     pub versions: u64,
-    /// Whether the canary, or what a live drill wrote, has been removed.
+    /// Whether the canary bucket or the test objects have been removed.
     pub is_gone: bool,
-    /// In a live drill: the links back.
+    /// The reverse links of a live drill.
     pub links: Vec<LiveLink>,
-    /// How many versions of the links back met the objective, added up; absent: not known, or the peer's build is too
-    /// old to say. The same holds for the next field.
+    /// The combined SLO counters of the reverse links. `None` if unknown or if the peer is too old to report them.
     pub judged: Option<Judged>,
-    /// The longest time that a version of the links back has waited since the drill began there.
+    /// The longest replication delay on the reverse links since the drill started. `None` if unknown or if the peer is
+    /// too old to report it.
     pub longest_wait_millis: Option<u64>,
 }
 

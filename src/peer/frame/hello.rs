@@ -4,64 +4,65 @@ use super::{AtMost, Error};
 use std::collections::BTreeMap;
 use storage_engine::wire::Fields;
 
-/// The most links asked for in one Hello.
+/// The maximum number of links whose epochs one Hello frame may request.
 pub const LINKS_MAX: usize = 4096;
-/// The most abilities named in one Hello.
+/// The maximum number of features in one Hello frame.
 pub const FEATURES_MAX: usize = 64;
-/// The protocol version this build speaks.
+/// The protocol version this release speaks.
 pub const PROTOCOL_VERSION: u32 = 1;
-/// Ability named in a receiver's Hello: it answers Digest and Items.
+/// Feature flag in Hello: the receiver supports key range comparisons (Digest and Items frames).
 pub const RECONCILES: &str = "reconcile";
-/// Ability named in a receiver's Hello: it answers Bucket.
+/// Feature flag in Hello: the receiver supports bucket checks (Bucket frames).
 pub const BUCKETS: &str = "buckets";
-/// Ability named in a receiver's Hello: it takes large versions in pieces.
+/// Feature flag in Hello: the receiver supports chunked transfer of large versions.
 pub const PIECES: &str = "pieces";
-/// Ability named in a receiver's Hello: it answers Read.
+/// Feature flag in Hello: the receiver serves proxied reads (Read frames).
 pub const READS: &str = "read";
-/// Ability named in a receiver's Hello: it returns records to the site that wrote them, deleted versions too.
+/// Feature flag in Hello: the receiver returns versions, including deleted ones, to their origin site for a resync.
 pub const RETURNS: &str = "return";
-/// Ability named in a receiver's Hello: it answers Contents.
+/// Feature flag in Hello: the receiver supports content comparisons (Contents frames).
 pub const CONTENTS: &str = "contents";
-/// Ability named in a receiver's Hello: it encrypts versions that must be, or refuses them.
+/// Feature flag in Hello: the receiver encrypts or rejects versions that must be encrypted.
 pub const ENCRYPTS: &str = "encrypts";
-/// Ability named in a receiver's Hello: a grant for delete markers covers their removal.
+/// Feature flag in Hello: a grant for delete markers also allows removing them.
 pub const UNDELETES: &str = "undeletes";
-/// Ability named in a receiver's Hello: it keeps both of two null versions, and applies its bucket defaults to replicas.
+/// Feature flag in Hello: the receiver keeps both of two conflicting null versions, and applies its bucket defaults to
+/// replicas.
 pub const PROTECTS: &str = "protects";
-/// Ability named in a receiver's Hello: it takes part in drills, if its Peer document grants them.
+/// Feature flag in Hello: the receiver takes part in drills, if its Peer resource allows them.
 pub const DRILLS: &str = "drills";
-/// Ability named in a receiver's Hello: it supports drills that cut one direction.
+/// Feature flag in Hello: the receiver supports drills with a one-way partition.
 pub const ONE_WAY_DRILLS: &str = "one-way-drills";
-/// Ability named in a receiver's Hello: it takes part in live drills.
+/// Feature flag in Hello: the receiver supports live drills.
 pub const LIVE_DRILLS: &str = "live-drills";
 
-/// The first frame of each side, on stream 0. Later ones ask for epochs, each on its own stream.
+/// The first frame that each side sends, on stream 0. Later Hello frames request link epochs, each on its own stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hello {
-    /// The lowest and highest protocol version supported; an answer names the chosen one twice.
+    /// The lowest and highest supported protocol version. In a response, both are the chosen version.
     pub versions: (u32, u32),
     /// The sender's siteID; the receiver compares it with the certificate.
     pub site: String,
-    /// Optional abilities, by name.
+    /// The names of the optional features that the sender supports.
     pub features: Vec<String>,
     /// The links whose highest epoch is wanted.
     pub links: Vec<String>,
-    /// In an answer: the highest epoch seen, by link.
+    /// In a response, the highest epoch seen for each requested link.
     pub epochs: BTreeMap<String, u64>,
-    /// In an answer: how much the sender may send before it gets credit back.
+    /// In a response, the receiver's flow-control window sizes.
     pub windows: Option<Windows>,
-    /// Fields of a newer build.
+    /// Unknown fields from a newer release.
     pub unknown: Fields,
 }
 
-/// How much a receiver accepts at once from one connection.
+/// The flow-control limits that a receiver sets for one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Windows {
-    /// Bytes of all streams together.
+    /// The window size in bytes for all streams together.
     pub connection_bytes: u32,
-    /// Bytes of one streamed body.
+    /// The window size in bytes for one streamed body.
     pub stream_bytes: u32,
-    /// Versions without an ack.
+    /// The maximum number of unacknowledged versions.
     pub streams: u32,
 }
 

@@ -5,18 +5,18 @@ use bytes::Bytes;
 use storage_engine::version::Version;
 use storage_engine::wire::{self, Fields};
 
-/// Where the bytes of a Put are.
+/// How the object data of a Put frame is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PutBody {
-    /// There are no bytes.
+    /// The frame has no object data.
     None,
     /// All bytes are in this frame.
     Inline(Bytes),
-    /// They are in the Data frames that follow on this stream, up to End.
+    /// The data follows in Data frames on the same stream, up to an End frame.
     Streamed,
 }
 
-/// One version, with its bytes or an announcement of them.
+/// A frame that carries one version, with its object data inline or in the following frames.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Put {
     pub link: String,
@@ -26,9 +26,9 @@ pub struct Put {
     pub traceparent: Option<String>,
     pub relayed: bool,
     pub body: PutBody,
-    /// Anything but the whole version requires the receiver's ability [`PIECES`](super::PIECES).
+    /// The part of the version that is sent. Chunks require the receiver's [`PIECES`](super::PIECES) feature.
     pub portion: Portion,
-    /// Fields of a newer build.
+    /// Unknown fields from a newer release.
     pub unknown: Fields,
 }
 

@@ -6,24 +6,24 @@ use bytes::Bytes;
 use storage_engine::version::{Version, VersionId};
 use storage_engine::wire::{self, Fields};
 
-/// The most bytes in one answer.
+/// The maximum number of object bytes in one read response.
 pub const READ_BYTES_MAX: u32 = 512 << 10;
 
 /// Asks for a version and some of its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadRequest {
-    /// The bucket, at the side that answers.
+    /// The bucket name at the responding site.
     pub bucket: String,
     pub key: String,
-    /// `None`: the latest.
+    /// The version to read, or `None` for the latest.
     pub version_id: Option<VersionId>,
     pub offset: u64,
-    /// How many bytes to read from there, at most [`READ_BYTES_MAX`].
+    /// The number of bytes to read from the offset, at most [`READ_BYTES_MAX`].
     pub bytes: u32,
-    /// Asks for what the asking site wrote of the version, whatever has become of it: delete markers and tombstones
-    /// too.
+    /// Requests the parts of the version that the requesting site wrote, including delete markers and tombstones, for a
+    /// resync.
     pub returns: bool,
-    /// Fields of a newer build.
+    /// Unknown fields from a newer release.
     pub unknown: Fields,
 }
 
@@ -32,11 +32,11 @@ pub struct ReadRequest {
 pub enum ReadAnswer {
     /// The version, and the bytes asked for.
     Version { version: Box<Version>, bytes: Bytes },
-    /// Nothing that S3 would return: no version, a delete marker or a purged one.
+    /// The version does not exist, is a delete marker or was permanently deleted.
     Nothing,
-    /// The asking site may not read it.
+    /// The requesting site is not allowed to read the version.
     Refused(String),
-    /// The store there does not answer right now.
+    /// The responding site's store is temporarily unavailable.
     Unavailable(String),
 }
 

@@ -14,21 +14,22 @@ use std::collections::BTreeMap;
 use storage_engine::version::{Origin, VersionId};
 use storage_engine::wire::{self, Fields};
 
-/// The most ranges in one question: comparing a page never asks for more at once.
+/// The maximum number of key ranges in one request. Comparing a page never needs more.
 pub const RANGES_MAX: usize = 4096;
-/// The most items in one answer: enough for a leaf, unless the other side holds far more.
+/// The maximum number of items in one response. This covers a leaf range unless the responder has far more versions in
+/// it.
 pub const ITEMS_MAX: usize = 1000;
 /// The most rules of higher priority in one question.
 const YIELDS_TO_MAX: usize = 1000;
 
-/// Asks what the other side holds of a bucket.
+/// A comparison request for key ranges of a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
-    /// The bucket, at the side that answers.
+    /// The bucket name at the responding site.
     pub bucket: String,
     pub projection: Projection,
     pub ask: RangeQuestion,
-    /// Fields of a newer build.
+    /// Unknown fields from a newer release.
     pub unknown: Fields,
 }
 
@@ -37,17 +38,17 @@ pub struct Question {
 pub enum Answer {
     /// One digest for each range, in the same order.
     Digests(Vec<Digest>),
-    /// Ascending by key and id; `is_last`: the range has no more.
+    /// The items of a range, ordered by key and version ID. `is_last` means that the range has no more.
     Items { items: Vec<Item>, is_last: bool },
-    /// Outside the grant: a person must look.
+    /// The request was rejected, usually because it is outside the grant. This needs manual action.
     Refused(String),
-    /// The store there does not answer right now.
+    /// The responding site is temporarily unable to answer.
     Unavailable(String),
     /// A bucket's settings; `None`: the bucket does not exist. Answers a question about a bucket.
     Bucket(Option<Box<BucketState>>),
-    /// What was read, one result for each span, in the same order. Answers a question about contents.
+    /// The response to a content request, with one result per byte range in the same order.
     Contents(Vec<Content>),
-    /// The step was done, and the state after it. Answers a step of a drill.
+    /// The response to a drill request: the state after the step was performed.
     Drill(Box<DrillState>),
 }
 
@@ -57,7 +58,7 @@ mod flag {
     pub const DELETE_MARKERS: u8 = 2;
     pub const VERSION_DELETES: u8 = 4;
     pub const OBJECT_LOCK: u8 = 8;
-    /// Negative, because earlier releases always compare tags.
+    /// The flag for not comparing tags. It is inverted because earlier releases always compare them.
     pub const WITHOUT_TAGS: u8 = 16;
 }
 

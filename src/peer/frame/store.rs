@@ -8,28 +8,28 @@ use storage_engine::wire::Fields;
 /// The most bytes of a mark's end: those of a store on 255 drives fit twice.
 const END_BYTES_MAX: usize = 16 << 10;
 
-/// How far a store had come at some time. A store that holds everything it held then has passed the mark.
+/// A high-water mark of a store's change feed. A store whose feed is behind one of its marks has lost data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreMark {
-    /// When the store last lost data, Unix milliseconds by its own site's clock; 0: never. A later loss has a greater
-    /// number.
+    /// When the store last lost data, in Unix milliseconds by its site's clock, or 0 if never. A later loss always has
+    /// a greater value.
     pub loss: u64,
-    /// When the mark was made, Unix milliseconds by the same clock.
+    /// When the mark was taken, in Unix milliseconds by the store's site's clock.
     pub at: u64,
-    /// The end of the store's feed at that time.
+    /// The end of the store's change feed when the mark was taken.
     pub end: Cursor,
 }
 
-/// The marks that travel with a question about a bucket, and with its answer. Older builds send none.
+/// The high-water marks sent with a bucket request or response. Older releases send none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreNews {
     /// The present mark of the sender's store.
     pub own: Option<StoreMark>,
     /// The last mark of the receiver's store that the sender remembers.
     pub remembered: Option<StoreMark>,
-    /// In a question: the last loss of the receiver's store after which this link has compared everything.
+    /// In a request, the receiver's most recent data loss after which this link has completed a full comparison.
     pub compared_after: Option<u64>,
-    /// In an answer: the store has lost data and is being filled again.
+    /// In a response, whether the store has lost data and is being resynced.
     pub is_refilled: bool,
 }
 

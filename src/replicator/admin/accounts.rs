@@ -8,7 +8,7 @@ use axum::routing::post;
 use axum::{Json, Router};
 use std::sync::Arc;
 
-/// The route of these verbs.
+/// The admin route for the user, group, policy and key commands.
 pub fn routes(store: Arc<dyn Administration>) -> Router {
     Router::new().route("/accounts", post(change)).with_state(store)
 }

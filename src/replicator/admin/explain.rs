@@ -27,10 +27,10 @@ const PATIENCE: Duration = Duration::from_secs(4);
 type PeerItems = BTreeMap<VersionId, Item>;
 
 impl Replicator {
-    /// Explains every version of an object that S3 shows here, newest first, or the one of this id.
+    /// Explains the replication state of one version of an object, or of all its listed versions, newest first.
     ///
     /// # Errors
-    /// [`Refused`]: no such bucket or version here, or the own store does not answer.
+    /// [`Refused`]: no such bucket or version here, or the local store does not answer.
     pub async fn explain(&self, bucket: &str, key: &str, id: Option<VersionId>) -> Result<Explained, Refused> {
         let store = &self.shared.store;
         let read = match id {

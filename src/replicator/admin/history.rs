@@ -30,12 +30,12 @@ struct LinkHistory {
     backlogs: VecDeque<(u64, u64)>,
 }
 
-/// The points of all links. Its size is bounded by the number of links.
+/// The recent lag samples of all links. Its size is bounded by the number of links.
 #[derive(Default)]
 pub struct History(Mutex<BTreeMap<LinkKey, LinkHistory>>);
 
 impl History {
-    /// Adds a point for every link every 30 s, until it is dropped.
+    /// Samples every link every 30 s, until the future is dropped.
     pub async fn remember(&self, replicator: &Replicator) {
         loop {
             self.add_points(&replicator.report());

@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-/// What a person can suspend.
+/// What an operator can suspend.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
-    /// Every link of the rule, by its uid.
+    /// All links of the rule with this UID.
     Rule(String),
-    /// Every link to the Peer, by its name.
+    /// All links to the Peer with this name.
     Peer(String),
     /// One link: uid of the rule and name of the Peer.
     Link(String, String),
@@ -67,7 +67,7 @@ impl Subject {
     }
 }
 
-/// Everything that people have suspended, and since when in Unix milliseconds.
+/// All active suspensions, each with its start time in Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Suspensions(BTreeMap<Subject, u64>);
 
@@ -85,7 +85,7 @@ impl Suspensions {
     /// Suspends a subject. One that is suspended already keeps its time.
     ///
     /// # Errors
-    /// Those of the journal; nothing is suspended then.
+    /// Returns the journal's errors; nothing is suspended then.
     pub async fn suspend(&mut self, journal: &dyn Journal, subject: Subject, now: u64) -> Result<(), journal::Error> {
         if let Entry::Vacant(entry) = self.0.entry(subject) {
             let state = serde_json::to_string(&SuspensionRow { suspended_at: Some(now) })
@@ -99,7 +99,7 @@ impl Suspensions {
     /// Resumes a subject and everything that is part of it.
     ///
     /// # Errors
-    /// Those of the journal; some parts may still be suspended, and calling again is safe.
+    /// Returns the journal's errors; some parts may still be suspended, and calling again is safe.
     pub async fn resume(&mut self, journal: &dyn Journal, subject: &Subject) -> Result<(), journal::Error> {
         let resumed: Vec<Subject> = self.0.keys().filter(|other| subject.includes(other)).cloned().collect();
         for subject in resumed {
@@ -109,7 +109,7 @@ impl Suspensions {
         Ok(())
     }
 
-    /// Marks the destinations they cover as suspended in `set`.
+    /// Marks the destinations covered by these suspensions as suspended in `set`.
     pub fn lay_over(&self, set: &mut RuleSet) {
         for rule in set.rules.values_mut() {
             for destination in &mut rule.destinations {
@@ -118,8 +118,8 @@ impl Suspensions {
         }
     }
 
-    /// Why a link sends nothing; `None` if it may send. `set` holds the documents as written, without these
-    /// suspensions.
+    /// Returns what suspends a link, or `None` if it is not suspended. `set` must hold the resources as written,
+    /// without these suspensions applied.
     pub fn why(&self, set: &RuleSet, rule: &Rule, destination: &Destination) -> Option<Suspended> {
         let command = self.0.iter().find(|(subject, _)| subject.covers(&rule.uid, &destination.peer));
         if let Some((subject, since)) = command {

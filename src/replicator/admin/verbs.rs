@@ -27,13 +27,13 @@ const DELETES_READ: usize = 16_384;
 /// How long a feed may yield nothing before it counts as read to its end.
 const FEED_END: Duration = Duration::from_millis(250);
 
-/// Why a command was not carried out.
+/// Why an admin command was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
-    /// There is nothing of this name, or nothing to act on: a person must correct the request.
+    /// The request is invalid, for example because it names something that does not exist.
     #[error("{0}")]
     Unknown(String),
-    /// It cannot be done at the moment. Nothing was changed; trying again may help.
+    /// A temporary failure. Nothing was changed, and the command can be retried.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -75,8 +75,8 @@ impl NamedLink {
 }
 
 impl Replicator {
-    /// Stops sending on the links of a rule, of a peer, or of a rule to one peer. Versions in flight still arrive. It
-    /// lasts over restarts.
+    /// Suspends the links of a rule, of a peer, or of a rule to one peer. In-flight versions still arrive, and the
+    /// suspension survives restarts.
     ///
     /// # Errors
     /// [`Refused`]; nothing is suspended then.
@@ -89,7 +89,7 @@ impl Replicator {
         Ok(self.reports(&named))
     }
 
-    /// Resumes what [`Replicator::suspend`] stopped. A link that a document suspends stays suspended, and the answer
+    /// Resumes what [`Replicator::suspend`] stopped. A link that a resource suspends stays suspended, and the answer
     /// says so.
     ///
     /// # Errors
@@ -103,10 +103,10 @@ impl Replicator {
         Ok(self.reports(&named))
     }
 
-    /// Sends failed versions of a rule (`None`: of all rules) again at once; returns how many.
+    /// Immediately retries the failed versions of a rule, or of all rules with `None`. Returns their number.
     ///
     /// # Errors
-    /// [`Refused`]: there is no such rule, or this process pushes none of its links.
+    /// [`Refused`]: there is no such rule, or this process owns none of its links.
     pub async fn retry(&self, rule: Option<&str>, which: RetryRequest) -> Result<usize, Refused> {
         let (mut count, mut answered) = (0, 0);
         let named = self.named(rule, None)?;
@@ -124,7 +124,7 @@ impl Replicator {
     /// Releases the deletes that the brake of a rule holds back; returns how many.
     ///
     /// # Errors
-    /// [`Refused`]: there is no such rule, or this process pushes none of its links.
+    /// [`Refused`]: there is no such rule, or this process owns none of its links.
     pub async fn release(&self, rule: &str) -> Result<u64, Refused> {
         let (mut released, mut answered) = (0, 0);
         let named = self.named(Some(rule), None)?;
@@ -136,7 +136,7 @@ impl Replicator {
         if answered == 0 { Err(not_pushed_here()) } else { Ok(released) }
     }
 
-    /// Versions that failed although their peer answered, parked ones first; at most `limit` per link.
+    /// Lists up to `limit` failed versions per link, parked ones first.
     pub async fn rows(&self, limit: usize) -> Vec<RowReport> {
         let mut all = Vec::new();
         let Ok(named) = self.named(None, None) else { return all };
@@ -148,8 +148,7 @@ impl Replicator {
         all
     }
 
-    /// The newest parked versions of the links this process pushes, at most `limit`. It asks at most `limit` of the
-    /// links that have any.
+    /// Lists up to `limit` of the newest parked versions on this process's links, querying at most `limit` links.
     pub async fn parked(&self, limit: usize) -> Vec<RowReport> {
         let Ok(named) = self.named(None, None) else { return Vec::new() };
         let report = self.report();
@@ -166,8 +165,8 @@ impl Replicator {
         all
     }
 
-    /// Deletes that the brake holds back, oldest first: at most `limit` per link, from its next [`DELETES_READ`]
-    /// changes. They have no retry rows, so they are read from the feed, behind the cursor of the link.
+    /// Lists up to `limit` deletes per link that the brake is holding, oldest first. Held deletes have no retry rows,
+    /// so they are read from the next [`DELETES_READ`] changes after the link's cursor.
     pub async fn deletes(&self, limit: usize) -> Vec<DeleteReport> {
         let mut all = Vec::new();
         let Ok(named) = self.named(None, None) else { return all };

@@ -15,7 +15,7 @@ use storage_engine::version::{Version, VersionId, VersionKind};
 /// Most bytes of the items in one answer: a version may carry many guards and purges.
 const ITEMS_BYTES_MAX: usize = 1 << 20;
 
-/// Answers `peer`, whose certificate has been verified.
+/// Serves a comparison request from an authenticated peer.
 pub async fn answer(store: Arc<dyn Store>, own_site: &str, peer: Option<PeerDoc>, question: Question) -> Answer {
     let project = match allowed(own_site, peer, &question) {
         Ok(project) => project,

@@ -30,10 +30,10 @@ const REFUSED_AGAIN: Duration = Duration::from_secs(30);
 /// How long a peer may take to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The task that watches the buckets of one link.
+/// The task that checks the source and destination buckets of one link.
 pub struct BucketWatcher {
     pub show: watch::Sender<Vec<ConditionReport>>,
-    /// What is known of losses of data.
+    /// The site's data loss and resync state.
     pub refill: Arc<Refill>,
 }
 
@@ -46,7 +46,7 @@ struct BroughtDocuments {
 }
 
 impl BucketWatcher {
-    /// Runs until it is dropped. `links` yields the link under its present rule.
+    /// Runs the checks until the future is dropped. `links` provides the link's current settings.
     pub async fn run(self, mut links: watch::Receiver<Arc<Comparison>>) {
         let mut brought: Option<BroughtDocuments> = None;
         loop {

@@ -11,7 +11,8 @@ use futures::{StreamExt, TryStreamExt};
 use sha2::{Digest, Sha256};
 use storage_engine::version::Version;
 
-/// Answers `peer`, whose certificate has been verified. A version it may not write is reported to it as absent.
+/// Serves a content hash request from an authenticated peer. Versions that the peer may not write are reported as
+/// absent.
 pub async fn answer(store: &dyn Store, own_site: &str, peer: Option<PeerDoc>, ask: ContentAsk) -> Answer {
     let Some(peer) = peer else {
         return Answer::Refused("the receiving site no longer has a Peer resource for the sender".into());
@@ -53,7 +54,7 @@ fn may_bring(peer: &PeerDoc, own_site: &str, bucket: &str, version: &Version) ->
 /// SHA-256 of a range of bytes of a version, as the store returns them.
 ///
 /// # Errors
-/// Those of the store; [`Error::Body`] if the bytes end early or cannot be read.
+/// Returns the store's errors; [`Error::Body`] if the bytes end early or cannot be read.
 pub async fn read(store: &dyn Store, bucket: &str, span: &Span) -> Result<[u8; 32], Error> {
     let Span { key, version_id, offset, bytes } = span;
     let mut body: Body = match store.pieces() {

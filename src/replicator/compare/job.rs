@@ -105,11 +105,10 @@ impl Replicator {
         self.jobs.borrow().all().into_iter().filter(|(uid, request)| uid != job && !request.is_suspended).count()
     }
 
-    /// Asks the replicators of the site to carry out a job, or changes the request. An unchanged request is not
-    /// written again.
+    /// Submits or updates a job for the site's replicators. An unchanged request is not written again.
     ///
     /// # Errors
-    /// Those of the journal; the request did not change then. Calling again is safe.
+    /// Returns the journal's errors; the request did not change then. Calling again is safe.
     pub async fn ask_for_job(&self, job: &str, request: JobRequest) -> Result<(), journal::Error> {
         let now = self.shared.clock.now_millis();
         let current = self.job_request(job);
@@ -124,20 +123,20 @@ impl Replicator {
         self.write_job(&format!("{ROOT}{job}"), Some(request)).await
     }
 
-    /// What all replicators that work on a job have found so far. `None` if there is no request for it.
+    /// Merges the progress of all replicators on a job. Returns `None` if the job has not been submitted.
     ///
     /// # Errors
-    /// A sentence for people that says why there is nothing to compare.
+    /// Returns a message that says why there is nothing to compare.
     pub fn job_report(&self, job: &str) -> Option<Result<VerifyReport, String>> {
         let request = self.job_request(job)?;
         let now = self.shared.clock.now_millis();
         Some(self.job_links(&request).map(|links| self.jobs.borrow().report(job, &request, &links, now)))
     }
 
-    /// Ends every job for which `stays` is false and forgets its progress. What was repaired stays repaired.
+    /// Stops every job for which `stays` returns false and deletes its progress. Completed repairs remain.
     ///
     /// # Errors
-    /// Those of the journal; calling again is safe.
+    /// Returns the journal's errors; calling again is safe.
     pub async fn end_jobs(&self, stays: impl Fn(&str) -> bool) -> Result<(), journal::Error> {
         let jobs = self.jobs.borrow().clone();
         for job in jobs.uids().into_iter().filter(|job| !stays(job)) {

@@ -14,16 +14,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How much load the proof puts on both sites.
+/// The rate limits of background verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
     /// Versions per page, approximately.
     pub page_items: usize,
     /// Shortest pause between two passes, and before a page that could not be compared is tried again.
     pub pause: Duration,
-    /// Shortest time from the end of a pass to the next one, where that is longer.
+    /// The minimum time between the end of one pass and the next, if it is longer than `pause`.
     pub after_pass: Duration,
-    /// After each page the proof rests for this many times as long as the page took, but for a minute at most.
+    /// The pause after each page, as a multiple of the time that the page took. It is capped at one minute.
     pub rest: u32,
 }
 
@@ -35,7 +35,7 @@ const REST_MAX: Duration = Duration::from_secs(60);
 const PAID_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Pace {
-    /// The same for a target that is paid by the request.
+    /// Returns slower limits for a target that charges per request.
     pub fn paid_by_request(self) -> Pace {
         Pace { after_pass: PAID_PAUSE, ..self }
     }
@@ -83,7 +83,7 @@ impl Tombstones {
     }
 }
 
-/// The task that proves one link.
+/// The background verification task of one link.
 pub struct Proof {
     pub labels: LinkLabels,
     pub pace: Pace,
@@ -92,7 +92,7 @@ pub struct Proof {
 }
 
 impl Proof {
-    /// Runs until it is dropped. `links` yields the settings of the comparison under the present rule.
+    /// Verifies the link until the future is dropped. `links` provides its current settings.
     pub async fn run(self, mut links: watch::Receiver<Arc<Comparison>>) {
         let mut pass: Option<Pass> = None;
         let mut pause = self.pace.pause;

@@ -42,21 +42,21 @@ pub enum Error {
     Store(#[from] store::Error),
     #[error("the peer is down")]
     PeerDown,
-    /// Only the process that pushes a link knows what is under way on it.
+    /// This process does not own the link, so it cannot know which versions are in flight.
     #[error("this process does not own the link; ask the replicator that does: {0}")]
     NotPushedHere(String),
     #[error("{0}")]
     Peer(#[from] client::Error),
     #[error("no usable response from the peer: {0}")]
     NoAnswer(String),
-    /// Outside the grant; a person must look.
+    /// The peer rejected the request as outside its grant. This needs manual action.
     #[error("the peer rejected the request: {0}")]
     Refused(String),
     #[error("S3 target error: {0}")]
     Foreign(#[from] foreign::Error),
     #[error(transparent)]
     Misfit(#[from] Misfit),
-    /// It may lack more than this site can tell.
+    /// The peer has lost data, so it may be missing more than this site can detect.
     #[error("{0}")]
     PeerLostData(String),
     #[error(
@@ -66,25 +66,25 @@ pub enum Error {
     Surplus,
 }
 
-/// The two sides of a comparison and the line between them.
+/// The local and remote sides of a comparison, and the connection between them.
 pub struct Sides {
     pub store: Arc<dyn Store>,
-    /// Name of the bucket here.
+    /// The name of the local bucket.
     pub bucket: String,
     /// Name of the bucket at the peer.
     pub peer_bucket: String,
     pub projection: Arc<Projection>,
     pub line: Far,
-    /// The claim under which ids found at a foreign target are recorded. `None` if this process does not push the
-    /// link.
+    /// The lease under which version IDs found at an external S3 target are saved. `None` if this process does not own
+    /// the link.
     pub claim: Option<Arc<LinkClaim>>,
-    /// Bytes of questions and answers so far.
+    /// The total size of requests and responses so far, in bytes.
     pub wire_bytes: AtomicU64,
-    /// Questions so far.
+    /// The number of requests sent so far.
     pub questions: AtomicU64,
 }
 
-/// Everything this site holds in a range of keys, as the rule sees it.
+/// The local comparison items for one key range.
 pub struct Page {
     pub range: KeyRange,
     pub items: Vec<Item>,
@@ -113,7 +113,7 @@ impl Sides {
         })
     }
 
-    /// One page of about `items_max` items behind the key `after` (`None`: the first page).
+    /// Reads a page of about `items_max` items after the key `after`, or the first page with `None`.
     ///
     /// # Errors
     /// [`Error::Store`].
@@ -127,7 +127,7 @@ impl Sides {
         Reading { walk, after, carry: None, is_over: false, items_max }
     }
 
-    /// What this site holds in a range at present.
+    /// Reads the current local items of a key range.
     ///
     /// # Errors
     /// [`Error::Store`].
@@ -141,7 +141,7 @@ impl Sides {
         Ok(Page { range, items })
     }
 
-    /// The differences of one page.
+    /// Compares one page with the peer and returns the differences.
     ///
     /// # Errors
     /// Any [`Error`]; nothing is known about the page then.

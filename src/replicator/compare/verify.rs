@@ -44,7 +44,7 @@ const STAMPED_BEFORE_MS: u64 = 10_000;
 pub struct Comparison {
     pub settings: Settings,
     pub peer: String,
-    /// Name of the bucket here.
+    /// The name of the local bucket.
     pub bucket: String,
     /// Name of the bucket at the peer.
     pub peer_bucket: String,
@@ -52,17 +52,17 @@ pub struct Comparison {
     pub watch: LinkWatch,
     pub clock: Arc<dyn Clock>,
     pub repair: bool,
-    /// Includes versions that the rule leaves where they are because they are older than it.
+    /// Whether to include versions that the rule skips because they are older than the rule.
     pub existing: bool,
-    /// Reads and compares the bytes as well, for versions whose records are equal.
+    /// Whether to also compare the object data of versions whose metadata is equal.
     pub content: bool,
-    /// Limits how many bytes it sends and reads; `None` if only the limits of the link apply.
+    /// The job's bandwidth limit for reading and sending, or `None` if only the link's limits apply.
     pub limit: Option<Arc<JobLimit>>,
-    /// While true, it waits between two pages or two versions. `None` if nobody can pause it.
+    /// Pauses the comparison between pages or versions while it is true. `None` if it cannot be paused.
     pub pause: Option<watch::Receiver<bool>>,
-    /// Whether the rule brings documents of the bucket (`replicator/compare/buckets.rs`).
+    /// Whether the rule replicates bucket configuration (`replicator/compare/buckets.rs`).
     pub documents: bool,
-    /// What is known of losses of data.
+    /// The site's data loss and resync state.
     pub refill: Arc<Refill>,
 }
 
@@ -75,13 +75,14 @@ pub(crate) fn begun(rule: &str, repair: bool, links: &[Comparison]) -> VerifyRep
 
 /// Result for one difference.
 pub(crate) enum Fate {
-    /// It remains; with the reason if a repair failed.
+    /// The difference remains, with the error if a repair failed.
     Stands(Difference, Option<String>),
-    /// The link may still send it, the brake holds it back, or the peer has yet to say whether it is one.
+    /// The difference is unconfirmed: the link may still send the version, the brake holds it, or the peer has not
+    /// responded yet.
     Pending(Difference),
     Repaired(Difference),
-    /// Not a difference after all: the version is gone here, the peer holds all of it, or another site sends what
-    /// overwrote it here.
+    /// No repair is needed: the version is gone locally, the peer has all of it, or another site will send the change
+    /// that replaced it.
     Covered,
 }
 
@@ -97,8 +98,7 @@ impl Fate {
 /// Changes the shown report of one link.
 type Update<'a> = dyn Fn(&mut dyn FnMut(&mut LinkVerify)) + Sync + 'a;
 
-/// Compares one link after the other and shows the progress. It may be cancelled at any point: what was sent again
-/// stays sent.
+/// Compares the links one at a time and publishes the progress. Cancel-safe: completed repairs remain.
 pub async fn run(links: Vec<Comparison>, show: watch::Sender<VerifyReport>) {
     for (at, link) in links.into_iter().enumerate() {
         let began = link.clock.now_millis();

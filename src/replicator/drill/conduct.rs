@@ -89,7 +89,7 @@ impl<'a> DrillPeer<'a> {
 }
 
 impl Replicator {
-    /// From this call on the process drives drills and takes part in those of its peers. Reports are stored in
+    /// Enables this process to run drills and take part in those of its peers. Reports are stored in the directory
     /// `folder`.
     pub fn open_drills(self: &Arc<Self>, folder: PathBuf) {
         if self.drills.host.set((Arc::downgrade(self), ReportFolder::new(folder))).is_ok() {
@@ -163,7 +163,7 @@ impl Replicator {
         }
     }
 
-    /// All drills that this site drove, newest first.
+    /// Lists the reports of the drills that this site ran, newest first.
     pub async fn drill_reports(&self) -> Vec<Report> {
         let mut all = match self.drills.host.get() {
             Some((_, folder)) => folder.list().await.unwrap_or_default(),
@@ -176,13 +176,13 @@ impl Replicator {
         all
     }
 
-    /// The token that ends this drill, if this process drives it.
+    /// The token that aborts this drill, if this process is running it.
     pub fn drill_stop(&self, id: &str) -> Option<CancellationToken> {
         let driven = self.drills.driven();
         driven.as_ref().filter(|d| d.shown.borrow().plan.id == id).map(|d| d.abort.clone())
     }
 
-    /// Ends the running drill. If none is running, removes what an earlier process left, here and at its peer.
+    /// Aborts the running drill. If none is running, cleans up an earlier process's drill at this site and its peer.
     ///
     /// # Errors
     /// [`Refused`]: there is no drill to end, or removing it failed.

@@ -11,8 +11,7 @@ use bytes::BytesMut;
 use futures::StreamExt;
 use storage_engine::version::{Origin, Version, VersionKind};
 
-/// Answers `peer`, whose certificate has been verified. For a version it may not read, the answer is the same as if
-/// there were none.
+/// Serves a proxied read for an authenticated peer. A version that the peer may not read is reported as nonexistent.
 pub async fn lend(store: &dyn Store, reader: Option<PeerReader>, peer: &str, read: ReadRequest) -> ReadAnswer {
     let Some(reader) = reader.filter(|reader| reader.may_ask(&read.bucket, &read.key)) else {
         return ReadAnswer::Refused(format!("{peer} is not allowed to read this key of bucket {}", read.bucket));
@@ -28,7 +27,7 @@ pub async fn lend(store: &dyn Store, reader: Option<PeerReader>, peer: &str, rea
     }
 }
 
-/// A peer that reads, and what this site sends to it.
+/// A peer's read permissions, derived from its grants and the rules that replicate to it.
 pub struct PeerReader {
     own_site: String,
     peer: PeerDoc,
@@ -37,7 +36,7 @@ pub struct PeerReader {
 }
 
 impl PeerReader {
-    /// `None` if this site does not know the peer or has suspended it.
+    /// Looks up a peer's read permissions. Returns `None` if the peer is unknown or suspended.
     pub fn of(own_site: &str, rules: &RuleSet, peer: &str) -> Option<PeerReader> {
         let peer = rules.peers.get(peer).filter(|p| !p.suspend)?;
         let site = rules.sites.values().find(|s| s.site_id == own_site)?;

@@ -24,21 +24,21 @@ const READS_AT_ONCE: usize = 4;
 
 /// A peer that can be asked for versions of a bucket.
 pub(crate) struct Lender {
-    /// Its siteID.
+    /// The peer's siteID.
     pub site: String,
-    /// Name of the bucket there.
+    /// The name of the bucket at the peer.
     pub bucket: String,
     pub line: Arc<Connection>,
 }
 
-/// The neighbour of the store in this process; it answers once [`Neighbours::serve`] was called.
+/// Proxies reads to peers for the store in this process, once [`Neighbours::serve`] has been called.
 #[derive(Default)]
 pub struct Neighbours {
     replicator: watch::Sender<Option<Weak<Replicator>>>,
 }
 
 impl Neighbours {
-    /// Has this replicator asked as soon as it knows whether the store has lost data.
+    /// Starts proxying reads through `replicator`, as soon as it knows whether the store has lost data.
     pub async fn serve(&self, replicator: Arc<Replicator>) {
         replicator.refill.judged().await;
         self.replicator.send_replace(Some(Arc::downgrade(&replicator)));

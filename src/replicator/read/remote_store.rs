@@ -17,8 +17,8 @@ const WAIT: Duration = Duration::from_secs(5);
 /// Pause while no rule allows reading from peers, and after an error.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Answers until it is dropped, which abandons the answers under way. Returns at once if the store's readers ask the
-/// peers directly.
+/// Proxies the reads of a store in another process until the future is dropped, which abandons reads in progress.
+/// Returns immediately if the store proxies its own reads.
 pub async fn answer(store: Arc<dyn Store>, neighbours: Arc<Neighbours>) {
     let Some(readers) = store.readers() else { return };
     let slots = Arc::new(Semaphore::new(AT_ONCE));

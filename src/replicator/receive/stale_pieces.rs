@@ -13,7 +13,7 @@ const AGE_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Time between two runs. The first run comes early enough for a process that is restarted every day.
 const EVERY: Duration = Duration::from_secs(3600);
 
-/// Checks, until it is dropped, every bucket that a peer may write.
+/// Periodically removes stale chunks from every bucket that a peer may write to, until the future is dropped.
 pub async fn forget(store: Arc<dyn Store>, rules: watch::Receiver<Snapshot>, clock: Arc<dyn Clock>) {
     loop {
         tokio::time::sleep(EVERY).await;

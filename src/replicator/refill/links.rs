@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::watch;
 
-/// The last losses of data at both ends of a link, by their numbers; 0: none.
+/// Identifies the most recent data loss at each end of a link, with 0 for none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Losses {
     pub here: u64,
@@ -18,22 +18,22 @@ pub struct Losses {
 }
 
 impl Losses {
-    /// Whether `other` has no later loss.
+    /// Whether these losses are at least as recent as those in `other`.
     pub fn includes(self, other: Losses) -> bool {
         self.here >= other.here && self.there >= other.there
     }
 
-    /// The later ones of both.
+    /// Merges two values, keeping the more recent loss for each end.
     pub fn join(self, other: Losses) -> Losses {
         Losses { here: self.here.max(other.here), there: self.there.max(other.there) }
     }
 }
 
-/// What a running link hears of losses, and how far it is with them.
+/// The data losses reported to a running link, and those that it has finished handling.
 pub struct LinkLosses {
-    /// Losses after which the link is to compare everything, with the end of this site's feed when they were heard of.
+    /// The losses that require a full comparison, with the end of the local change feed when they were reported.
     pub heard: watch::Sender<Option<(Losses, Cursor)>>,
-    /// Losses after which it has done so.
+    /// The losses after which the link has completed a full comparison.
     pub compared: watch::Sender<Losses>,
     /// The link has just begun and sends everything anyway.
     is_new: AtomicBool,
@@ -52,17 +52,18 @@ impl LinkLosses {
         self.last_here.load(Ordering::Relaxed)
     }
 
-    /// Whether something written at this time, in Unix milliseconds, may have come back from a peer.
+    /// Whether a version written at this time (Unix milliseconds) may have been restored from a peer.
     pub fn may_have_returned(&self, written_at: u64) -> bool {
         written_at < self.last_here.load(Ordering::Relaxed)
     }
 }
 
 impl Refill {
-    /// Has a link compare everything, once for each loss here or `there`; [`Refill::compared`] tells when it has.
+    /// Makes a link run one full comparison for each data loss at this site or at the peer (`there`).
+    /// [`Refill::compared`] reports completion.
     ///
     /// # Errors
-    /// The own store does not say where its feed ends; call again.
+    /// Fails if the end of the local change feed cannot be read. The call can be retried.
     pub async fn follow(&self, route: &Route, there: u64) -> Result<(), store::Error> {
         let (link, name) = (&route.losses, consumer_name(&route.id));
         let losses = Losses { here: link.last_here.load(Ordering::Relaxed), there };

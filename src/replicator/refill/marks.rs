@@ -6,7 +6,7 @@ use storage_engine::feed::Cursor;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OwnStore {
     pub mark: StoreMark,
-    /// It has lost data and does not have all of it back yet.
+    /// Whether the store has lost data and its resync is not finished.
     pub is_refilled: bool,
 }
 
@@ -20,8 +20,8 @@ pub(super) struct StoreEnds {
 }
 
 impl StoreEnds {
-    /// Whether the store has lost something that it held at the mark. A mark of an earlier process is compared with the
-    /// first end: since then new writes may have filled the gap.
+    /// Whether the store has lost data that it had when `mark` was taken. A mark from an earlier process is compared
+    /// with the feed's end at startup, because new writes may since have hidden the gap.
     pub fn have_lost(&self, mark: &StoreMark) -> bool {
         let end = if mark.at < self.first_at { &self.first } else { &self.now };
         end.has_lost(&mark.end)

@@ -11,10 +11,10 @@ use crate::store::Cursor;
 
 /// Where a link begins or continues.
 pub(super) struct Loaded {
-    /// `None`: at the beginning of the feed.
+    /// The checkpoint to start from, or `None` for the beginning of the change feed.
     pub checkpoint: Option<Checkpoint>,
     pub rows: Vec<Row>,
-    /// The journal did not know the link.
+    /// Whether the journal had no record of the link.
     pub is_new: bool,
 }
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// Items per page. All of them may differ, and then their records are taken in at once, without bytes.
 const PAGE_ITEMS: usize = 2048;
 
-/// The result of one read.
+/// One batch read by a backfill.
 pub struct Surveyed {
     pub changes: Vec<Change>,
     /// Where the next read continues: a position in the feed or a key, depending on the pass.
@@ -26,15 +26,15 @@ pub struct Surveyed {
 pub enum Error {
     #[error("cannot read the local store: {0}")]
     Store(#[from] store::Error),
-    /// The position stays, and the same page is compared again.
+    /// The comparison with the peer failed. The same page will be compared again.
     #[error("cannot compare with the peer: {0}")]
     Compare(#[from] reconcile::Error),
 }
 
-/// Reads on from the position of the pass. It may be cancelled.
+/// Reads the next batch from the backfill's position. Cancel-safe.
 ///
 /// # Errors
-/// Any [`Error`]; read again.
+/// Any [`Error`]. The read can be retried.
 pub async fn read(
     route: Arc<Route>,
     settings: Arc<Settings>,

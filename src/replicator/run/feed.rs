@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Changes read from the feed at once.
+/// The maximum number of changes per read of the change feed.
 pub const BATCH: usize = 256;
 /// Pause after an error of the own store.
 pub(super) const PAUSE: Duration = Duration::from_millis(250);
@@ -20,11 +20,11 @@ pub(super) type FeedRead = Result<FeedBatch, FeedTrouble>;
 /// Why the feed returned no batch.
 #[derive(Debug)]
 pub(super) enum FeedTrouble {
-    /// The bucket is gone, or there is another one under its name.
+    /// The source bucket was deleted or recreated.
     BucketGone,
-    /// The store no longer knows the link's cursor. `head` is the present end of the feed.
+    /// The link's cursor has expired. `head` is the current end of the change feed.
     PlaceLost { head: Cursor },
-    /// The same read may succeed later.
+    /// A store error. The read can be retried.
     Error(store::Error),
 }
 
@@ -32,7 +32,7 @@ pub(super) enum FeedTrouble {
 #[derive(Debug)]
 pub(super) enum SurveyError {
     Feed(FeedTrouble),
-    /// The position stays, and the same page is compared again.
+    /// The comparison with the peer failed. The same page will be compared again.
     Compare(reconcile::Error),
 }
 

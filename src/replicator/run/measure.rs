@@ -37,13 +37,13 @@ pub(super) struct Measures {
 }
 
 impl Measures {
-    /// The first measurement is due at once.
+    /// Creates a schedule whose first measurement is due immediately.
     pub fn new() -> Self {
         let (done, lateness) = (0, Lateness::default());
         Measures { next_at: Instant::now(), done, lateness, is_idle: false, until_counted: 0 }
     }
 
-    /// Measures an idle link soon, because something has happened.
+    /// Brings forward the next measurement of an idle link after activity.
     pub fn wake(&mut self) {
         if std::mem::take(&mut self.is_idle) {
             self.next_at = self.next_at.min(Instant::now() + EVERY_MIN);
@@ -81,7 +81,7 @@ pub(super) struct BacklogQuestion {
 }
 
 impl BacklogQuestion {
-    /// Asks the store how much waits.
+    /// Queries the store for the link's backlog.
     pub async fn answer(self) -> Measurement {
         let began = Instant::now();
         let is_bucket_gone =

@@ -15,13 +15,13 @@ use storage_engine::clock::Clock;
 
 /// What can happen to a running link.
 pub(super) enum Occurrence {
-    /// Nothing more may be sent or recorded.
+    /// The link's lease was lost, so nothing more may be sent or recorded.
     ClaimLost,
-    /// Another process is to take the link over.
+    /// The link must be handed over to another process.
     CalledBack,
-    /// A push ended.
+    /// A transfer finished.
     Landed(Landed),
-    /// The journal answered.
+    /// A journal write finished.
     Recorded {
         seq: u64,
         result: Result<(), journal::Error>,
@@ -30,29 +30,29 @@ pub(super) enum Occurrence {
     Reported,
     /// A read of the feed ended.
     Read(FeedRead),
-    /// A read of the pass over existing versions ended.
+    /// A backfill read finished.
     Surveyed(Result<Surveyed, SurveyError>),
     /// The approximate number of versions in the bucket.
     Counted {
         versions: u64,
     },
-    /// The line to the peer was opened or closed.
+    /// The connection to the peer opened or closed.
     FarEnd {
         is_up: bool,
     },
-    /// The line to the peer was given up.
+    /// The task that maintains the connection to the peer has stopped.
     FarEndGone,
-    /// What does not fit between the two buckets has changed.
+    /// The compatibility conditions of the source and destination buckets changed.
     Conditions,
     /// A comparison found that the peer holds everything in this scope.
     Covered(Option<Scope>),
-    /// Data was lost at one end when this site's feed ended here.
+    /// One side lost data. The cursor is the end of the local change feed when this was detected.
     DataLost(Option<Cursor>),
-    /// `None`: the command channel is closed.
+    /// A command from the replicator, or `None` if the command channel is closed.
     Command(Option<Command>),
-    /// The time has come at which the link wanted to be woken.
+    /// The link's timer fired.
     Woken,
-    /// Somebody waits for a new measurement.
+    /// A new measurement of the backlog was requested.
     FiguresWanted,
     Measured(Measurement),
 }

@@ -34,11 +34,11 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub struct LinkPath {
     pub far_end: Far,
     pub limits: LinkLimits,
-    /// What does not fit between the link's two buckets.
+    /// Any incompatibilities between the source and destination buckets.
     pub conditions: watch::Receiver<Vec<ConditionReport>>,
-    /// When the own store last lost data.
+    /// When the local store last lost data.
     pub last_loss: Arc<AtomicU64>,
-    /// Knows after which losses of data each link has compared everything.
+    /// Tracks the data losses after which each link has completed a full comparison.
     pub refill: Arc<Refill>,
 }
 
@@ -191,7 +191,7 @@ fn report_blocked(labels: &LinkLabels, now: u64, blocked: &Blocked, shown: &watc
     LinkReport::blocked(labels, now, reason, blocked.word())
 }
 
-/// The names of a link, for people and metrics.
+/// The labels that identify a link in status output and metrics.
 pub fn labels(view: &LinkView) -> LinkLabels {
     LinkLabels { rule: view.rule.name.clone(), bucket: view.rule.bucket.clone(), peer: view.peer.name().into() }
 }

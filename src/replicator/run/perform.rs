@@ -154,12 +154,12 @@ impl RunningLink<'_> {
     }
 }
 
-/// The name under which a link is registered with its store.
+/// The name under which a link is registered as a change feed consumer.
 pub fn consumer_name(id: &LinkId) -> String {
     format!("{}/{}", link_name(id), id.peer)
 }
 
-/// The link that is registered under this name; `None`: it belongs to no link.
+/// Parses a change feed consumer name into its link. Returns `None` if the consumer is not a link.
 pub fn link_of_consumer(name: &str) -> Option<LinkId> {
     let mut parts = name.splitn(3, '/');
     let mut part = || parts.next().filter(|part| !part.is_empty()).map(str::to_owned);

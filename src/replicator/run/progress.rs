@@ -43,7 +43,7 @@ impl ProgressReports {
         ProgressReports { refill, start: None, last: Arc::default() }
     }
 
-    /// Notes where the link begins to send. Call it after every step, before the cursor can move on.
+    /// Records the position at which the link starts sending. Call it after every step, before the cursor can advance.
     pub fn observe(&mut self, link: &Link) {
         let since = link.copies_since();
         if since != self.start.as_ref().map(|start| start.millis) {

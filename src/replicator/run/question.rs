@@ -5,10 +5,10 @@ use storage_engine::feed::Cursor;
 use storage_engine::version::Version;
 use tokio::sync::oneshot::Sender;
 
-/// A question and the channel for its answer. If the link ends first, the channel is dropped.
+/// An admin request to a link, with its response channel. The channel is dropped if the link stops first.
 #[derive(Debug)]
 pub enum LinkQuestion {
-    /// Sends failed versions again at once. The answer is their number.
+    /// Retries failed versions immediately and responds with their number.
     Retry(RetryRequest, Sender<usize>),
     /// Failed versions, parked ones first, up to this number.
     Rows(usize, Sender<Vec<Row>>),
@@ -16,14 +16,14 @@ pub enum LinkQuestion {
     Parked(usize, Sender<Vec<Row>>),
     /// Releases the deletes that the brake holds back. The answer is their number.
     Release(Sender<u64>),
-    /// The link's position in its store's feed. What the brake holds back lies behind it.
+    /// Requests the link's position in the change feed. Deletes held by the brake come after it.
     Place(Sender<Option<Cursor>>),
     /// The state of each of these versions, in the same order.
     Standing(Vec<Version>, Sender<Vec<Standing>>),
 }
 
 impl LinkQuestion {
-    /// Answers from the link's present state. Returns the event that the link is to process next.
+    /// Responds from the link's current state, and returns the event that the link must process next.
     pub fn answer(self, link: &Link, now: Millis) -> Event {
         // Sending fails if whoever asked has gone, which does not matter.
         match self {

@@ -12,15 +12,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// How long claims last and how often they are renewed.
+/// The duration and renewal interval of link leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms {
-    /// A claim ends this long after its last renewal.
+    /// How long a lease lasts after its last renewal.
     pub lease: Duration,
     /// Time between renewals: a third of the lease, so that two of them may fail.
     pub renew: Duration,
-    /// How long a process that has its share already leaves a free link to others. Longer than their pause between
-    /// two attempts to claim it.
+    /// How long a process that already has its share of links leaves a free link to others. It must exceed their retry
+    /// interval.
     pub patience: Duration,
 }
 
@@ -32,7 +32,7 @@ impl Default for Terms {
     }
 }
 
-/// One claim on one link.
+/// This process's lease on one link.
 #[derive(Debug)]
 pub struct LinkClaim {
     pub epoch: u64,
@@ -52,7 +52,7 @@ impl LinkClaim {
         !self.lost.is_cancelled() && self.now() < self.held_until.load(Ordering::Acquire)
     }
 
-    /// Waits until the claim is lost, because another process has taken it or it was not renewed in time.
+    /// Waits until the lease is lost, because another process took it or it was not renewed in time.
     pub async fn lost(&self) {
         while self.is_held() {
             let until = self.began + Duration::from_millis(self.held_until.load(Ordering::Acquire));
@@ -60,7 +60,7 @@ impl LinkClaim {
         }
     }
 
-    /// Waits until the link is to be drained and given back.
+    /// Waits until the link must be drained and released for rebalancing.
     pub async fn called_back(&self) {
         self.called_back.cancelled().await;
     }
@@ -77,11 +77,11 @@ fn millis(duration: Duration) -> u64 {
 /// The result of claiming a link.
 pub enum Claimed {
     Owned(Arc<LinkClaim>),
-    /// Another process owns the link (with its name), or is given time to take it.
+    /// The named process owns the link, or (`None`) other processes are being given time to take it.
     Elsewhere(Option<String>),
 }
 
-/// All claims of this process.
+/// All link leases held by this process.
 pub struct Claims {
     journal: Arc<dyn Journal>,
     /// The name of this process in the journal; no other process ever has the same.
@@ -108,7 +108,7 @@ impl ClaimsState {
 }
 
 impl Claims {
-    /// A set of claims that is still empty.
+    /// Creates an empty set of leases for `holder`.
     pub fn new(journal: Arc<dyn Journal>, holder: String, terms: Terms) -> Self {
         Claims { journal, holder, terms, began: Instant::now(), state: Mutex::default() }
     }
@@ -119,11 +119,11 @@ impl Claims {
         WantedLink(self.clone())
     }
 
-    /// Claims a link under an epoch of at least `at_least`.
+    /// Tries to acquire a link's lease with an epoch of at least `at_least`.
     ///
     /// # Errors
-    /// Those of the journal. If the future is dropped, the link may be claimed without this process knowing; such a
-    /// claim ends by itself.
+    /// Returns the journal's errors. If the future is dropped, the lease may have been acquired unnoticed, and then
+    /// simply expires.
     pub async fn claim(&self, link: &LinkId, at_least: u64) -> Result<Claimed, Error> {
         if self.state().holders == 0 {
             self.renew().await?;
@@ -154,7 +154,7 @@ impl Claims {
         }
     }
 
-    /// Gives a link back; another process may take it at once.
+    /// Releases a link's lease, so that another process can acquire it immediately.
     pub async fn free(&self, link: &LinkId, lease: &LinkClaim) {
         lease.lost.cancel();
         self.forget(link, lease.epoch);
@@ -171,8 +171,8 @@ impl Claims {
         }
     }
 
-    /// Renews the claims until `stop`, then tells the journal that this process leaves. If the future is dropped, all
-    /// claims end by themselves.
+    /// Renews the leases until `stop`, then deregisters this process from the journal. If the future is dropped, the
+    /// leases expire.
     pub async fn keep(&self, stop: CancellationToken) {
         let mut tick = tokio::time::interval(self.terms.renew);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -226,7 +226,7 @@ impl Claims {
     }
 }
 
-/// Counts a link that this process could run.
+/// A guard that counts one link as runnable by this process, for balancing links across processes.
 pub struct WantedLink(Arc<Claims>);
 
 impl Drop for WantedLink {

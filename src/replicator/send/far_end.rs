@@ -8,14 +8,14 @@ use std::sync::Arc;
 use storage_engine::version::Version;
 use tokio::sync::watch;
 
-/// A far end that answers.
+/// A reachable destination of a link: a peer site or an external S3 target.
 #[derive(Clone)]
 pub enum FarEnd {
     Site(Arc<Connection>),
     S3(Arc<End>),
 }
 
-/// The far end of a link, while it can be reached.
+/// A watch channel that holds a link's destination while it is reachable.
 pub type Far = watch::Receiver<Option<FarEnd>>;
 
 impl FarEnd {

@@ -33,13 +33,13 @@ use tokio::sync::Notify;
 /// What the head of a version counts in bandwidth limits, in bytes: deletes are not free.
 const HEAD_BYTES: u64 = 256;
 
-/// A bucket at an S3 endpoint that one link may use.
+/// A bucket at an external S3 target that has passed one link's health checks.
 pub struct End {
     pub target: Target,
     pub link: LinkId,
     pub journal: Arc<dyn Journal>,
     pub clock: Arc<dyn Clock>,
-    /// Asks for an immediate probe, because a request failed as if the whole target had.
+    /// Triggers an immediate health check after a request fails in a way that suggests the target is down.
     pub suspect: Notify,
     /// What a request found out about the whole target that a probe cannot see.
     found: Mutex<Option<s3::Error>>,
@@ -85,7 +85,7 @@ impl End {
     }
 }
 
-/// Brings the present state of a version to the target.
+/// Replicates the current state of a version to the external S3 target.
 pub async fn push(end: &End, route: &Route, settings: &Settings, version: &Version) -> Pushed {
     let _flight = route.limits.take_off().await;
     match send_or_update(end, route, settings, version).await {

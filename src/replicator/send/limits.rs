@@ -129,7 +129,7 @@ pub struct LinkLimits {
 }
 
 impl SiteLimits {
-    /// Takes over the limits of the documents and removes those of rules and peers that are gone.
+    /// Updates the limits from the resources, and removes those of deleted rules and peers.
     pub fn set(&self, set: &RuleSet, site: &str) {
         let mut rules = self.rules.lock().expect("the lock is not poisoned");
         rules.retain(|uid, _| set.rules.values().any(|rule| rule.uid == *uid));
@@ -189,7 +189,7 @@ impl LinkLimits {
         if self.rule.is_bulk.load(Ordering::Relaxed) { Class::Bulk } else { Class::Interactive }
     }
 
-    /// Seconds that versions have waited at each of [`LIMITS`] since the last call, summed up.
+    /// The total seconds that versions have waited for each of [`LIMITS`] since the last call.
     pub fn waited_seconds(&self) -> [f64; 4] {
         self.waited.each_ref().map(|at| Duration::from_micros(at.swap(0, Ordering::Relaxed)).as_secs_f64())
     }
@@ -199,7 +199,7 @@ impl LinkLimits {
         self.waited[limit].fetch_add(micros, Ordering::Relaxed);
     }
 
-    /// Waits until one more version may be in flight; it is while the permit is held.
+    /// Waits for a transfer slot. The version counts as in flight while the permit is held.
     pub async fn take_off(&self) -> OwnedSemaphorePermit {
         let began = Instant::now();
         let _turn = self.flights.lanes[usize::from(self.class() == Class::Bulk)].lock().await;
@@ -217,8 +217,8 @@ impl LinkLimits {
         }
     }
 
-    /// The same body, with each piece charged before it is passed on. Under a limit the pieces are so small that of many bodies
-    /// each goes on every few seconds: servers close connections that stand still.
+    /// Wraps a body so that each chunk is charged against the bandwidth limits. Chunks are small enough for every body
+    /// to make progress every few seconds, because servers close idle connections.
     pub fn pace(&self, body: Body) -> Body {
         let paced =
             futures::stream::unfold((self.clone(), body, bytes::Bytes::new()), async |(limits, mut body, mut rest)| {

@@ -19,34 +19,34 @@ use tokio::sync::{Notify, watch};
 /// A read of the feed that waits this long has reached the store, and the link has time for one more question.
 const CHECK_BUCKET_AFTER: Duration = Duration::from_millis(100);
 
-/// What all pushes of a link have in common.
+/// The context shared by all transfers of a link.
 pub struct Route {
-    /// The link; the receiver keeps its epochs under this id.
+    /// The link's ID, under which the receiver tracks its epoch.
     pub id: LinkId,
-    /// This process's claim on the link. Nothing is sent once it has ended.
+    /// This process's lease on the link. Nothing is sent after it ends.
     pub claim: Arc<LinkClaim>,
-    /// Name of the bucket here.
+    /// The name of the local bucket.
     pub bucket: String,
     /// Name of the bucket at the peer.
     pub peer_bucket: String,
     pub store: Arc<dyn Store>,
-    /// The limits it shares with other links.
+    /// The rate limits that this link shares with others.
     pub limits: LinkLimits,
-    /// What the link's loop holds back at the moment. Everybody else who sends under its claim must hold it back too.
+    /// The changes that the link is currently holding back. Repairs that use its lease must hold them back too.
     pub held: watch::Sender<Holdback>,
-    /// Asks for a measurement at once, since an idle link is measured rarely.
+    /// Requests an immediate backlog measurement, because an idle link is rarely measured.
     pub measure: Notify,
-    /// The scope that a comparison without regard to age found, or made, complete at the peer.
+    /// The scope that a full comparison has confirmed to be complete at the peer.
     pub covered: watch::Sender<Option<Scope>>,
-    /// Losses of data at both ends.
+    /// The data losses at both ends of the link.
     pub losses: LinkLosses,
 }
 
 impl Route {
-    /// The changes behind `cursor` in the feed of the link's bucket, at most `limit`.
+    /// Reads up to `limit` changes after `cursor` from the source bucket's change feed.
     ///
     /// # Errors
-    /// Those of the store; [`store::Error::NoSuchBucket`] also if there is another bucket under the name.
+    /// Returns the store's errors, including [`store::Error::NoSuchBucket`] if the bucket was recreated.
     pub async fn changes(&self, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, store::Error> {
         // If the bucket was made again between two reads, this one waits at the new bucket and would not tell before
         // something is written there.
@@ -66,7 +66,7 @@ impl Route {
     /// Checks that the link's bucket still exists.
     ///
     /// # Errors
-    /// Those of [`Route::changes`].
+    /// Returns the errors of [`Route::changes`].
     pub async fn check_bucket(&self) -> Result<(), store::Error> {
         let bucket = self.store.bucket(&self.bucket).await?;
         if bucket.id == self.id.bucket { Ok(()) } else { Err(self.bucket_gone()) }
@@ -101,8 +101,8 @@ impl Route {
         }
     }
 
-    /// Sends a version with its bytes, if it has any: delete markers and versions that are purged or not born yet
-    /// have none.
+    /// Sends a version to a peer site, with its object data if it has any. Delete markers, permanently deleted versions
+    /// and records without a creation part have none.
     pub async fn push(
         &self,
         line: &Connection,

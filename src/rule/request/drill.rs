@@ -12,20 +12,21 @@ const SERVES_MILLIS: u64 = 10_000;
 /// The load of a drill without a workload: just enough writes to measure the time without service.
 const PROBE: Load = Load { writes_per_second: 10, object_bytes: 1, delete_percent: 0 };
 
-/// The spec of a drill; `None`: this version cannot read what the API server has.
+/// Parses the spec of a FailoverDrill, or returns `None` if this release cannot read it.
 pub fn read_spec(object: &Object) -> Option<FailoverDrillSpec> {
     serde_json::from_value(object.spec.clone()).ok()
 }
 
-/// Id of the drill, which also names its canary bucket. It is made from the uid, so every process finds the same one.
+/// The drill's ID, which is also part of its canary bucket's name. It is derived from the UID, so all processes agree
+/// on it.
 pub fn id(object: &Object) -> String {
     object.uid.chars().filter(char::is_ascii_alphanumeric).map(|c| c.to_ascii_lowercase()).take(32).collect()
 }
 
-/// The plan for the drill engine.
+/// Converts a FailoverDrill spec into a drill plan.
 ///
 /// # Errors
-/// [`Obstacle::Refused`] names the field that this version cannot carry out.
+/// [`Obstacle::Refused`] names the invalid or unsupported field.
 pub fn plan(object: &Object, spec: &FailoverDrillSpec) -> Result<Plan, Obstacle> {
     let refused = |reason, why: String| Err(Obstacle::Refused(reason, why));
     let rules = match spec.scope {
@@ -79,7 +80,7 @@ pub fn plan(object: &Object, spec: &FailoverDrillSpec) -> Result<Plan, Obstacle>
     plan.check().map(|()| plan).map_err(|why| Obstacle::Refused("InvalidSpec", why))
 }
 
-/// The first rule of the drill that is not in force, or that does not send to the drill's peer.
+/// Reports the first of the drill's rules that is not active or does not replicate to the drill's peer.
 pub fn find_obstacle(spec: &FailoverDrillSpec, rules: &RuleSet) -> Option<Obstacle> {
     let peer = &spec.peer_ref.name;
     for (place, rule) in spec.rule_refs.iter().enumerate() {

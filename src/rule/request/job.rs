@@ -5,7 +5,7 @@ use crate::rule::resource::job::{Compare, JobType, ReplicationJobSpec};
 use crate::rule::watch_kube::Object;
 use crate::rule::{RuleSet, accept};
 
-/// The spec of a job; `None`: this version cannot read what the API server has.
+/// Parses the spec of a ReplicationJob, or returns `None` if this release cannot read it.
 pub fn read_spec(object: &Object) -> Option<ReplicationJobSpec> {
     serde_json::from_value(object.spec.clone()).ok()
 }

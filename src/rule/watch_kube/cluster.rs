@@ -13,22 +13,22 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Name of the Lease where none is given.
+/// The default name of the leader Lease.
 pub const LEASE: &str = "isthmus-controller";
 
-/// How to reach an API server, and what is there.
+/// The settings for connecting to a Kubernetes API server and finding the site's resources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Namespace of the documents; `None`: that of the kubeconfig or of the pod.
+    /// The namespace to watch, or `None` for that of the kubeconfig or pod.
     pub namespace: Option<String>,
-    /// `None`: the service account of the pod.
+    /// The kubeconfig file, or `None` to use the pod's service account.
     pub kubeconfig: Option<PathBuf>,
     /// Name of the Lease.
     pub lease: String,
-    /// Whether the Secrets and ConfigMaps that documents name are read from the API server and written to refs_dir;
+    /// Whether the Secrets and ConfigMaps that resources name are read from the API server and written to refs_dir;
     /// else they are mounted there.
     pub watches_secrets: bool,
-    /// File with a Site that is applied at the start, where it is there.
+    /// A file with a Site resource that is applied at startup, if the file exists.
     pub site_file: Option<PathBuf>,
 }
 
@@ -45,7 +45,7 @@ impl Settings {
     }
 }
 
-/// Kinds of the group, in the order of the definitions.
+/// The resource kinds that must be installed, in the order of their CRDs.
 pub const KINDS: [&str; 5] = ["Site", "Peer", "ReplicationRule", "ReplicationJob", "FailoverDrill"];
 /// A kind that is watched if its definition and the right to read it were there at the start. Clusters that were set up for
 /// an earlier release have neither.
@@ -62,18 +62,18 @@ const SILENCE: Duration = Duration::from_secs(45);
 /// Why a controller does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The configuration does not lead to an API server.
+    /// The Kubernetes settings are invalid.
     #[error("{0}")]
     Unusable(String),
-    /// Definitions or rights are missing, one a line. A person must add them.
+    /// CRDs or RBAC permissions are missing, with one message for each. An operator must add them.
     #[error("{}", .0.join("; "))]
     Lacking(Vec<String>),
-    /// The server does not answer now.
+    /// The API server is temporarily unreachable.
     #[error("the Kubernetes API server is unavailable: {0}")]
     Away(String),
 }
 
-/// An API server and the namespace of the documents.
+/// A Kubernetes client and the namespace that it watches.
 #[derive(Clone)]
 pub struct Cluster {
     pub client: Client,
@@ -121,7 +121,7 @@ impl Cluster {
         Ok(Cluster::new(client, &namespace))
     }
 
-    /// Objects of one of our kinds.
+    /// Returns the API handle for one isthmus resource kind.
     pub fn api(&self, kind: &str) -> Api<DynamicObject> {
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(GROUP, "v1alpha1", kind));
         Api::namespaced_with(self.client.clone(), &self.namespace, &resource)
@@ -192,7 +192,7 @@ impl Cluster {
         self.failing.lock().expect("the lock is not poisoned").is_empty()
     }
 
-    /// Checks that the definitions and rights are there.
+    /// Checks that the CRDs are installed and that this process has the given RBAC permissions.
     ///
     /// # Errors
     /// [`Error::Lacking`]: everything that is missing, with what to do. [`Error::Away`]: the server did not answer.
@@ -263,19 +263,19 @@ impl Cluster {
     }
 }
 
-/// One thing a controller must be allowed to do.
+/// One RBAC permission that the controller needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Right {
     pub group: &'static str,
-    /// With its subresource, such as `sites/status`.
+    /// The resource, with its subresource if any, such as `sites/status`.
     pub resource: &'static str,
     pub verb: &'static str,
-    /// The only object it is needed for; `None`: all objects.
+    /// The single object to which the permission applies, or `None` for all objects.
     pub name: Option<String>,
 }
 
-/// The rights that a controller with this Lease needs. The right to read Secrets is not included, because only the
-/// documents say which Secrets are read.
+/// The RBAC permissions that a controller with this Lease needs. Reading Secrets is not included, because the resources
+/// determine which Secrets are needed.
 pub fn rights(lease: &str) -> Vec<Right> {
     let kinds = ["sites", "peers", "replicationrules", "replicationjobs", "failoverdrills"];
     let status =
@@ -296,7 +296,7 @@ pub fn rights(lease: &str) -> Vec<Right> {
     all
 }
 
-/// An error followed by its sources.
+/// Formats an error followed by its chain of sources.
 pub fn chain(error: &dyn StdError) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

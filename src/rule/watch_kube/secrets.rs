@@ -39,12 +39,12 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// Watches nothing yet. Files will be written below `refs`.
+    /// Creates a watcher with nothing to watch yet. Files will be written under `refs`.
     pub fn new(refs: Refs, are_mounted: bool) -> Secrets {
         Secrets { refs, are_mounted, watched: BTreeMap::new(), streams: SelectAll::new(), writing: None }
     }
 
-    /// Watches exactly what the documents of `set` name.
+    /// Watches exactly the Secrets and ConfigMaps that the resources in `set` refer to.
     pub fn want(&mut self, cluster: &Cluster, set: &RuleSet) {
         let mut wanted = refs::named(set);
         wanted.retain(|id| !self.are_mounted || *id == (false, PEER_CAS.into()));
@@ -59,7 +59,7 @@ impl Secrets {
         }
     }
 
-    /// Waits until one has changed and has been written. Cancel-safe.
+    /// Waits until a watched Secret or ConfigMap has changed and its files are written. Cancel-safe.
     pub async fn next(&mut self) {
         if self.writing.is_none() {
             self.begin().await;

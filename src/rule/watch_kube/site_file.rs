@@ -8,10 +8,11 @@ use std::path::Path;
 /// Owner of the fields that come from the file.
 const MANAGER: &str = "isthmus-site-file";
 
-/// Applies the Site in a file, if the file is there. What a person has changed in the object stays.
+/// Applies the Site resource in `file`, if the file exists. Manual changes to the object are preserved.
 ///
 /// # Errors
-/// [`Error::Away`]: the server does not answer now. [`Error::Unusable`]: the file, or what the server refuses in it.
+/// [`Error::Away`]: the API server is unreachable. [`Error::Unusable`]: the file is invalid or the API server rejects
+/// it.
 pub async fn apply(cluster: &Cluster, file: &Path) -> Result<(), Error> {
     let wrong = |why: String| Error::Unusable(format!("{}: {why}", file.display()));
     let text = match std::fs::read_to_string(file) {

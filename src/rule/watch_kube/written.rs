@@ -7,15 +7,15 @@ use kube::Api;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value as Json, json};
 
-/// ConfigMap with the CA of each peer that joined. The manifests make it, empty.
+/// The ConfigMap that holds the CA of each joined peer. The manifests create it empty.
 pub const PEER_CAS: &str = "isthmus-peers";
 const GROUP: &str = "replication.isthmus.dev";
 
 impl Cluster {
-    /// Checks that objects may be written, before anything else is done.
+    /// Checks up front that this process may write the objects needed for joining.
     ///
     /// # Errors
-    /// The right that is missing, or that the server does not answer.
+    /// Fails if an RBAC permission is missing or the API server is unreachable.
     pub async fn check_writing(&self) -> Result<(), String> {
         let of = |resource, verb| Right { group: GROUP, resource, verb, name: None };
         let cas = Right { group: "", resource: "configmaps", verb: "patch", name: Some(PEER_CAS.into()) };
@@ -28,28 +28,28 @@ impl Cluster {
         Ok(())
     }
 
-    /// Makes a document.
+    /// Creates a resource.
     ///
     /// # Errors
-    /// It is there already, or the server refuses it.
+    /// Fails if the resource already exists or the API server rejects it.
     pub async fn create(&self, kind: &str, document: &Json) -> Result<(), String> {
         let object = serde_json::from_value(document.clone()).map_err(|e| e.to_string())?;
         self.api(kind).create(&PostParams::default(), &object).await.map(drop).map_err(said)
     }
 
-    /// The specs of all documents of a kind, by name.
+    /// The specs of all resources of a kind, by name.
     ///
     /// # Errors
-    /// The server does not answer.
+    /// Fails if the server is unavailable.
     pub async fn specs(&self, kind: &str) -> Result<Vec<(String, Json)>, String> {
         let all = self.api(kind).list(&ListParams::default()).await.map_err(said)?;
         Ok(all.into_iter().map(|mut o| (o.metadata.name.unwrap_or_default(), o.data["spec"].take())).collect())
     }
 
-    /// Adds an entry to the list at `path` of a document.
+    /// Adds an entry to the list at `path` of a resource.
     ///
     /// # Errors
-    /// The server refuses it, for example because the document was changed at the same time.
+    /// The server refuses it, for example because the resource was changed at the same time.
     pub async fn push(&self, kind: &str, name: &str, path: &[&str], entry: Json) -> Result<(), String> {
         self.edit_list(kind, name, path, |list| list.push(entry)).await
     }
@@ -81,15 +81,15 @@ impl Cluster {
     /// Applies a JSON merge patch to a resource.
     ///
     /// # Errors
-    /// The server refuses it.
+    /// Fails if the API server rejects the request.
     pub async fn merge(&self, kind: &str, name: &str, patch: &Json) -> Result<(), String> {
         self.api(kind).patch(name, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop).map_err(said)
     }
 
-    /// Deletes a document; one that is gone is fine.
+    /// Deletes a resource. Deleting one that does not exist succeeds.
     ///
     /// # Errors
-    /// The server refuses it.
+    /// Fails if the API server rejects the request.
     pub async fn delete(&self, kind: &str, name: &str) -> Result<(), String> {
         match self.api(kind).delete(name, &DeleteParams::default()).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
@@ -97,10 +97,11 @@ impl Cluster {
         }
     }
 
-    /// Keeps the CA of a peer under this key, or forgets it; here too, so that the next connection has it already.
+    /// Saves a peer's CA in the ConfigMap under `key`, or removes it. The local file is updated too, so that the next
+    /// connection already uses it.
     ///
     /// # Errors
-    /// The ConfigMap is not there, the server refuses it, or it cannot be written here.
+    /// Fails if the ConfigMap does not exist, the API server rejects the change, or the local file cannot be written.
     pub async fn keep_ca(&self, refs: &Refs, key: &str, ca: Option<&str>) -> Result<(), String> {
         let maps: Api<ConfigMap> = Api::namespaced(self.client.clone(), &self.namespace);
         let patch = Patch::Merge(json!({"data": {key: ca}}));

@@ -8,16 +8,16 @@ use storage_engine::version::VersionId;
 /// Key and id of a version.
 pub type VersionPlace = (String, VersionId);
 
-/// Some of the versions that this site lacks.
+/// A batch of versions that the peer has and this site lacks.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Lacking {
     pub versions: Vec<VersionPlace>,
-    /// Where the next portion of the page begins; `None`: this was the last.
+    /// Where the page's next batch starts, or `None` if this is the last one.
     pub behind: Option<VersionPlace>,
 }
 
 impl Sides {
-    /// Whether both sides hold the same in the range of a page.
+    /// Whether both sides have the same items in the page's key range.
     ///
     /// # Errors
     /// Any [`Error`]; nothing is known about the page then.
@@ -28,7 +28,7 @@ impl Sides {
         }
     }
 
-    /// The versions of a page that the peer holds and this site lacks, in whole or in part, from `behind` on.
+    /// Lists the versions in a page's range, after `behind`, that the peer has and this site lacks fully or partly.
     ///
     /// # Errors
     /// As [`Sides::is_alike`].

@@ -49,7 +49,7 @@ impl Walk {
     /// The next item of the range; `None` if there is none left.
     ///
     /// # Errors
-    /// Those of the store.
+    /// Returns the store's errors.
     pub async fn next(&mut self, range: &KeyRange) -> Result<Option<Item>, Error> {
         while self.ready.is_empty() && !self.is_over && !self.has_read(range) {
             self.read().await?;
@@ -57,10 +57,10 @@ impl Walk {
         Ok(self.ready.pop_front_if(|item| range.contains(&item.key)))
     }
 
-    /// Reads the versions of one key that come after `id`, and continues behind the key.
+    /// Reads the remaining versions of `key` after `id`, and moves on to the next key.
     ///
     /// # Errors
-    /// Those of the store.
+    /// Returns the store's errors.
     pub async fn rest_of(&mut self, key: &str, id: VersionId) -> Result<Vec<Item>, Error> {
         let stretch = self.store.stretch(&self.bucket, key, None, 1).await?;
         let mut items = self.project(stretch.versions.into_iter().filter(|v| v.key == key).collect()).await;

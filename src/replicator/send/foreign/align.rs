@@ -7,7 +7,7 @@ use storage_engine::version::VersionId;
 pub struct Ours {
     pub id: VersionId,
     pub is_marker: bool,
-    /// Its id at the target, if known.
+    /// The version's ID at the target, if known.
     pub remote_id: Option<String>,
 }
 
@@ -18,11 +18,11 @@ pub struct Theirs {
     pub is_marker: bool,
 }
 
-/// Pairs our markers that have no known id with markers at the target that belong to no version yet. Both lists are
-/// oldest first.
+/// Matches unmapped local delete markers with unmapped delete markers at the target. Both lists must be ordered oldest
+/// first.
 ///
-/// If both sides have equally many of them, they are paired in order. Otherwise a marker is only paired with one that
-/// lies between the same two known versions, and the rest stay unpaired.
+/// If the counts are equal, the markers are paired in order. Otherwise a marker is paired only with one between the
+/// same two known versions, and the rest stay unpaired.
 pub fn markers(ours: &[Ours], theirs: &[Theirs]) -> Vec<(VersionId, String)> {
     let is_claimed = |remote: &str| ours.iter().any(|v| v.remote_id.as_deref() == Some(remote));
     let is_unpaired = |v: &&Ours| v.is_marker && v.remote_id.is_none();

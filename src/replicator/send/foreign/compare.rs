@@ -16,7 +16,7 @@ use storage_engine::version::{Origin, Version, VersionId, VersionKind};
 
 /// Keys whose unknown versions are examined at once.
 const KEYS_AT_ONCE: usize = 16;
-/// Most versions in one page, of the map as well as of the target.
+/// The maximum number of versions per page, for both the version ID map and the target's listing.
 pub const PAGE_MAX: usize = 200_000;
 
 /// Why a page could not be compared.
@@ -24,7 +24,7 @@ pub const PAGE_MAX: usize = 200_000;
 pub enum Error {
     #[error("{0}")]
     Failed(String),
-    /// The target holds far more than this site between two keys.
+    /// The target has far more versions than this site in one key range.
     #[error("cannot compare: the S3 target has more than {PAGE_MAX} versions in one key range")]
     Surplus,
 }
@@ -43,7 +43,7 @@ pub struct Here<'a> {
     pub claim: Arc<LinkClaim>,
 }
 
-/// The differences in a range of keys of which this site holds `items`.
+/// Compares the local `items` of a key range with the target and returns the differences.
 ///
 /// # Errors
 /// Any [`Error`]; nothing is known about the range then.
@@ -168,11 +168,11 @@ async fn is_absent_on_both(here: &Here<'_>, difference: &Difference) -> Result<b
     Ok(version.is_none_or(|v| !v.is_live() || super::is_copy(&v) || is_of_others(&v)))
 }
 
-/// What the target holds of one key according to the map, each version in the state in which it was sent. Used by
-/// `isthmus explain`.
+/// Returns a key's versions at the target according to the version ID map, each in the state in which it was sent. Used
+/// by `isthmus explain`.
 ///
 /// # Errors
-/// A sentence for people that says why it is not known.
+/// Returns a message that says why the versions are unknown.
 pub async fn items(end: &End, key: &str) -> Result<BTreeMap<VersionId, Item>, String> {
     let listed = end.target.versions_of(key).await.map_err(|e| e.to_string())?;
     let rows = end.journal.mapped(&end.link, Some(key), Some(key), PAGE_MAX).await.map_err(|e| e.to_string())?;

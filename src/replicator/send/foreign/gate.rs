@@ -31,17 +31,17 @@ const DENIED_EVERY: Duration = Duration::from_secs(10);
 /// Number of requests that checking a bucket takes; its time limit is that of a probe times this.
 const REQUESTS: u32 = 12;
 
-/// The task that opens and closes the way to a link's bucket.
+/// The task that health-checks a link's target bucket and allows or pauses sending.
 pub struct Gate {
     pub store: Arc<dyn Store>,
     pub journal: Arc<dyn Journal>,
     pub clock: Arc<dyn Clock>,
     pub refs: Refs,
-    /// The link under its present rule.
+    /// The link's current configuration.
     pub view: watch::Receiver<LinkView>,
     pub far: watch::Sender<Option<FarEnd>>,
     pub trouble: watch::Sender<Option<String>>,
-    /// Conditions that a person must fix.
+    /// Conditions that an operator must fix.
     pub unfit: watch::Sender<Vec<ConditionReport>>,
 }
 
@@ -62,7 +62,7 @@ fn condition(trouble: &Error) -> Option<ConditionReport> {
 }
 
 impl Gate {
-    /// Runs until it is dropped.
+    /// Runs the health checks until the future is dropped.
     pub async fn keep(mut self) {
         loop {
             let trouble = match self.open().await {

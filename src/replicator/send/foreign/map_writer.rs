@@ -4,7 +4,7 @@ use crate::journal::{Error, Journal, LinkId, Mapped};
 use std::sync::Mutex;
 use tokio::sync::oneshot;
 
-/// The rows of one link on their way to the journal.
+/// Batches one link's version ID mappings into journal transactions.
 #[derive(Default)]
 pub struct MapWriter {
     waiting: Mutex<Vec<WaitingRow>>,
@@ -22,7 +22,7 @@ impl MapWriter {
     /// Writes a row under `epoch`; on return it is durable.
     ///
     /// # Errors
-    /// Those of [`Journal::remap`].
+    /// Returns the errors of [`Journal::remap`].
     pub async fn write(&self, journal: &dyn Journal, link: &LinkId, epoch: u64, row: &Mapped) -> Result<(), Error> {
         let waiting = || self.waiting.lock().expect("the lock is not poisoned");
         let (written, mut was_written) = oneshot::channel();

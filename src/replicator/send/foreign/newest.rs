@@ -11,7 +11,7 @@ use storage_engine::version::Version;
 /// Keys kept for one link. Beyond it all are dropped, and each costs one list again.
 const KEYS_MAX: usize = 8_192;
 
-/// By key, the row and the epoch under which it was sent.
+/// Caches, for each key, the mapping of the latest version sent and the epoch in which it was sent.
 #[derive(Default)]
 pub struct NewestSent(Mutex<HashMap<String, (u64, Mapped)>>);
 
@@ -24,7 +24,7 @@ impl NewestSent {
         all.insert(row.key.clone(), (epoch, row));
     }
 
-    /// Takes the entry of a key, and returns it if this version is live and follows it directly.
+    /// Removes the key's cache entry, and returns it if `version` is live and directly follows the cached version.
     pub fn take_before(&self, epoch: u64, version: &Version) -> Option<Mapped> {
         let (kept_under, row) = self.0.lock().expect("the lock is not poisoned").remove(&version.key)?;
         let birth = version.birth.as_ref().filter(|_| version.is_live() && !version.id.is_null())?;

@@ -168,7 +168,7 @@ pub(crate) async fn reap(end: &End, route: &Route) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Aborts all uploads of a link that is gone for good, since nobody would finish them.
+/// Aborts all incomplete multipart uploads of a removed link.
 pub async fn give_up(end: &End, epoch: u64) -> Result<(), s3::Error> {
     let uploads = end.journal.uploads(&end.link).await.unwrap_or_default();
     for Upload { key, version_id, upload_id } in uploads {

@@ -44,13 +44,13 @@ pub type Sender = http2::SendRequest<AskBody>;
 /// The store to connect to, and how it must identify itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// `host:port`.
+    /// The store's address as `host:port`.
     pub endpoint: String,
-    /// The host name that its certificate must contain, besides its identity.
+    /// The host name that the store's certificate must contain.
     pub server_name: String,
-    /// The only URI in its certificate.
+    /// The identity that must be the only URI in the store's certificate.
     pub identity: String,
-    /// The origin of its versions: the siteID of this replicator's site.
+    /// The site ID that the store must report, which is that of this replicator's site.
     pub origin: String,
 }
 
@@ -60,14 +60,14 @@ pub enum Line {
     /// Why there is no connection.
     Down(String),
     Up {
-        /// Rises with each connection.
+        /// A counter that increases with each new connection.
         number: u64,
         sender: Sender,
     },
 }
 
-/// Keeps the connection until `stop`; may be dropped at any time. Connections run on `tasks`; an old one stays until
-/// its requests are answered.
+/// Maintains the connection until `stop`. Cancel-safe. Connections run on `tasks`, and a replaced one stays open until
+/// its requests finish.
 pub async fn keep(
     target: Target,
     identity: Arc<Identity>,
