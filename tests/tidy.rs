@@ -57,7 +57,7 @@ fn every_file_opens_with_what_it_owns() {
 }
 
 #[test]
-fn no_file_outgrows_its_room() {
+fn no_file_exceeds_the_line_limit() {
     let long: Vec<_> = ["src", "storage-engine/src", "e2e/src"]
         .iter()
         .flat_map(|d| read_sources(d))
@@ -67,16 +67,16 @@ fn no_file_outgrows_its_room() {
     assert!(long.is_empty(), "longer than {LINES_MAX} lines: {long:?}");
 }
 
-/// The rooms of a package, each with the rooms that its code uses, and for each of those one file that uses it.
-fn rooms_in_code(src: &str) -> BTreeMap<String, BTreeMap<String, String>> {
-    let mut rooms: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
+/// The modules of a package, each with the modules that its code uses, and for each of those one file that uses it.
+fn modules_in_code(src: &str) -> BTreeMap<String, BTreeMap<String, String>> {
+    let mut modules: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
     for (path, text) in read_sources(src) {
         let inside = path.strip_prefix(src).expect("below the package").to_string_lossy().into_owned();
-        let room = inside.split('/').next().and_then(|first| first.split('.').next()).expect("a name").to_string();
-        if ["lib", "main"].contains(&room.as_str()) || inside.contains("tests") {
+        let module = inside.split('/').next().and_then(|first| first.split('.').next()).expect("a name").to_string();
+        if ["lib", "main"].contains(&module.as_str()) || inside.contains("tests") {
             continue;
         }
-        let read = rooms.entry(room.clone()).or_default();
+        let read = modules.entry(module.clone()).or_default();
         let body = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         for found in code_lines(body).flat_map(|line| line.split("crate::").skip(1)) {
             let name = |text: &str| text.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect::<String>();
@@ -84,18 +84,18 @@ fn rooms_in_code(src: &str) -> BTreeMap<String, BTreeMap<String, String>> {
                 Some(list) => list.split(',').map(|item| name(item.trim_start())).collect(),
                 None => vec![name(found)],
             };
-            for other in named.into_iter().filter(|other| !other.is_empty() && *other != room) {
+            for other in named.into_iter().filter(|other| !other.is_empty() && *other != module) {
                 read.entry(other).or_insert_with(|| path.display().to_string());
             }
         }
     }
-    let all: BTreeSet<String> = rooms.keys().cloned().collect();
-    rooms.values_mut().for_each(|read| read.retain(|other, _| all.contains(other)));
-    rooms
+    let all: BTreeSet<String> = modules.keys().cloned().collect();
+    modules.values_mut().for_each(|read| read.retain(|other, _| all.contains(other)));
+    modules
 }
 
-/// The table below a heading of ARCHITECTURE.md: the first column has rooms, the last one the rooms that these may use.
-fn rooms_in_architecture(heading: &str) -> BTreeMap<String, BTreeSet<String>> {
+/// The table below a heading of ARCHITECTURE.md: the first column has modules, the last one the modules that these may use.
+fn modules_in_architecture(heading: &str) -> BTreeMap<String, BTreeSet<String>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let page = fs::read_to_string(root.join("ARCHITECTURE.md")).expect("read ARCHITECTURE.md");
     let section = page.split(heading).nth(1).unwrap_or_else(|| panic!("ARCHITECTURE.md has no `{heading}`"));
@@ -105,46 +105,51 @@ fn rooms_in_architecture(heading: &str) -> BTreeMap<String, BTreeSet<String>> {
     rows.flat_map(|row| {
         let cells: Vec<&str> = row.trim_matches('|').split('|').collect();
         let reads = names(cells.last().expect("a last column"));
-        names(cells[0]).into_iter().map(move |room| (room, reads.clone()))
+        names(cells[0]).into_iter().map(move |module| (module, reads.clone()))
     })
     .collect()
 }
 
 #[test]
-fn each_room_reads_only_the_rooms_that_architecture_md_names() {
-    for (src, heading) in [("src", "### Rooms of the root package"), ("storage-engine/src", "### Rooms of the store")] {
-        let (read, documented) = (rooms_in_code(src), rooms_in_architecture(heading));
+fn each_module_uses_only_the_modules_that_architecture_md_lists() {
+    for (src, heading) in
+        [("src", "### Modules of the root package"), ("storage-engine/src", "### Modules of the store")]
+    {
+        let (read, documented) = (modules_in_code(src), modules_in_architecture(heading));
         let mut wrong = Vec::new();
-        for (room, others) in &read {
-            let Some(may) = documented.get(room) else {
-                wrong.push(format!("{src}/{room} has no row below `{heading}`"));
+        for (module, others) in &read {
+            let Some(may) = documented.get(module) else {
+                wrong.push(format!("{src}/{module} has no row below `{heading}`"));
                 continue;
             };
             for (other, file) in others.iter().filter(|(other, _)| !may.contains(*other)) {
-                wrong.push(format!("{file} reads `{other}`, and the row of `{room}` does not name it"));
+                wrong.push(format!("{file} uses `{other}`, which the row of `{module}` does not list"));
             }
             for other in may.iter().filter(|other| !others.contains_key(*other)) {
-                wrong.push(format!("the row of `{room}` names `{other}`, which it does not read"));
+                wrong.push(format!("the row of `{module}` lists `{other}`, which it does not use"));
             }
         }
         wrong.extend(
-            documented.keys().filter(|room| !read.contains_key(*room)).map(|room| format!("there is no {src}/{room}")),
+            documented
+                .keys()
+                .filter(|module| !read.contains_key(*module))
+                .map(|module| format!("there is no {src}/{module}")),
         );
         assert!(wrong.is_empty(), "{wrong:#?}");
     }
 }
 
 #[test]
-fn no_rooms_read_each_other_in_a_circle() {
+fn modules_have_no_dependency_cycle() {
     for src in ["src", "storage-engine/src"] {
-        let mut left = rooms_in_code(src);
-        // Removes rooms that use none of the remaining ones. If some cannot be removed, they use each other in a
+        let mut left = modules_in_code(src);
+        // Removes modules that use none of the remaining ones. If some cannot be removed, they use each other in a
         // circle.
         while let Some(lowest) = left.iter().find(|(_, read)| read.keys().all(|r| !left.contains_key(r))) {
             let lowest = lowest.0.clone();
             left.remove(&lowest);
         }
-        assert!(left.is_empty(), "rooms of {src} that read each other in a circle, or stand above one: {left:#?}");
+        assert!(left.is_empty(), "modules of {src} that are in a dependency cycle or depend on one: {left:#?}");
     }
 }
 
@@ -235,7 +240,7 @@ fn pure_modules_have_no_runtime_clock_or_dice() {
 
 #[test]
 fn drive_files_are_opened_by_the_drive_alone() {
-    let allowed = ["drive", "node", "config", "s3/audit"].map(|room| format!("storage-engine/src/{room}"));
+    let allowed = ["drive", "node", "config", "s3/audit"].map(|module| format!("storage-engine/src/{module}"));
     let allowed = allowed.each_ref().map(String::as_str);
     assert_eq!(find_outside("storage-engine/src", "std::fs", &allowed), Vec::<String>::new());
 }
