@@ -27,10 +27,10 @@ pub mod reconcile;
 mod recorder;
 mod retry;
 mod scope;
-mod standing;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod token_bucket;
+mod version_status;
 mod window;
 
 pub use brake::{BrakeState, Terms as BrakeTerms, is_delete};
@@ -39,12 +39,19 @@ pub use part::to_send;
 pub use reason::{Reason, Why};
 pub use retry::ROWS_MAX;
 pub use scope::{Filter, Scope, includes, weight_of};
-pub use standing::Standing;
+pub use version_status::VersionStatus;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_engine::feed::Cursor;
 use storage_engine::version::{Version, VersionId};
+
+/// The former name of [`VersionStatus`].
+#[deprecated(note = "use `VersionStatus`")]
+pub type Standing = VersionStatus;
+/// The former name of [`BackfillScan`].
+#[deprecated(note = "use `BackfillScan`")]
+pub type Survey = BackfillScan;
 
 /// Unix time in milliseconds, passed in with every event.
 pub type Millis = u64;
@@ -223,7 +230,7 @@ pub enum Action {
     /// this action must be dropped, or changes would be skipped.
     Rewind(Option<Cursor>),
     /// Start a backfill scan, or stop it with `None`. Backfill batches read before this action must be dropped.
-    Existing(Option<Survey>),
+    Existing(Option<BackfillScan>),
     /// Count the versions in the bucket, then answer `Counted`; an estimate will do.
     Count,
     /// Nothing is in flight or unrecorded: the link has stopped.
@@ -233,7 +240,7 @@ pub enum Action {
 /// A backfill scan for versions that predate the rule or were missed because the cursor expired. It rereads the change
 /// feed or compares keys with the peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Survey {
+pub struct BackfillScan {
     /// Where the scan starts, or `None` for the beginning. In a comparison, the cursor is a key encoded by the caller.
     pub cursor: Option<Cursor>,
     /// The feed position at which the scan ends. Later changes are handled by live replication.

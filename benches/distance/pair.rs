@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 pub const BUCKET: &str = "logs";
 /// Longest wait for anything; after it the measurement has failed.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// How often a condition is checked, which is also the error of measured times.
 const POLL: Duration = Duration::from_millis(5);
 
@@ -67,7 +67,7 @@ impl Pair {
 pub async fn until(what: &str, is_so: impl Fn() -> bool) -> anyhow::Result<Duration> {
     let began = Instant::now();
     while !is_so() {
-        anyhow::ensure!(began.elapsed() < PATIENCE, "{what} did not come");
+        anyhow::ensure!(began.elapsed() < TIMEOUT, "{what} did not come");
         tokio::time::sleep(POLL).await;
     }
     Ok(began.elapsed())

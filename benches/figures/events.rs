@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Each key says how many nanoseconds after `begun` its PUT started.
 struct Writes {
@@ -47,7 +47,7 @@ pub async fn measure(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
         let (written, _) = load::open(&sites[0].server, CONNECTIONS, rate, args.span(10), writes.clone()).await?;
         let mut delays = Latencies::default();
         while delays.count() < written.count() {
-            delays.add(timeout(PATIENCE, arrivals.recv()).await.ok().flatten().context("an event did not come")?);
+            delays.add(timeout(TIMEOUT, arrivals.recv()).await.ok().flatten().context("an event did not come")?);
         }
         let (name, most) = (format!("PUT to webhook, at {rate} PUT/s"), delays.quantile(1.0).unwrap_or(f64::NAN));
         rows.push(Row::new(&name, "< 100 ms", format!("max {most:.0} ms"), most).latencies(&mut delays));

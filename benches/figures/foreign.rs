@@ -20,7 +20,7 @@ use tokio::process::Command;
 const BUCKETS: [(usize, u64, &str); 2] = [(SMALL, 6_000, "5 times rclone"), (1 << 20, 800, "2 times rclone")];
 const SAMPLE: Duration = Duration::from_millis(50);
 /// Longest time until the first object arrives.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn measure(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
     let (mut rows, has_rclone) = (Vec::new(), is_installed("rclone"));
@@ -65,7 +65,7 @@ pub async fn burst(args: &Args, dir: &Path, (bytes, count): (usize, u64)) -> any
     let copying = async {
         while requests(&b).await?.0 < count as f64 {
             let ended = rclone(a.server.s3, b.server.s3).args(["--transfers", "16", "--size-only"]).status().await?;
-            ensure!(ended.success() && started.elapsed() < 10 * PATIENCE, "rclone does not copy everything");
+            ensure!(ended.success() && started.elapsed() < 10 * TIMEOUT, "rclone does not copy everything");
         }
         Ok(())
     };
@@ -98,7 +98,7 @@ impl Copy<'_> {
             }
         };
         // The canaries of a link come first.
-        let (first, watch) = (until(8.0, PATIENCE).await?, Watch::start(pids)?);
+        let (first, watch) = (until(8.0, TIMEOUT).await?, Watch::start(pids)?);
         let (last, used) = (until(self.count as f64, self.span).await?, watch.stop()?);
         let objects = last.0 - first.0;
         ensure!(objects > 0.0, "nothing arrives at the endpoint");

@@ -14,7 +14,7 @@ const CEPH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/foreign/ceph.sh")
 const GARAGE_KEY: &str = "GK0123456789abcdef01234567";
 const GARAGE_SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 /// Longest time a store may take to start.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The other stores, each with an empty bucket. They end with this.
 #[derive(Default)]
@@ -150,7 +150,7 @@ async fn patiently<T>(attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::R
     let started = Instant::now();
     loop {
         match attempt().await {
-            Err(_) if started.elapsed() < PATIENCE => tokio::time::sleep(Duration::from_millis(200)).await,
+            Err(_) if started.elapsed() < TIMEOUT => tokio::time::sleep(Duration::from_millis(200)).await,
             ended => return ended,
         }
     }

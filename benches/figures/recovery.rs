@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const BYTES: usize = 1 << 10;
 const SAMPLE: Duration = Duration::from_millis(100);
 /// Longest time for a site to get everything back.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Kills a site with so many objects, and measures the time from its start to the first object read.
 pub async fn restart(args: &Args, dir: &Path) -> anyhow::Result<Row> {
@@ -38,7 +38,7 @@ pub async fn after_kill(
     let started = Instant::now();
     let site = sites::again(&args.program, dir, site, &[]).await?;
     while let Err(e) = read(&site, bytes, objects / 2).await {
-        ensure!(started.elapsed() < PATIENCE, "nothing can be read: {e:#}");
+        ensure!(started.elapsed() < TIMEOUT, "nothing can be read: {e:#}");
         tokio::time::sleep(SAMPLE / 10).await;
     }
     let took = started.elapsed().as_secs_f64();
@@ -63,7 +63,7 @@ pub async fn refill(args: &Args, dir: &Path) -> anyhow::Result<Row> {
     let a = sites::again(&args.program, dir, sites.remove(0), &["--new-store"]).await?;
     // The loss is shown from the start on, because the journal knows of it.
     while scrape(&a).await?.sum("isthmus_site_degraded", "DataLost").is_some() {
-        ensure!(started.elapsed() < PATIENCE, "A does not have everything back");
+        ensure!(started.elapsed() < TIMEOUT, "A does not have everything back");
         tokio::time::sleep(SAMPLE).await;
     }
     let took = started.elapsed().as_secs_f64();

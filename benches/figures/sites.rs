@@ -17,7 +17,7 @@ pub const SECRET_KEY: &str = "a secret for measuring only";
 const TRUST_DOMAIN: &str = "figures.isthmus.dev";
 pub const API: &str = "apiVersion: replication.isthmus.dev/v1alpha1";
 /// Longest time a site may take to start, and to stop.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One running site.
 #[derive(Clone)]
@@ -110,8 +110,8 @@ pub async fn stop(sites: Vec<Site>) -> anyhow::Result<()> {
     }
     for site in &sites {
         let Some(mut child) = site.child.take() else { continue };
-        if tokio::time::timeout(PATIENCE, child.wait()).await.is_err() {
-            bail!("site {} did not stop within {} s", site.server.name, PATIENCE.as_secs());
+        if tokio::time::timeout(TIMEOUT, child.wait()).await.is_err() {
+            bail!("site {} did not stop within {} s", site.server.name, TIMEOUT.as_secs());
         }
     }
     Ok(())
@@ -134,7 +134,7 @@ async fn until_ready(site: &Site, dir: &Path) -> anyhow::Result<()> {
     let started = Instant::now();
     while crate::metrics::scrape(site).await.is_err() || tokio::net::TcpStream::connect(site.server.s3).await.is_err() {
         let ended = site.child.borrow_mut().as_mut().and_then(|c| c.try_wait().ok().flatten());
-        if ended.is_some() || started.elapsed() > PATIENCE {
+        if ended.is_some() || started.elapsed() > TIMEOUT {
             let log = std::fs::read_to_string(dir.join("log")).unwrap_or_default();
             bail!("site {} is not ready ({ended:?}):\n{log}", site.server.name);
         }

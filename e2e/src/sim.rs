@@ -7,13 +7,13 @@
 mod away;
 mod check;
 mod client;
-pub(crate) mod dice;
 pub mod fault;
 mod network;
 mod nulls;
 mod operation;
 mod options;
 pub(crate) mod oracle;
+pub(crate) mod rng;
 mod shrink;
 mod site;
 mod survey;

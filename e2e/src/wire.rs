@@ -14,14 +14,14 @@ mod store;
 mod storm;
 
 pub use crate::sim::Planted;
-use crate::sim::{dice, oracle};
+use crate::sim::{oracle, rng};
 
-use dice::Dice;
 use ground::{Ground, SITES};
 use isthmus::peer::frame::Windows;
 use isthmus::peer::server::{Refusal, Settings};
 use log::Log;
 use net::WorldClock;
+use rng::Rng;
 use site::Site;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -106,10 +106,10 @@ pub(crate) fn set_up(options: &Options) {
 
 /// Creates the network of a run, and the simulated time at which it begins. At most `segments` segments of a stream
 /// may be on their way, and as many callers may wait for a host that is down: turmoil panics beyond that.
-fn network(dice: &mut Dice, began: u64, segments: usize) -> Sim<'static> {
-    let (low, high) = (dice.range(5, 60), dice.range(60, 250));
+fn network(rng: &mut Rng, began: u64, segments: usize) -> Sim<'static> {
+    let (low, high) = (rng.range(5, 60), rng.range(60, 250));
     turmoil::Builder::new()
-        .rng_seed(dice.bits())
+        .rng_seed(rng.bits())
         .epoch(UNIX_EPOCH + Duration::from_millis(began))
         .tick_duration(TICK)
         .simulation_duration(Duration::from_secs(24 * 3600))
@@ -121,11 +121,11 @@ fn network(dice: &mut Dice, began: u64, segments: usize) -> Sim<'static> {
 
 /// Random settings: windows of any size that a peer may announce, mostly small, and connections that live long or are
 /// closed soon.
-fn settings(dice: &mut Dice) -> Settings {
-    let connection_bytes = 1 << dice.range(20, 23);
-    let windows = Windows { connection_bytes, stream_bytes: 1 << dice.range(16, 19), streams: 1 << dice.range(5, 10) };
-    let lifetime = if dice.chance(600) { dice.range(2_000, 30_000) } else { 3_600_000 };
-    let drain = Duration::from_millis(dice.range(200, 10_000));
+fn settings(rng: &mut Rng) -> Settings {
+    let connection_bytes = 1 << rng.range(20, 23);
+    let windows = Windows { connection_bytes, stream_bytes: 1 << rng.range(16, 19), streams: 1 << rng.range(5, 10) };
+    let lifetime = if rng.chance(600) { rng.range(2_000, 30_000) } else { 3_600_000 };
+    let drain = Duration::from_millis(rng.range(200, 10_000));
     Settings { windows, lifetime: Duration::from_millis(lifetime), drain, ..Settings::default() }
 }
 
@@ -153,23 +153,23 @@ pub fn run(ground: &Ground, options: &Options) -> Result<Report, Failure> {
     let log = Log::default();
     let _hearing = log.listen();
     let fail = |what: String| Failure { options: *options, test: "wire_replay", what, log: log.last() };
-    let mut dice = Dice::new(options.seed);
+    let mut rng = Rng::new(options.seed);
     let began = real_now();
     let clock: Arc<dyn Clock> = Arc::new(WorldClock { began });
-    let count = 2 + dice.range(0, 2) as usize;
-    let mut sim = network(&mut dice, began, 256);
+    let count = 2 + rng.range(0, 2) as usize;
+    let mut sim = network(&mut rng, began, 256);
     let sites: Vec<_> = SITES[..count]
         .iter()
         .map(|name| {
-            let settings = settings(&mut dice);
-            Site::new(ground, count, name, clock.clone(), settings, Dice::new(dice.bits()))
+            let settings = settings(&mut rng);
+            Site::new(ground, count, name, clock.clone(), settings, Rng::new(rng.bits()))
         })
         .collect();
     for site in &sites {
         let site = site.clone();
         sim.host(site.name, move || site.clone().live());
     }
-    let mut storm = storm::Storm::of(Dice::new(dice.bits()), count, options.storm.as_millis() as u64);
+    let mut storm = storm::Storm::of(Rng::new(rng.bits()), count, options.storm.as_millis() as u64);
     while sim.elapsed() < options.storm {
         storm.pass(&mut sim, &sites);
         step(&mut sim).map_err(&fail)?;
@@ -195,7 +195,7 @@ pub fn run(ground: &Ground, options: &Options) -> Result<Report, Failure> {
         broken: sites.iter().map(|s| s.caller.broken.load(Ordering::Relaxed)).sum(),
         simulated: sim.elapsed(),
         happened: storm.happened.into_iter().chain(log.endings()).collect(),
-        state: sites.first().map_or(0, |site| state(site).values().fold(0, |h, v| dice::mix(h ^ *v))),
+        state: sites.first().map_or(0, |site| state(site).values().fold(0, |h, v| rng::mix(h ^ *v))),
     })
 }
 

@@ -7,7 +7,7 @@
 use super::lag::Pending;
 use super::planted::{self, Planted};
 use super::progress::Progress;
-use super::{ExistingPass, Millis, Reach, Scope, Since, Survey};
+use super::{BackfillScan, ExistingPass, Millis, Reach, Scope, Since};
 use storage_engine::feed::Cursor;
 
 /// Batches of passes are numbered from here: no link ever reads so many from the feed.
@@ -200,7 +200,7 @@ impl Existing {
     }
 
     /// What to tell the shell about reading, if anything; `has_room`: more may be taken in.
-    pub(super) fn steer(&mut self, has_room: bool) -> Option<Option<Survey>> {
+    pub(super) fn steer(&mut self, has_room: bool) -> Option<Option<BackfillScan>> {
         let wanted = self.pass.as_ref().filter(|p| !p.is_read && has_room);
         if wanted.is_some() == self.is_reading {
             return None;
@@ -210,12 +210,12 @@ impl Existing {
     }
 
     /// How far the pass has come, so that the shell can count what is left.
-    pub(super) fn survey(&self) -> Option<Survey> {
+    pub(super) fn survey(&self) -> Option<BackfillScan> {
         let pass = self.pass.as_ref().filter(|p| !p.is_read)?;
         Some(self.survey_of(pass))
     }
-    fn survey_of(&self, pass: &Pass) -> Survey {
-        Survey { cursor: self.progress.taken().cloned(), until: pass.until.clone(), compares: pass.compares }
+    fn survey_of(&self, pass: &Pass) -> BackfillScan {
+        BackfillScan { cursor: self.progress.taken().cloned(), until: pass.until.clone(), compares: pass.compares }
     }
     /// The newest commit time the pass has reached: the maximum without a pass, 0 if it goes by keys.
     pub(super) fn through(&self) -> Millis {

@@ -327,7 +327,7 @@ fn rules() -> [Settings; 6] {
 struct Bench {
     link: Link,
     settings: Settings,
-    survey: Option<Survey>,
+    survey: Option<BackfillScan>,
     now: Millis,
     head: u64,
     read_to: u64,

@@ -6,7 +6,7 @@
 mod abilities;
 mod pulse;
 mod push;
-mod questions;
+mod requests;
 
 use super::Ack;
 use super::connection::{self, Ended, FrameReader, HANDSHAKE_MAX, Outbox, PING_INTERVAL, SILENCE_MAX};

@@ -12,7 +12,7 @@ mod conduct;
 mod live;
 mod measure;
 mod preflight;
-mod report_folder;
+mod report_directory;
 
 use super::Replicator;
 use super::health::LastSeen;
@@ -25,7 +25,7 @@ use crate::rule::plan::LinkName;
 use crate::rule::{Brake, Destination, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet};
 pub(super) use answer::answer;
 use live::LivePart;
-use report_folder::ReportFolder;
+use report_directory::ReportDirectory;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
@@ -100,7 +100,7 @@ pub struct Drills {
     /// Allows one removal at a time.
     removal: tokio::sync::Mutex<()>,
     /// The replicator that carries drills out and the folder of reports, set by [`Replicator::open_drills`].
-    host: OnceLock<(Weak<Replicator>, ReportFolder)>,
+    host: OnceLock<(Weak<Replicator>, ReportDirectory)>,
 }
 
 impl Drills {

@@ -21,7 +21,7 @@ use super::send::attempts::Attempts;
 use super::send::far_end::Far;
 use super::send::push::Route;
 use crate::journal::Journal;
-use crate::link::{Event, Link, Scope, Settings, Survey};
+use crate::link::{BackfillScan, Event, Link, Scope, Settings};
 use crate::report::labels::LinkLabels;
 use crate::report::{ConditionReport, LinkReport};
 use crate::rule::plan::LinkView;
@@ -108,7 +108,7 @@ struct Place {
     /// Whether the feed is being read.
     is_intake_open: bool,
     /// The pass over existing versions, with the position where it continues.
-    survey: Option<Survey>,
+    survey: Option<BackfillScan>,
     /// Pause before the next read of the feed, after a failed one.
     pause: Duration,
     /// The bucket was missing when it was last checked.
@@ -151,8 +151,8 @@ impl RunningLink<'_> {
                 break ended;
             }
             self.start_reads();
-            let occurrence = self.next().await;
-            if let Err(ended) = self.apply(occurrence) {
+            let input = self.next().await;
+            if let Err(ended) = self.apply(input) {
                 break ended;
             }
         };

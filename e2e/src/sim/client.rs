@@ -1,10 +1,10 @@
 //! Executes a simulation's planned operations: client requests, administrative changes, faults and malicious requests.
-use super::dice::Dice;
 use super::fault::Fault;
 use super::network::{Frame, NO_PUSH};
 use super::nulls::is_null_key;
 use super::operation::Op;
 use super::options::PREFIXES;
+use super::rng::Rng;
 use super::site::Backup;
 use super::world::{Altered, Scheduled, World};
 use isthmus::link::{Event, is_delete};
@@ -16,9 +16,9 @@ impl World {
     /// Starts an operation.
     pub fn operate(&mut self, op: Op) -> Result<(), String> {
         match op {
-            Op::Write { site, dice } => return self.write(site, Dice::new(dice)),
-            Op::WriteNull { site, dice } => self.write_null(site, Dice::new(dice)),
-            Op::MassDelete { site, dice } => return self.delete_many(site, Dice::new(dice)),
+            Op::Write { site, rng } => return self.write(site, Rng::new(rng)),
+            Op::WriteNull { site, rng } => self.write_null(site, Rng::new(rng)),
+            Op::MassDelete { site, rng } => return self.delete_many(site, Rng::new(rng)),
             Op::Part { from, to, both, ms } if from != to => {
                 self.faults.fire(if both { Fault::Partition } else { Fault::OneWayPartition });
                 for direction in [(from, to), (to, from)].into_iter().take(1 + usize::from(both)) {
@@ -48,7 +48,7 @@ impl World {
             Op::NarrowGrant { edge, ms } => {
                 return self.alter_for(edge, ms, Fault::GrantNarrowed, |a| &mut a.granted_less);
             }
-            Op::Forge { edge, dice } => self.forge(edge, Dice::new(dice)),
+            Op::Forge { edge, rng } => self.forge(edge, Rng::new(rng)),
             Op::Expire { site } => {
                 self.store_generations += 1;
                 self.sites[site].store.expire_cursors(self.store_generations);
@@ -97,17 +97,17 @@ impl World {
     }
 
     /// A client changes something at one site. It is acked, so the oracle learns of it.
-    pub fn write(&mut self, site: usize, mut dice: Dice) -> Result<(), String> {
+    pub fn write(&mut self, site: usize, mut rng: Rng) -> Result<(), String> {
         if !self.sites[site].is_up {
             return Ok(());
         }
         let now = self.local(site);
-        let prefix = PREFIXES[usize::from(dice.chance(300))];
-        let key = format!("{prefix}{}", dice.range(0, self.options.keys));
-        let kind = dice.range(0, 100);
+        let prefix = PREFIXES[usize::from(rng.chance(300))];
+        let key = format!("{prefix}{}", rng.range(0, self.options.keys));
+        let kind = rng.range(0, 100);
         let known: Vec<VersionId> = self.sites[site].store.list(&key).iter().map(|v| v.id).collect();
-        let any = dice.bits() as usize;
-        let (fresh, size) = (dice.version_id(), dice.range(0, 20_000));
+        let any = rng.bits() as usize;
+        let (fresh, size) = (rng.version_id(), rng.range(0, 20_000));
         let store = &mut self.sites[site].store;
         let until_millis = now + if any.is_multiple_of(3) { 1_000 } else { 100 * 24 * 3_600_000 };
         let mode = if any.is_multiple_of(2) { RetentionMode::Compliance } else { RetentionMode::Governance };
@@ -124,17 +124,17 @@ impl World {
         self.acked(site, &change)
     }
 
-    fn delete_many(&mut self, site: usize, mut dice: Dice) -> Result<(), String> {
+    fn delete_many(&mut self, site: usize, mut rng: Rng) -> Result<(), String> {
         if !self.sites[site].is_up {
             return Ok(());
         }
         let now = self.local(site);
         let keys: Vec<String> = self.sites[site].store.keys().filter(|key| !is_null_key(key)).cloned().collect();
         for key in keys {
-            if dice.chance(300) {
+            if rng.chance(300) {
                 continue;
             }
-            let change = self.sites[site].store.put(now, &key, dice.version_id(), VersionKind::DeleteMarker, 0);
+            let change = self.sites[site].store.put(now, &key, rng.version_id(), VersionKind::DeleteMarker, 0);
             self.acked(site, &change)?;
         }
         Ok(())
@@ -160,23 +160,23 @@ impl World {
     }
 
     /// Sends a frame that no honest peer would send.
-    fn forge(&mut self, edge: usize, mut dice: Dice) {
+    fn forge(&mut self, edge: usize, mut rng: Rng) {
         let (site, peer) = (self.options.edges[edge].from, self.options.edges[edge].to);
         let Some(run) = self.run_of(site, peer) else { return };
         let running = &self.runs[&run];
         let (mut epoch, relayed) = (running.epoch, running.settings.forward_all);
         let third = (0..self.options.sites).find(|s| *s != site && *s != peer);
         let mut origin = self.sites[site].origin.clone();
-        let mut key = format!("{}forged-{}", PREFIXES[0], dice.bits());
+        let mut key = format!("{}forged-{}", PREFIXES[0], rng.bits());
         let is_known = self.sites[peer].seen.get(&site).is_some_and(|seen| *seen > 1);
-        match (dice.range(0, 3), third) {
+        match (rng.range(0, 3), third) {
             (0, Some(third)) if !relayed => {
                 self.faults.fire(Fault::ForgedOrigin);
                 origin = self.sites[third].origin.clone();
             }
             (1, _) if !self.options.edges[edge].prefix.is_empty() => {
                 self.faults.fire(Fault::OutsideGrant);
-                key = format!("forged-{}", dice.bits());
+                key = format!("forged-{}", rng.bits());
             }
             _ if is_known => {
                 self.faults.fire(Fault::StaleEpoch);
@@ -184,7 +184,7 @@ impl World {
             }
             _ => return,
         }
-        let version = Arc::new(forged(&key, dice.version_id(), origin, self.now));
+        let version = Arc::new(forged(&key, rng.version_id(), origin, self.now));
         self.deliver_later(
             site,
             peer,

@@ -93,12 +93,12 @@ impl World {
     /// Decides whether a message is lost.
     fn is_lost(&mut self, from: usize, to: usize) -> bool {
         let is_cut = !self.sites[to].is_up || self.is_parted(from, to);
-        is_cut || (!self.is_healing && self.dice.chance(self.options.lost))
+        is_cut || (!self.is_healing && self.rng.chance(self.options.lost))
     }
 
     /// Delivers a message after a random delay.
     pub fn deliver_later(&mut self, from: usize, to: usize, what: Scheduled) {
-        let mut when = self.now + self.dice.range(1, self.options.delay_ms + 2);
+        let mut when = self.now + self.rng.range(1, self.options.delay_ms + 2);
         if let Some(until) = self.clogged.get(&(from, to)).filter(|until| **until > self.now) {
             when += until - self.now;
             self.faults.fire(Fault::Clogged);
@@ -163,12 +163,12 @@ impl World {
         }
         if self.is_lost(site, peer) {
             self.faults.fire(Fault::LostMessage);
-            if self.dice.chance(300) {
+            if self.rng.chance(300) {
                 self.soon(10, Scheduled::Answer { run, push, answer: Answer::Failed(Failure::PeerGone) });
             }
             return self.break_connection(run);
         }
-        if !self.is_healing && self.dice.chance(self.options.doubled) {
+        if !self.is_healing && self.rng.chance(self.options.doubled) {
             self.faults.fire(Fault::Doubled);
             self.deliver_later(site, peer, Scheduled::Arrive { run, push, frame: frame.clone() });
         }
@@ -207,7 +207,7 @@ impl World {
         if is_storm {
             self.faults.fire(Fault::Storm);
         }
-        if is_storm || (!self.is_healing && self.dice.chance(self.options.retryable)) {
+        if is_storm || (!self.is_healing && self.rng.chance(self.options.retryable)) {
             return Some(Answer::Failed(Failure::Retryable(Why::new(Reason::Unavailable, "503"))));
         }
         if let Err(refusal) = may_apply(&self.peer_doc(peer, site), "logs", &frame.version, frame.relayed) {

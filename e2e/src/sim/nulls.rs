@@ -3,10 +3,10 @@
 //!
 //! The main oracle identifies versions by ID, which changes when a null version is displaced. The oracle here
 //! identifies each write by its time and site instead.
-use super::dice::Dice;
 use super::fault::Fault;
 use super::options::PREFIXES;
 use super::oracle::covers;
+use super::rng::Rng;
 use super::site::Site;
 use super::world::World;
 use isthmus::store::memory::MemoryStore;
@@ -120,22 +120,22 @@ fn judge_alike(key: &str, sites: &[Site]) -> Result<(), String> {
 
 impl World {
     /// A client changes a key with null versions, as it can while versioning is off or suspended.
-    pub fn write_null(&mut self, site: usize, mut dice: Dice) {
+    pub fn write_null(&mut self, site: usize, mut rng: Rng) {
         if !self.sites[site].is_up {
             return;
         }
         let (now, at) = (self.local(site), self.now);
-        let key = format!("{}{NAME}{}", PREFIXES[usize::from(dice.chance(300))], dice.range(0, KEYS));
+        let key = format!("{}{NAME}{}", PREFIXES[usize::from(rng.chance(300))], rng.range(0, KEYS));
         let (store, oracle) = (&mut self.sites[site].store, &mut self.nulls);
         let listed: Vec<Version> = store.list(&key).into_iter().cloned().collect();
-        let any = listed.get(dice.bits() as usize % listed.len().max(1));
+        let any = listed.get(rng.bits() as usize % listed.len().max(1));
         if listed.iter().any(Version::is_displaced) {
             self.faults.fire(Fault::NullDisplaced);
         }
-        match (dice.range(0, 100), any) {
+        match (rng.range(0, 100), any) {
             (0..15, Some(any)) => drop(store.tag(now, &key, any.id, [("at".to_string(), now.to_string())].into())),
             (15..22, Some(any)) => {
-                store.hold(now, &key, any.id, dice.chance(500));
+                store.hold(now, &key, any.id, rng.chance(500));
                 oracle.note(Some(any), |content| content.was_locked = true);
             }
             (22..40, Some(any)) => {
@@ -143,13 +143,13 @@ impl World {
                 oracle.note(purged.and(Some(any)), |content| content.is_removed = true);
             }
             (kind, _) => {
-                let id = if kind >= 92 { dice.version_id() } else { VersionId::NULL };
+                let id = if kind >= 92 { rng.version_id() } else { VersionId::NULL };
                 let replaced = listed.iter().find(|version| version.id == id);
                 if replaced.is_some_and(|version| version.guards().permit_purge(now).is_err()) {
                     return;
                 }
-                let kind = if dice.chance(150) { VersionKind::DeleteMarker } else { VersionKind::Object };
-                let written = store.put(now, &key, id, kind, dice.range(0, 20_000));
+                let kind = if rng.chance(150) { VersionKind::DeleteMarker } else { VersionKind::Object };
+                let written = store.put(now, &key, id, kind, rng.range(0, 20_000));
                 oracle.note(replaced, |content| content.is_removed = true);
                 let content = Content { site, at, is_removed: false, was_locked: false, is_lost: false };
                 oracle.contents.extend(write_of(&written).map(|write| (write, content)));

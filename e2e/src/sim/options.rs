@@ -1,6 +1,6 @@
 //! All parameters of a run, generated from its seed. The same options and operations give the same run.
 use super::Bug;
-use super::dice::Dice;
+use super::rng::Rng;
 use isthmus::link::BrakeTerms;
 
 /// Which site sends to which.
@@ -86,7 +86,7 @@ pub struct Options {
 impl Options {
     /// The options for a seed.
     pub fn of(seed: u64) -> Options {
-        let mut d = Dice::new(seed ^ 0x0971_0115);
+        let mut d = Rng::new(seed ^ 0x0971_0115);
         let sites = d.range(2, 6) as usize;
         let topology = match d.range(0, 100) {
             0..40 => Topology::Mesh,
@@ -159,7 +159,7 @@ impl Options {
     }
 }
 
-fn edges(topology: Topology, sites: usize, d: &mut Dice) -> Vec<Edge> {
+fn edges(topology: Topology, sites: usize, d: &mut Rng) -> Vec<Edge> {
     let forward_all = matches!(topology, Topology::RelayMesh | Topology::RelayChain | Topology::RelayStar);
     let is_joined = |from: usize, to: usize| match topology {
         Topology::RelayChain => from.abs_diff(to) == 1,

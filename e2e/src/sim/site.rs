@@ -248,7 +248,7 @@ impl World {
     pub fn record(&mut self, run: Run, seq: u64, record: Record) -> Result<(), String> {
         let Run { site, peer, .. } = run;
         let epoch = self.running(run).epoch;
-        let fails = !self.is_healing && self.dice.chance(self.options.record_fails);
+        let fails = !self.is_healing && self.rng.chance(self.options.record_fails);
         let journaled = self.sites[site].journal.entry(peer).or_default();
         if epoch < journaled.epoch {
             self.faults.fire(Fault::RecordFenced);
@@ -257,15 +257,15 @@ impl World {
             return Ok(());
         }
         // After an error the disk may hold the record or not.
-        if !fails || self.dice.chance(500) {
-            let loses_rows = self.options.bug == Some(Bug::CheckpointWithoutRows) && self.dice.chance(300);
+        if !fails || self.rng.chance(500) {
+            let loses_rows = self.options.bug == Some(Bug::CheckpointWithoutRows) && self.rng.chance(300);
             let journaled = self.sites[site].journal.entry(peer).or_default();
             journaled.checkpoint = record.checkpoint.clone();
             if !loses_rows {
                 journaled.rows.extend(record.upserts.into_iter().map(|row| ((row.key.clone(), row.version_id), row)));
                 record.deletes.iter().for_each(|id| drop(journaled.rows.remove(id)));
             }
-            if self.dice.chance(100) {
+            if self.rng.chance(100) {
                 self.check_checkpoint(site, peer)?;
             }
         }

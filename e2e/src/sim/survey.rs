@@ -9,7 +9,7 @@ use super::site::Run;
 use super::world::{Scheduled, World};
 use isthmus::link::project::Projection;
 use isthmus::link::reconcile::{Descent, Difference, Digest, Item, KeyRange, RangeQuestion, between};
-use isthmus::link::{Change, Event, Survey};
+use isthmus::link::{BackfillScan, Change, Event};
 use isthmus::store::Cursor;
 use std::sync::Arc;
 use storage_engine::version::{Tags, Version, VersionId};
@@ -26,7 +26,7 @@ const PAUSE_MS: u64 = 5_000;
 #[derive(Debug)]
 pub struct Reading {
     pub number: u64,
-    survey: Survey,
+    survey: BackfillScan,
     page: Option<(Descent, Option<String>)>,
 }
 
@@ -39,7 +39,7 @@ pub enum SurveyAnswer {
 
 impl World {
     /// Starts another reading for a link, or ends the current one.
-    pub fn survey(&mut self, run: Run, survey: Option<Survey>) {
+    pub fn survey(&mut self, run: Run, survey: Option<BackfillScan>) {
         let running = self.running(run);
         running.surveys += 1;
         let number = running.surveys;
@@ -47,7 +47,7 @@ impl World {
         if let Some(reading) = &running.survey {
             let fault = if reading.survey.compares { Fault::Compared } else { Fault::Existing };
             self.faults.fire(fault);
-            self.soon(20, Scheduled::Survey { run, number });
+            self.soon(20, Scheduled::BackfillScan { run, number });
         }
     }
 
@@ -105,7 +105,7 @@ impl World {
         self.step(run, Event::Existing { changes, cursor, is_last })?;
         match self.reading(run, number) {
             Some(_) if is_last => self.running(run).survey = None,
-            Some(_) => self.soon(20, Scheduled::Survey { run, number }),
+            Some(_) => self.soon(20, Scheduled::BackfillScan { run, number }),
             None => {}
         }
         Ok(())
@@ -121,7 +121,7 @@ impl World {
     }
 
     /// The next page to compare; it ends after the last version of a key.
-    fn page(&self, run: Run, survey: &Survey) -> (Descent, Option<String>) {
+    fn page(&self, run: Run, survey: &BackfillScan) -> (Descent, Option<String>) {
         let projection = self.projection(run);
         let after = survey.cursor.as_ref().map(|cursor| String::from_utf8_lossy(&cursor.0).into_owned());
         let mut range = KeyRange { after, upto: None };
@@ -143,7 +143,7 @@ impl World {
         // If a message is lost, the page is compared again; the old question then no longer matches.
         self.at(self.now + PAUSE_MS + 4 * self.options.delay_ms, Scheduled::AskAgain { run, number, ask: ask.clone() });
         let is_cut = self.is_parted(run.site, run.peer) || !self.sites[run.peer].is_up;
-        if !is_cut && (self.is_healing || !self.dice.chance(self.options.lost)) {
+        if !is_cut && (self.is_healing || !self.rng.chance(self.options.lost)) {
             self.deliver_later(run.site, run.peer, Scheduled::Question { run, number, ask });
         }
         Ok(())

@@ -1,5 +1,5 @@
 //! Records a run's trace: a hash of all events, and the last fifty events as text for failure reports.
-use super::dice::mix;
+use super::rng::mix;
 use std::collections::VecDeque;
 use std::fmt;
 

@@ -1,10 +1,10 @@
 //! The state of a discrete-event simulation run: the clock, the sites and the queue of scheduled events.
-use super::dice::Dice;
 use super::fault::{Fault, Faults};
 use super::network::Frame;
 use super::nulls::NullOracle;
 use super::operation::{Op, Operation};
 use super::oracle::Oracle;
+use super::rng::Rng;
 use super::site::{Run, Running, Site};
 use super::survey::SurveyAnswer;
 use super::trace::Trace;
@@ -91,7 +91,7 @@ pub enum Scheduled {
         changes: Vec<Change>,
         cursor: Cursor,
     },
-    Survey {
+    BackfillScan {
         run: Run,
         number: u64,
     },
@@ -150,7 +150,7 @@ pub enum Scheduled {
 /// The state of a run.
 pub struct World {
     pub options: Options,
-    pub dice: Dice,
+    pub rng: Rng,
     pub now: u64,
     pub sites: Vec<Site>,
     pub runs: BTreeMap<Run, Running>,
@@ -182,11 +182,11 @@ pub struct World {
 
 impl World {
     pub fn new(options: Options, operations: &[Operation]) -> World {
-        let mut dice = Dice::new(options.seed);
+        let mut rng = Rng::new(options.seed);
         let sites = (0..options.sites).map(|n| {
             let origin = Origin::new(&format!("site-{n}"));
             let far = if n == 0 && options.far_ahead { 90_000 } else { 0 };
-            let skew = (dice.range(0, options.skew_ms) + far) as i64;
+            let skew = (rng.range(0, options.skew_ms) + far) as i64;
             let mut bandwidth = TokenBucket::default();
             bandwidth.set(options.site_bandwidth);
             Site {
@@ -214,7 +214,7 @@ impl World {
         let sites = sites.collect();
         let mut world = World {
             options,
-            dice,
+            rng,
             now: START,
             sites,
             runs: BTreeMap::new(),
@@ -251,7 +251,7 @@ impl World {
         self.queue.insert((when.max(self.now), self.next), what);
     }
     pub fn soon(&mut self, most_ms: u64, what: Scheduled) {
-        let when = self.now + self.dice.range(1, most_ms + 2);
+        let when = self.now + self.rng.range(1, most_ms + 2);
         self.at(when, what);
     }
     pub fn note(&mut self, site: usize, peer: usize, what: &'static str, number: u64) {
@@ -417,7 +417,7 @@ impl World {
             Scheduled::Look { run }
             | Scheduled::Read { run, .. }
             | Scheduled::Batch { run, .. }
-            | Scheduled::Survey { run, .. }
+            | Scheduled::BackfillScan { run, .. }
             | Scheduled::SurveyAnswer { run, .. }
             | Scheduled::AskAgain { run, .. }
             | Scheduled::Counted { run }
@@ -493,7 +493,7 @@ impl World {
                 self.read(run);
                 Ok(())
             }
-            Scheduled::Survey { run, number } => self.continue_survey(run, number),
+            Scheduled::BackfillScan { run, number } => self.continue_survey(run, number),
             Scheduled::AskAgain { run, number, ask } => self.ask_again(run, number, &ask),
             Scheduled::SurveyAnswer { run, number, ask, answer } => self.on_answer(run, number, &ask, answer),
             Scheduled::Counted { run } => {

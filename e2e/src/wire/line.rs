@@ -4,10 +4,10 @@
 //! Without network faults, every applied version is acknowledged exactly once, even during a graceful close. With
 //! cancelled transfers and broken connections, every version must still arrive, and only applied versions may be
 //! acknowledged.
-use super::dice::Dice;
 use super::ground::Ground;
 use super::locked;
 use super::net::{Caller, PORT, Wire, WorldClock};
+use super::rng::Rng;
 use super::store::{body_of, bytes_of};
 use super::{Failure, LOOK_EVERY, Log, Options, Report};
 use async_trait::async_trait;
@@ -57,16 +57,16 @@ struct Observations {
 /// The receiving store.
 struct TestReceiver {
     observations: Arc<Mutex<Observations>>,
-    dice: Mutex<Dice>,
+    rng: Mutex<Rng>,
 }
 
 #[async_trait]
 impl Receiver for TestReceiver {
     async fn receive(&self, incoming: Incoming) -> Ack {
         let (id, outcome, late) = {
-            let mut dice = locked(&self.dice);
-            let late = if dice.chance(200) { dice.range(1, 700) } else { 0 };
-            (incoming.version.id, dice.range(0, 100), late)
+            let mut rng = locked(&self.rng);
+            let late = if rng.chance(200) { rng.range(1, 700) } else { 0 };
+            (incoming.version.id, rng.range(0, 100), late)
         };
         locked(&self.observations).received += 1;
         tokio::time::sleep(Duration::from_millis(late)).await;
@@ -104,7 +104,7 @@ impl Receiver for TestReceiver {
 struct Sender {
     observations: Arc<Mutex<Observations>>,
     left: Mutex<VecDeque<Version>>,
-    dice: Mutex<Dice>,
+    rng: Mutex<Rng>,
     is_rough: bool,
 }
 
@@ -144,8 +144,8 @@ impl Sender {
             relayed: false,
         };
         let patience = {
-            let mut dice = locked(&self.dice);
-            if self.is_rough && dice.chance(150) { dice.range(1, 400) } else { 3_600_000 }
+            let mut rng = locked(&self.rng);
+            if self.is_rough && rng.chance(150) { rng.range(1, 400) } else { 3_600_000 }
         };
         let answer = tokio::time::timeout(Duration::from_millis(patience), line.push(outgoing)).await;
         let mut observations = locked(&self.observations);
@@ -176,27 +176,26 @@ pub fn run(ground: &Ground, options: &Options) -> Result<Report, Failure> {
     let log = Log::default();
     let _hearing = log.listen();
     let fail = |what: String| Failure { options: *options, test: "wire_line_replay", what, log: log.last() };
-    let mut dice = Dice::new(options.seed ^ 0x11e);
+    let mut rng = Rng::new(options.seed ^ 0x11e);
     let began = super::real_now();
     let clock: Arc<dyn Clock> = Arc::new(WorldClock { began });
     // Few segments may be on their way, so a writer often waits with half of its data.
-    let segments = dice.range(8, 32) as usize;
-    let mut sim = super::network(&mut dice, began, segments);
-    let is_rough = dice.chance(500);
-    let mut settings = super::settings(&mut dice);
+    let segments = rng.range(8, 32) as usize;
+    let mut sim = super::network(&mut rng, began, segments);
+    let is_rough = rng.chance(500);
+    let mut settings = super::settings(&mut rng);
     // At least twice the longest round trip: a connection that is closed before its first version arrives never makes
     // progress.
-    let lifetime = if dice.chance(300) { 3_600_000 } else { dice.range(1_000, 6_000) };
+    let lifetime = if rng.chance(300) { 3_600_000 } else { rng.range(1_000, 6_000) };
     settings.lifetime = Duration::from_millis(lifetime);
     settings.drain = Duration::from_secs(60);
-    settings.receives_max = dice.range(2, 16) as usize;
+    settings.receives_max = rng.range(2, 16) as usize;
     let (observations, counters) = (Arc::new(Mutex::new(Observations::default())), Arc::new(Counters::default()));
-    let receiver =
-        Arc::new(TestReceiver { observations: observations.clone(), dice: Mutex::new(Dice::new(dice.bits())) });
+    let receiver = Arc::new(TestReceiver { observations: observations.clone(), rng: Mutex::new(Rng::new(rng.bits())) });
     start_receiver(&mut sim, ground, receiver, settings, clock, counters.clone());
-    let (sender, caller) = make_sender(&mut dice, is_rough, &observations);
+    let (sender, caller) = make_sender(&mut rng, is_rough, &observations);
     start_sender(&mut sim, ground, sender.clone(), caller.clone());
-    let mut weather = Dice::new(dice.bits());
+    let mut weather = Rng::new(rng.bits());
     let mut change_at = Duration::ZERO;
     let (mut happened, mut steps) = (BTreeMap::new(), 0);
     loop {
@@ -298,22 +297,22 @@ fn start_sender(sim: &mut turmoil::Sim<'static>, ground: &Ground, sender: Arc<Se
     });
 }
 
-fn make_sender(dice: &mut Dice, is_rough: bool, observations: &Arc<Mutex<Observations>>) -> (Arc<Sender>, Arc<Caller>) {
+fn make_sender(rng: &mut Rng, is_rough: bool, observations: &Arc<Mutex<Observations>>) -> (Arc<Sender>, Arc<Caller>) {
     let mut store = MemoryStore::new(Origin::new("fra"));
     let mut left = VecDeque::new();
     for number in 0..VERSIONS {
-        let id = dice.version_id();
-        let size = match dice.range(0, 100) {
-            0..60 => dice.range(0, 3_000),
-            60..95 => dice.range(3_000, 90_000),
-            _ => dice.range(600_000, 1_500_000),
+        let id = rng.version_id();
+        let size = match rng.range(0, 100) {
+            0..60 => rng.range(0, 3_000),
+            60..95 => rng.range(3_000, 90_000),
+            _ => rng.range(600_000, 1_500_000),
         };
         left.push_back(store.put(1, &format!("k{number:04}"), id, VersionKind::Object, size));
     }
-    let caller = Caller::new(Dice::new(dice.bits()));
+    let caller = Caller::new(Rng::new(rng.bits()));
     caller.breaks.store(is_rough, Ordering::Relaxed);
-    let (left, dice) = (Mutex::new(left), Mutex::new(Dice::new(dice.bits())));
-    (Arc::new(Sender { observations: observations.clone(), left, dice, is_rough }), Arc::new(caller))
+    let (left, rng) = (Mutex::new(left), Mutex::new(Rng::new(rng.bits())));
+    (Arc::new(Sender { observations: observations.clone(), left, rng, is_rough }), Arc::new(caller))
 }
 
 /// Removes all disturbances and delivers delayed messages.
@@ -323,9 +322,9 @@ fn calm(sim: &turmoil::Sim<'_>) {
 }
 
 /// Picks the next state of the network, mostly a calm one; returns its name.
-fn disturb(sim: &turmoil::Sim<'_>, dice: &mut Dice) -> &'static str {
+fn disturb(sim: &turmoil::Sim<'_>, rng: &mut Rng) -> &'static str {
     calm(sim);
-    match dice.range(0, 10) {
+    match rng.range(0, 10) {
         0 => {
             sim.partition("ams", "fra");
             "partition"

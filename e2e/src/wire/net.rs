@@ -1,7 +1,7 @@
 //! Adapts turmoil's simulated network and clock to the peer protocol, and adds connections that break after a number of
 //! bytes, often in the middle of a frame. `wire/storm.rs` schedules the faults.
-use super::dice::Dice;
 use super::locked;
+use super::rng::Rng;
 use async_trait::async_trait;
 use isthmus::peer::client::{Connection, Dial, Error, PeerClient, Target};
 use isthmus::peer::server::Listen;
@@ -54,16 +54,16 @@ pub struct Caller {
     pub breaks: AtomicBool,
     /// How many connections broke in that way.
     pub broken: std::sync::Arc<AtomicU64>,
-    dice: Mutex<Dice>,
+    rng: Mutex<Rng>,
 }
 
 impl Caller {
-    pub fn new(dice: Dice) -> Self {
-        Caller { breaks: AtomicBool::new(false), broken: Default::default(), dice: Mutex::new(dice) }
+    pub fn new(rng: Rng) -> Self {
+        Caller { breaks: AtomicBool::new(false), broken: Default::default(), rng: Mutex::new(rng) }
     }
     fn budget(&self) -> Option<u64> {
-        let mut dice = locked(&self.dice);
-        let (breaks, bytes) = (dice.chance(800), dice.range(3_000, 600_000));
+        let mut rng = locked(&self.rng);
+        let (breaks, bytes) = (rng.chance(800), rng.range(3_000, 600_000));
         (breaks && self.breaks.load(Ordering::Relaxed)).then_some(bytes)
     }
 }

@@ -1,9 +1,9 @@
 //! One site on a simulated host: the real replicator and peer listener, a store and journal that survive restarts, and
 //! a writing client. Acknowledged writes are recorded outside the host.
-use super::dice::Dice;
 use super::ground::Ground;
 use super::locked;
 use super::net::{Caller, Wire};
+use super::rng::Rng;
 use super::store::SiteStore;
 use async_trait::async_trait;
 use isthmus::journal::memory::MemoryJournal;
@@ -51,7 +51,7 @@ pub struct Site {
     rules: watch::Sender<Snapshot>,
     refs: Refs,
     files: IdentityFiles,
-    dice: Mutex<Dice>,
+    rng: Mutex<Rng>,
     /// The average pause between two writes, milliseconds.
     pause_ms: u64,
     starts: AtomicU64,
@@ -98,12 +98,12 @@ impl Site {
         name: &'static str,
         clock: Arc<dyn Clock>,
         settings: Settings,
-        mut dice: Dice,
+        mut rng: Rng,
     ) -> Arc<Site> {
         Arc::new(Site {
             name,
             store: SiteStore::new(name, clock.clone()),
-            caller: Arc::new(Caller::new(Dice::new(dice.bits()))),
+            caller: Arc::new(Caller::new(Rng::new(rng.bits()))),
             settings,
             counters: Arc::default(),
             writes: AtomicBool::new(true),
@@ -114,8 +114,8 @@ impl Site {
             rules: watch::Sender::new(ground.documents(count, name)),
             refs: ground.refs(),
             files: ground.files(name),
-            pause_ms: dice.range(80, 500),
-            dice: Mutex::new(dice),
+            pause_ms: rng.range(80, 500),
+            rng: Mutex::new(rng),
             starts: AtomicU64::new(0),
             process: Mutex::default(),
         })
@@ -201,38 +201,38 @@ impl Site {
 
     async fn write(self: Arc<Self>) {
         loop {
-            let pause = locked(&self.dice).range(1, 2 * self.pause_ms);
+            let pause = locked(&self.rng).range(1, 2 * self.pause_ms);
             tokio::time::sleep(Duration::from_millis(pause)).await;
             if self.writes.load(Ordering::Relaxed) {
-                let acked = self.write_once(&mut locked(&self.dice));
+                let acked = self.write_once(&mut locked(&self.rng));
                 locked(&self.acked).extend(acked);
             }
         }
     }
 
     /// Performs a random client request; returns the acked change.
-    fn write_once(&self, dice: &mut Dice) -> Option<Version> {
-        let key = format!("k{:02}", dice.range(0, KEYS));
+    fn write_once(&self, rng: &mut Rng) -> Option<Version> {
+        let key = format!("k{:02}", rng.range(0, KEYS));
         let of_key: Vec<_> = self.store.versions().into_values().filter(|v| v.key == key && v.is_live()).collect();
-        let known = (!of_key.is_empty()).then(|| of_key[dice.range(0, of_key.len() as u64) as usize].id);
-        match (dice.range(0, 100), known) {
+        let known = (!of_key.is_empty()).then(|| of_key[rng.range(0, of_key.len() as u64) as usize].id);
+        match (rng.range(0, 100), known) {
             (0..10, Some(id)) => {
-                let set = BTreeMap::from([("n".to_string(), dice.range(0, 1000).to_string())]);
+                let set = BTreeMap::from([("n".to_string(), rng.range(0, 1000).to_string())]);
                 self.store.write(|store, now| store.tag(now, &key, id, set))
             }
             (10..16, Some(id)) => self.store.write(|store, now| store.purge(now, &key, id)),
             (16..24, _) => {
-                let id = dice.version_id();
+                let id = rng.version_id();
                 Some(self.store.write(|store, now| store.put(now, &key, id, VersionKind::DeleteMarker, 0)))
             }
             _ => {
-                let size = match dice.range(0, 100) {
+                let size = match rng.range(0, 100) {
                     0..10 => 0,
-                    10..75 => dice.range(1, 3_000),
-                    75..98 => dice.range(3_000, 120_000),
-                    _ => dice.range(600_000, 1_800_000),
+                    10..75 => rng.range(1, 3_000),
+                    75..98 => rng.range(3_000, 120_000),
+                    _ => rng.range(600_000, 1_800_000),
                 };
-                Some(self.store.put(&key, dice.version_id(), size))
+                Some(self.store.put(&key, rng.version_id(), size))
             }
         }
     }

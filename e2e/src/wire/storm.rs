@@ -1,6 +1,6 @@
 //! Plans and injects a run's faults: one-way and two-way partitions, stalls, delays, connections that break mid-frame,
 //! and site crashes and restarts.
-use super::dice::Dice;
+use super::rng::Rng;
 use super::site::Site;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,23 +58,23 @@ pub struct Storm {
 
 impl Storm {
     /// Plans about one fault every four seconds; each ends before `lasts_ms`.
-    pub fn of(mut dice: Dice, sites: usize, lasts_ms: u64) -> Storm {
+    pub fn of(mut rng: Rng, sites: usize, lasts_ms: u64) -> Storm {
         let mut acts = Vec::new();
-        let mut at = dice.range(1_000, 6_000);
+        let mut at = rng.range(1_000, 6_000);
         while at + 500 < lasts_ms {
-            let (one, other) = pair(&mut dice, sites);
-            let until = (at + dice.range(200, 15_000)).min(lasts_ms);
-            let (begins, ends) = match dice.range(0, 100) {
+            let (one, other) = pair(&mut rng, sites);
+            let until = (at + rng.range(200, 15_000)).min(lasts_ms);
+            let (begins, ends) = match rng.range(0, 100) {
                 0..15 => (Act::Part(one, other), Act::Heal(one, other)),
                 15..32 => (Act::Deafen(one, other), Act::Heal(one, other)),
                 32..45 => (Act::Hold(one, other), Act::Heal(one, other)),
-                45..55 => (Act::Delay(one, other, dice.range(50, 1_500)), Act::Delay(one, other, 20)),
+                45..55 => (Act::Delay(one, other, rng.range(50, 1_500)), Act::Delay(one, other, 20)),
                 55..75 => (Act::Break(one, true), Act::Break(one, false)),
                 75..88 => (Act::Crash(one), Act::Start(one)),
                 _ => (Act::Stop(one), Act::Start(one)),
             };
             acts.extend([(at, begins), (until, ends)]);
-            at += dice.range(500, 7_500);
+            at += rng.range(500, 7_500);
         }
         acts.sort_by_key(|(at, _)| *at);
         let mut acts = acts.into_iter();
@@ -92,10 +92,10 @@ impl Storm {
     }
 }
 
-fn pair(dice: &mut Dice, sites: usize) -> (usize, usize) {
+fn pair(rng: &mut Rng, sites: usize) -> (usize, usize) {
     let count = sites as u64;
-    let one = dice.range(0, count);
-    let other = (one + dice.range(1, count)) % count;
+    let one = rng.range(0, count);
+    let other = (one + rng.range(1, count)) % count;
     (one as usize, other as usize)
 }
 

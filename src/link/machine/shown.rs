@@ -1,7 +1,7 @@
 //! Read-only accessors for a link's feed positions, statistics and state.
 use crate::link::lag::{Pending, earliest};
 use crate::link::planted::{self, Planted};
-use crate::link::{Holdback, Link, LinkFigures, Millis, Survey, scope};
+use crate::link::{BackfillScan, Holdback, Link, LinkFigures, Millis, scope};
 use storage_engine::feed::Cursor;
 use storage_engine::version::Version;
 
@@ -17,7 +17,7 @@ impl Link {
     }
 
     /// The backfill's current position, while it has more to read.
-    pub fn survey(&self) -> Option<Survey> {
+    pub fn survey(&self) -> Option<BackfillScan> {
         self.existing.survey()
     }
 

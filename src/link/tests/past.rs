@@ -92,7 +92,7 @@ fn at_key(key: &str) -> Cursor {
 }
 
 /// The survey that the link asks for, if any.
-fn comparison(actions: &[Action]) -> Option<Survey> {
+fn comparison(actions: &[Action]) -> Option<BackfillScan> {
     actions.iter().find_map(|a| if let Action::Existing(survey) = a { survey.clone() } else { None })
 }
 
@@ -118,7 +118,7 @@ fn a_place_the_feed_has_lost_is_made_up_for_by_comparing_every_key() {
     let flying = pushes(&link.step(1, changed(1..=2)));
     let out = link.step(2, Event::Expired { head: cursor(50) });
     assert!(out.contains(&Action::Rewind(Some(cursor(50)))), "{out:?}");
-    let all = Survey { cursor: None, until: cursor(50), compares: true };
+    let all = BackfillScan { cursor: None, until: cursor(50), compares: true };
     assert_eq!(comparison(&out), Some(all));
     assert!(pushes(&link.step(3, applied(flying[0]))).is_empty(), "an answer from before is not counted");
     let recorded = settle(&mut link, out).expect("durable at once");
@@ -133,7 +133,7 @@ fn a_place_the_feed_has_lost_is_made_up_for_by_comparing_every_key() {
     let recorded = settle(&mut link, out).expect("its place is recorded");
     assert_eq!(recorded.floor, None, "a key is no place in the feed");
     let mut again = Link::new(settings(), Some(recorded), Vec::new(), 1);
-    let on = Survey { cursor: Some(at_key("key-3")), until: cursor(50), compares: true };
+    let on = BackfillScan { cursor: Some(at_key("key-3")), until: cursor(50), compares: true };
     assert_eq!(comparison(&again.step(5, Event::PeerUp)), Some(on), "a restart goes on behind the key");
     let out = again.step(6, found(9, "", true));
     let recorded = settle(&mut again, out).expect("its end is recorded");
@@ -167,7 +167,7 @@ fn a_comparison_begins_anew_under_a_wider_rule_and_goes_on_under_a_narrower_one(
     settle(&mut link, out);
     let narrower = Settings { prefix: "key-11".into(), existing_objects: false, ..narrow };
     let out = link.step(3, Event::RuleAltered(narrower));
-    let on = Survey { cursor: Some(at_key("key-11")), until: cursor(50), compares: true };
+    let on = BackfillScan { cursor: Some(at_key("key-11")), until: cursor(50), compares: true };
     assert_eq!(comparison(&out), Some(on), "what the feed lost is not what was there before the rule");
     let out = link.step(4, Event::RuleAltered(settings()));
     assert_eq!(comparison(&out).map(|s| (s.cursor, s.compares)), Some((None, true)));

@@ -78,11 +78,11 @@ fn why_a_version_failed_is_shown_until_it_is_there() {
     link.step(0, refused(id));
     assert_eq!(link.shown(0).last_error.as_deref(), Some("no grant"));
     let rows = link.rows(1);
-    assert_eq!(link.standing(&change(1, "here").version), Standing::Row(rows[0].clone()));
+    assert_eq!(link.standing(&change(1, "here").version), VersionStatus::Row(rows[0].clone()));
     let again = pushes(&link.step(rows[0].next_attempt, Event::Tick));
     link.step(rows[0].next_attempt, applied(again[0]));
     assert_eq!((link.shown(0).last_error, link.rows(1)), (None, vec![]));
-    assert_eq!(link.standing(&change(1, "here").version), Standing::NotHeld);
+    assert_eq!(link.standing(&change(1, "here").version), VersionStatus::NotHeld);
 }
 
 #[test]

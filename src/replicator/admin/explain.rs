@@ -3,7 +3,7 @@
 use super::verbs::Refused;
 use crate::link::project::Projection;
 use crate::link::reconcile::{Item, KeyRange, RangeQuestion};
-use crate::link::{Reason, RowState, Standing};
+use crate::link::{Reason, RowState, VersionStatus};
 use crate::peer::frame::reconcile::{Answer, Question};
 use crate::replicator::Replicator;
 use crate::replicator::run::question::LinkQuestion;
@@ -21,7 +21,7 @@ use tokio::time::timeout;
 /// Most versions explained at once, the newest ones; older ones are asked for by their id.
 const VERSIONS_MAX: usize = 100;
 /// How long a peer may take to say what it holds.
-const PATIENCE: Duration = Duration::from_secs(4);
+const PEER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What a peer holds of an object, by version, in the form in which links compare.
 type PeerItems = BTreeMap<VersionId, Item>;
@@ -90,9 +90,10 @@ impl Replicator {
         let connection = match far {
             FarEnd::Site(connection) => connection,
             FarEnd::S3(end) => {
-                let items = timeout(PATIENCE, compare::items(&end, key)).await;
-                return items
-                    .unwrap_or_else(|_| Err(format!("the S3 target did not respond within {}s", PATIENCE.as_secs())));
+                let items = timeout(PEER_TIMEOUT, compare::items(&end, key)).await;
+                return items.unwrap_or_else(|_| {
+                    Err(format!("the S3 target did not respond within {}s", PEER_TIMEOUT.as_secs()))
+                });
             }
         };
         // Only this key: it is the first one with itself as the prefix.
@@ -104,7 +105,7 @@ impl Replicator {
             ask: RangeQuestion::Items { range, behind: None },
             unknown: Default::default(),
         };
-        match timeout(PATIENCE, connection.ask(question)).await {
+        match timeout(PEER_TIMEOUT, connection.ask(question)).await {
             Ok(Ok((Answer::Items { items, .. }, _))) => {
                 let of_key = items.into_iter().filter(|item| item.key == key);
                 Ok(of_key.map(|item| (item.version_id, item)).collect())
@@ -114,7 +115,7 @@ impl Replicator {
             }
             Ok(Ok(_)) => Err("the peer sent an unexpected response".into()),
             Ok(Err(e)) => Err(e.to_string()),
-            Err(_) => Err(format!("the peer did not respond within {}s", PATIENCE.as_secs())),
+            Err(_) => Err(format!("the peer did not respond within {}s", PEER_TIMEOUT.as_secs())),
         }
     }
 }
@@ -124,11 +125,11 @@ fn state(
     view: &LinkView,
     rule: &Projection,
     version: &Version,
-    standing: Option<&Standing>,
+    standing: Option<&VersionStatus>,
     at_peer: &Result<PeerItems, String>,
     report: Option<&LinkReport>,
 ) -> (&'static str, String) {
-    if let Some(Standing::OutOfScope(why)) = standing {
+    if let Some(VersionStatus::OutOfScope(why)) = standing {
         return ("not_in_scope", (*why).into());
     }
     let is_compared = |item: &Item| item.hash.is_some();
@@ -191,12 +192,12 @@ fn state(
 fn state_on_link(
     view: &LinkView,
     version: &Version,
-    standing: Option<&Standing>,
+    standing: Option<&VersionStatus>,
     is_peer_known: bool,
     report: Option<&LinkReport>,
 ) -> (&'static str, String) {
     match (standing, report.and_then(|l| l.suspended.as_ref())) {
-        (Some(Standing::Row(row)), _) if row.state == RowState::Parked => (
+        (Some(VersionStatus::Row(row)), _) if row.state == RowState::Parked => (
             "parked",
             format!(
                 "rejected {} times: {}; fix the cause and run isthmus retry {}",
@@ -204,15 +205,15 @@ fn state_on_link(
             ),
         ),
         (_, Some(suspended)) => ("suspended", suspended.by.clone()),
-        (Some(Standing::Row(row)), _) if row.reason == Reason::ClockAhead => (
+        (Some(VersionStatus::Row(row)), _) if row.reason == Reason::ClockAhead => (
             "clock_ahead",
             "the version's timestamp is ahead of the peer's clock; it is retried when that clock catches up".into(),
         ),
-        (Some(Standing::Row(row)), _) => {
+        (Some(VersionStatus::Row(row)), _) => {
             ("failed", format!("failed {} times and will be retried automatically: {}", row.attempts, row.last_error))
         }
-        (Some(Standing::Flying), _) => ("flying", "transfer in progress".into()),
-        (Some(Standing::Queued { .. }), _) => ("pending", "queued for transfer".into()),
+        (Some(VersionStatus::Flying), _) => ("flying", "transfer in progress".into()),
+        (Some(VersionStatus::Queued { .. }), _) => ("pending", "queued for transfer".into()),
         (None, _) => ("unknown", "this process does not own the link; ask the replicator that does".into()),
         (_, _) if is_delete(version) && report.is_some_and(|l| l.braked_since.is_some()) && is_peer_known => (
             "braked",

@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 /// How long a link may take to answer. It answers between two steps, and a step waits only for the own store.
-const PATIENCE: Duration = Duration::from_secs(5);
+const LINK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Most changes of one link that are searched for deletes its brake holds back.
 const DELETES_READ: usize = 16_384;
@@ -334,6 +334,6 @@ impl Replicator {
             commands.send(Command::Ask(question(reply))).await.ok()?;
             answer.await.ok()
         };
-        timeout(PATIENCE, exchange).await.ok().flatten()
+        timeout(LINK_TIMEOUT, exchange).await.ok().flatten()
     }
 }

@@ -28,7 +28,7 @@ const EVERY: Duration = Duration::from_secs(2);
 /// When refused documents are sent again: the peer may have extended the grant since.
 const REFUSED_AGAIN: Duration = Duration::from_secs(30);
 /// How long a peer may take to answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The task that checks the source and destination buckets of one link.
 pub struct BucketWatcher {
@@ -114,7 +114,7 @@ impl BucketWatcher {
         if !route.claim.is_held() {
             return Ok(None);
         }
-        let answer = timeout(PATIENCE, line.ask_bucket(ask))
+        let answer = timeout(PEER_TIMEOUT, line.ask_bucket(ask))
             .await
             .map_err(|_| "the peer did not respond in time".to_string())?;
         let there = match answer.map_err(|e| e.to_string())? {

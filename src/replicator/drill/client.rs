@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 /// Most writes under way at once. If the store becomes so slow that all are taken, further writes are skipped.
 const AT_ONCE: usize = 64;
 /// After this time the client gives up on a write.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the answers to writes that were begun before the fence.
 const QUIET: Duration = Duration::from_secs(6);
 
@@ -102,7 +102,7 @@ async fn write(
     let is_delete = to_delete.is_some();
     let DrillPrefix { bucket, prefix } = &places[number % places.len()];
     let (bucket, key) = to_delete.unwrap_or_else(|| (bucket.clone(), format!("{prefix}writes/{number:08}")));
-    let answer = timeout(PATIENCE, async {
+    let answer = timeout(WRITE_TIMEOUT, async {
         match is_delete {
             true => client.delete(&bucket, &key).await,
             false => client.put(&bucket, &key, Bytes::from(vec![b'd'; load.object_bytes as usize])).await,

@@ -4,7 +4,7 @@
 //! If the task is cancelled, each site removes the injected fault when its own deadline expires (`canary.rs`).
 use super::client::Client;
 use super::live::LivePart;
-use super::{DrillPrefix, DrilledLink, DrivenDrill, Replicator, ReportFolder};
+use super::{DrillPrefix, DrilledLink, DrivenDrill, Replicator, ReportDirectory};
 use crate::drill::cost::{Cost, OneWayCost};
 use crate::drill::ledger::ClientCounts;
 use crate::drill::machine::{Event, Found, Machine, Order, Step};
@@ -29,7 +29,7 @@ const BASELINE: Duration = Duration::from_secs(3);
 /// How long the canary's links may take to start.
 const LINKS_UP: Duration = Duration::from_secs(30);
 /// How long the peer may take to answer one step.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A fault that nobody lifts lasts longer than planned by this much.
 const FAULT_SPARE: Duration = Duration::from_secs(10);
 /// How long the direction that is not cut may take to send everything. Less than [`FAULT_SPARE`], so that the cut is
@@ -92,7 +92,7 @@ impl Replicator {
     /// Enables this process to run drills and take part in those of its peers. Reports are stored in the directory
     /// `folder`.
     pub fn open_drills(self: &Arc<Self>, folder: PathBuf) {
-        if self.drills.host.set((Arc::downgrade(self), ReportFolder::new(folder))).is_ok() {
+        if self.drills.host.set((Arc::downgrade(self), ReportDirectory::new(folder))).is_ok() {
             let (host, stop) = (self.clone(), self.stopping.clone());
             self.tasks.spawn(async move {
                 // The last drill and its metrics are shown again after a restart.
@@ -196,7 +196,7 @@ impl Replicator {
         self.remove_part(&id).await.map_err(|e| Refused::Unavailable(e.to_string()))?;
         let plan = Plan { peer, ..Plan::of_a_former_life(&id) };
         // If the drill belongs to the peer, it ends by itself once this site's part is gone.
-        let answer = DrillPeer::new(self, &plan).ask(Act::End, PATIENCE).await;
+        let answer = DrillPeer::new(self, &plan).ask(Act::End, PEER_TIMEOUT).await;
         let there = answer
             .err()
             .map_or(String::new(), |why| format!("; the peer will clean up at the drill's deadline: {why}"));
@@ -318,7 +318,7 @@ impl Conductor {
         let links: Vec<_> = own.iter().map(|own| own.live_link.clone()).collect();
         let places: Vec<_> =
             links.iter().map(|l| DrillPrefix { bucket: l.from.clone(), prefix: place(&l.prefix, id) }).collect();
-        let back = self.peer().ask(Act::Stage { ttl_millis, links }, PATIENCE).await?.links;
+        let back = self.peer().ask(Act::Stage { ttl_millis, links }, PEER_TIMEOUT).await?.links;
         let doc = self.host.state().in_force.peers.get(peer).cloned();
         let doc = doc.ok_or_else(|| format!("Peer {peer} is no longer active"))?;
         for link in &back {
@@ -338,10 +338,10 @@ impl Conductor {
             .await
             .map_err(|e| format!("cannot create the canary bucket at this site: {e}"))?;
         let ttl_millis = self.plan.deadline_millis;
-        self.peer().ask(Act::Prepare { ttl_millis }, PATIENCE).await?;
+        self.peer().ask(Act::Prepare { ttl_millis }, PEER_TIMEOUT).await?;
         let up = async {
             while self.shown().is_none_or(|all| all.iter().any(|s| s.state != "live" || s.lag_seconds.is_none()))
-                || self.peer().ask(Act::Look, PATIENCE).await?.backlog_versions.is_none()
+                || self.peer().ask(Act::Look, PEER_TIMEOUT).await?.backlog_versions.is_none()
             {
                 sleep(CHECK_EVERY).await;
             }
@@ -381,7 +381,7 @@ impl Conductor {
         let (at, shown_lag_millis) = (self.now(), self.shown_lag_millis());
         self.host.inject(&self.plan.id, cut, fence, ttl).await?;
         let ttl_millis = ttl.as_millis() as u64;
-        self.peer().ask(Act::Fault { cut: cut.mirrored(), is_fenced: false, ttl_millis }, PATIENCE).await?;
+        self.peer().ask(Act::Fault { cut: cut.mirrored(), is_fenced: false, ttl_millis }, PEER_TIMEOUT).await?;
         Ok(Found::Fault { at, shown_lag_millis })
     }
 
@@ -423,7 +423,7 @@ impl Conductor {
         loop {
             let here = self.host.look(&self.plan.id).await;
             let there = match both {
-                true => self.peer().ask(Act::Look, PATIENCE).await?.backlog_versions,
+                true => self.peer().ask(Act::Look, PEER_TIMEOUT).await?.backlog_versions,
                 false => Some(0),
             };
             if (here.backlog_versions, there) == (Some(0), Some(0)) {
@@ -439,7 +439,7 @@ impl Conductor {
             let passed = moment.elapsed();
             let state = match side {
                 Side::Here => self.host.look(&self.plan.id).await,
-                Side::There => self.peer().ask(Act::Look, PATIENCE).await?,
+                Side::There => self.peer().ask(Act::Look, PEER_TIMEOUT).await?,
             };
             // The measurement was made after the question, so nothing from before `moment` is still under way.
             if state.lag_millis.is_some_and(|lag| u128::from(lag) <= passed.as_millis()) {
@@ -517,7 +517,7 @@ impl Conductor {
     async fn fail_back(&self) -> Result<Found, String> {
         let began = self.now();
         let ttl_millis = self.plan.deadline_millis;
-        self.peer().ask(Act::Fault { cut: Cut::NONE, is_fenced: true, ttl_millis }, PATIENCE).await?;
+        self.peer().ask(Act::Fault { cut: Cut::NONE, is_fenced: true, ttl_millis }, PEER_TIMEOUT).await?;
         self.drained(true).await?;
         self.lift_here().await;
         self.host.probe(&self.plan.id, "probes/here").await?;
@@ -552,15 +552,15 @@ impl Conductor {
     async fn lift(&self) -> Result<(), String> {
         self.lift_here().await;
         let act = Act::Fault { cut: Cut::NONE, is_fenced: false, ttl_millis: 0 };
-        self.peer().ask(act, PATIENCE).await.map(drop)
+        self.peer().ask(act, PEER_TIMEOUT).await.map(drop)
     }
 
     async fn verify(&self) -> Result<Found, String> {
         self.host.compare_drilled(&self.plan.id)?;
-        self.peer().ask(Act::Verify, PATIENCE).await?;
+        self.peer().ask(Act::Verify, PEER_TIMEOUT).await?;
         let (here, there) = loop {
             let here = self.host.look(&self.plan.id).await;
-            let there = self.peer().ask(Act::Look, PATIENCE).await?;
+            let there = self.peer().ask(Act::Look, PEER_TIMEOUT).await?;
             let runs = |state: &DrillState| state.verdict.as_deref() == Some("running");
             if !runs(&here) && !runs(&there) {
                 break (here, there);
@@ -603,7 +603,7 @@ impl Conductor {
                 .map_err(|e| format!("cannot remove the drill's test objects at this site: {e}"));
         }
         let there = async {
-            while !self.peer().ask(Act::End, PATIENCE).await?.is_gone {
+            while !self.peer().ask(Act::End, PEER_TIMEOUT).await?.is_gone {
                 sleep(CHECK_EVERY).await;
             }
             Ok(())

@@ -1,7 +1,7 @@
 //! Measures a drill's recovery point by finding the local versions that the peer did not have when the fault was
 //! injected. It uses the drill's own access to the peer, because the drill has disconnected the links.
 use super::DrilledLink;
-use super::conduct::{Conductor, PATIENCE};
+use super::conduct::{Conductor, PEER_TIMEOUT};
 use crate::drill::ledger::AtRisk;
 use crate::drill::machine::Found;
 use crate::journal::Conflict;
@@ -34,7 +34,7 @@ impl Conductor {
             return Ok(Found::AtRisk(at_risk.map_err(|_| late)??));
         }
         let missing =
-            timeout(PATIENCE, self.missing()).await.map_err(|_| "the comparison with the peer timed out")??;
+            timeout(PEER_TIMEOUT, self.missing()).await.map_err(|_| "the comparison with the peer timed out")??;
         let client = self.client.as_ref().ok_or("the drill's workload did not start")?;
         Ok(Found::AtRisk(client.ledger().at_risk(until, &missing)))
     }

@@ -17,7 +17,7 @@ const CLOCK_MILLIS_MAX: u64 = 5_000;
 /// meanwhile.
 const CERTIFICATE_SPARE_MILLIS: u64 = 3_600_000;
 /// How long the peer may take to answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Replicator {
     /// Whether the drill may begin. `Ok(Err(_))` is the reason why not, for its report.
@@ -57,7 +57,7 @@ impl Replicator {
             self.named_links(plan)?;
         }
         let asked_at = self.shared.clock.now_millis();
-        let there = DrillPeer::new(self, plan).ask(Act::Check, PATIENCE).await?;
+        let there = DrillPeer::new(self, plan).ask(Act::Check, PEER_TIMEOUT).await?;
         let answered_at = self.shared.clock.now_millis();
         // The peer read its clock at some moment between the two.
         let apart = (asked_at.saturating_sub(there.now_millis)).max(there.now_millis.saturating_sub(answered_at));

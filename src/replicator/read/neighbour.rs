@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// How long one peer may take to answer. A client waits this long for each peer before it gets its 404.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Ranges of one body requested at once; each reader takes up to 2 MiB of memory for them.
 const READS_AT_ONCE: usize = 4;
 
@@ -58,13 +58,13 @@ impl Neighbours {
 impl Neighbour for Neighbours {
     async fn find(&self, bucket: &str, key: &str, version: Option<VersionId>) -> Result<Option<RemoteVersion>, Error> {
         // The first readers of a process may come before its replicator.
-        let _ = timeout(PATIENCE, self.replicator.subscribe().wait_for(Option::is_some)).await;
+        let _ = timeout(PEER_TIMEOUT, self.replicator.subscribe().wait_for(Option::is_some)).await;
         let Some(replicator) = self.replicator() else { return Ok(None) };
         let mut unasked = if replicator.is_incomplete() { replicator.holders(bucket, key) } else { BTreeSet::new() };
         for Lender { site, bucket, line } in replicator.lenders(bucket, key) {
             let (key, unknown) = (key.to_owned(), Fields::default());
             let read = ReadRequest { bucket, key, version_id: version, offset: 0, bytes: 0, returns: false, unknown };
-            match timeout(PATIENCE, line.read(read.clone())).await {
+            match timeout(PEER_TIMEOUT, line.read(read.clone())).await {
                 Ok(Ok(ReadAnswer::Version { version, .. })) => {
                     let read = ReadRequest { version_id: Some(version.id), ..read };
                     let read = Arc::new(move |range| body(&line, &read, range));

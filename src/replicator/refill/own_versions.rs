@@ -40,7 +40,7 @@ const PAGE_ITEMS: usize = 2_048;
 const BUCKETS_AT_ONCE: usize = 2;
 const VERSIONS_AT_ONCE: usize = 32;
 /// How long a peer may take to answer for one version.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PEER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A link over which own versions are to be fetched.
 type DueLink = (LinkName, LinkView, LinkWatch);
@@ -203,8 +203,9 @@ impl Fetcher<'_> {
         let (bucket, unknown) = (self.peer_bucket.clone(), Fields::default());
         let read =
             ReadRequest { bucket, key, version_id: Some(id), offset: 0, bytes: READ_BYTES_MAX, returns: true, unknown };
-        let found =
-            timeout(PATIENCE, self.line.read(read.clone())).await.map_err(|_| "the peer did not respond in time")?;
+        let found = timeout(PEER_TIMEOUT, self.line.read(read.clone()))
+            .await
+            .map_err(|_| "the peer did not respond in time")?;
         let (version, bytes) = match found.map_err(|e| e.to_string())? {
             ReadAnswer::Version { version, bytes } => (*version, bytes),
             // Deleted there in the meantime, or written in part only by others.

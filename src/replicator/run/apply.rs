@@ -2,7 +2,7 @@
 //! here, and its result arrives as a later input.
 use super::existing::{self, Surveyed};
 use super::feed::{FeedRead, FeedTrouble, PAUSE, SurveyError, changes};
-use super::next::Occurrence;
+use super::next::LinkInput;
 use super::perform::Landed;
 use super::{Command, Ended, RunningLink};
 use crate::journal;
@@ -16,43 +16,43 @@ use tokio::time::Instant;
 const COMPARE_PAUSE: Duration = Duration::from_secs(5);
 
 impl RunningLink<'_> {
-    /// Passes an occurrence on to the state machine.
+    /// Passes an input on to the state machine.
     ///
     /// # Errors
     /// The link ends at once, in this way.
-    pub(super) fn apply(&mut self, occurrence: Occurrence) -> Result<(), Ended> {
-        let event = match occurrence {
-            Occurrence::ClaimLost => {
+    pub(super) fn apply(&mut self, input: LinkInput) -> Result<(), Ended> {
+        let event = match input {
+            LinkInput::ClaimLost => {
                 tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, "Lost the lease on the link; this process stops sending.");
                 return Err(Ended::Lost);
             }
-            Occurrence::CalledBack => self.start_draining(Ended::CalledBack),
-            Occurrence::Landed(landed) => self.push_landed(landed)?,
-            Occurrence::Recorded { seq, result } => self.checkpoint_recorded(seq, result)?,
-            Occurrence::Reported => return Ok(()),
-            Occurrence::Read(read) => self.feed_read(read),
-            Occurrence::Surveyed(surveyed) => self.surveyed(surveyed),
-            Occurrence::Counted { versions } => Event::Counted { versions },
-            Occurrence::FarEnd { is_up } => {
+            LinkInput::CalledBack => self.start_draining(Ended::CalledBack),
+            LinkInput::Landed(landed) => self.push_landed(landed)?,
+            LinkInput::Recorded { seq, result } => self.checkpoint_recorded(seq, result)?,
+            LinkInput::Reported => return Ok(()),
+            LinkInput::Read(read) => self.feed_read(read),
+            LinkInput::Surveyed(surveyed) => self.surveyed(surveyed),
+            LinkInput::Counted { versions } => Event::Counted { versions },
+            LinkInput::FarEnd { is_up } => {
                 // Pushes over the old connection will never be answered.
                 self.under_way.flights = FuturesUnordered::new();
                 if is_up { Event::PeerUp } else { Event::PeerDown }
             }
-            Occurrence::FarEndGone => return Err(Ended::Drained),
-            Occurrence::Conditions => self.refresh_settings(),
-            Occurrence::Covered(scope) => self.covered(scope),
+            LinkInput::FarEndGone => return Err(Ended::Drained),
+            LinkInput::Conditions => self.refresh_settings(),
+            LinkInput::Covered(scope) => self.covered(scope),
             // What the far end lacks now lies anywhere in the feed: only a comparison finds it.
-            Occurrence::DataLost(head) => head.map_or(Event::Tick, |head| Event::Expired { head }),
-            Occurrence::Command(command) => self.command(command),
-            Occurrence::Woken => {
+            LinkInput::DataLost(head) => head.map_or(Event::Tick, |head| Event::Expired { head }),
+            LinkInput::Command(command) => self.command(command),
+            LinkInput::Woken => {
                 self.under_way.wake_at = None;
                 Event::Tick
             }
-            Occurrence::FiguresWanted => {
+            LinkInput::FiguresWanted => {
                 self.measures.next_at = Instant::now();
                 return Ok(());
             }
-            Occurrence::Measured(measurement) => {
+            LinkInput::Measured(measurement) => {
                 self.measured(measurement);
                 self.report_progress();
                 Event::Tick

@@ -3,7 +3,7 @@
 use super::feed::{BATCH, changes};
 use crate::link::project::Projection;
 use crate::link::reconcile::Difference;
-use crate::link::{Change, Settings, Survey};
+use crate::link::{BackfillScan, Change, Settings};
 use crate::replicator::compare::reconcile::{self, Sides};
 use crate::replicator::send::far_end::Far;
 use crate::replicator::send::push::Route;
@@ -40,7 +40,7 @@ pub async fn read(
     settings: Arc<Settings>,
     far_end: Far,
     since: Option<u64>,
-    survey: Survey,
+    survey: BackfillScan,
 ) -> Result<Surveyed, Error> {
     if survey.compares {
         return compare(&route, &settings, far_end, since, survey).await;
@@ -55,7 +55,7 @@ async fn compare(
     settings: &Settings,
     far_end: Far,
     since: Option<u64>,
-    survey: Survey,
+    survey: BackfillScan,
 ) -> Result<Surveyed, Error> {
     let sides = Sides {
         store: route.store.clone(),

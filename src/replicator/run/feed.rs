@@ -1,7 +1,7 @@
 //! Reads the local change feed in batches for a running link, and starts the reads of its backfill (`existing.rs`).
 use super::RunningLink;
 use super::existing::{self, Surveyed};
-use crate::link::{Change, Survey};
+use crate::link::{BackfillScan, Change};
 use crate::replicator::compare::reconcile;
 use crate::replicator::send::push::Route;
 use crate::store::{self, Cursor, FeedBatch};
@@ -70,7 +70,11 @@ impl RunningLink<'_> {
     }
 
     /// Starts the next read of the pass over existing versions, after a pause.
-    pub(super) fn survey(&self, survey: Survey, after: Duration) -> BoxFuture<'static, Result<Surveyed, SurveyError>> {
+    pub(super) fn survey(
+        &self,
+        survey: BackfillScan,
+        after: Duration,
+    ) -> BoxFuture<'static, Result<Surveyed, SurveyError>> {
         let (route, settings, far_end) = (self.route.clone(), self.settings.clone(), self.far_end.clone());
         let since = self.link.shown(self.clock.now_millis()).copies_since;
         Box::pin(async move {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use storage_engine::clock::Clock;
 
 /// What can happen to a running link.
-pub(super) enum Occurrence {
+pub(super) enum LinkInput {
     /// The link's lease was lost, so nothing more may be sent or recorded.
     ClaimLost,
     /// The link must be handed over to another process.
@@ -73,38 +73,38 @@ pub(super) struct UnderWay {
 }
 
 impl RunningLink<'_> {
-    /// Waits for the next occurrence. Measuring is part of the wait, so that all figures belong to one moment in
+    /// Waits for the next input. Measuring is part of the wait, so that all figures belong to one moment in
     /// which nothing else changes.
-    pub(super) async fn next(&mut self) -> Occurrence {
+    pub(super) async fn next(&mut self) -> LinkInput {
         let route = self.route.clone();
         let UnderWay { reading, flights, recording, reporting, surveying, counting, wake_at } = &mut self.under_way;
         tokio::select! {
-            () = route.claim.lost() => return Occurrence::ClaimLost,
-            () = route.claim.called_back(), if self.ending.drains_as.is_none() => return Occurrence::CalledBack,
-            Some(landed) = flights.next(), if !flights.is_empty() => return Occurrence::Landed(landed),
-            (seq, result) = wait(recording) => return Occurrence::Recorded { seq, result },
-            () = wait(reporting) => return Occurrence::Reported,
-            read = wait(reading) => return Occurrence::Read(read),
-            surveyed = wait(surveying) => return Occurrence::Surveyed(surveyed),
-            versions = wait(counting) => return Occurrence::Counted { versions },
+            () = route.claim.lost() => return LinkInput::ClaimLost,
+            () = route.claim.called_back(), if self.ending.drains_as.is_none() => return LinkInput::CalledBack,
+            Some(landed) = flights.next(), if !flights.is_empty() => return LinkInput::Landed(landed),
+            (seq, result) = wait(recording) => return LinkInput::Recorded { seq, result },
+            () = wait(reporting) => return LinkInput::Reported,
+            read = wait(reading) => return LinkInput::Read(read),
+            surveyed = wait(surveying) => return LinkInput::Surveyed(surveyed),
+            versions = wait(counting) => return LinkInput::Counted { versions },
             changed = self.far_end.changed() => return match changed {
-                Ok(()) => Occurrence::FarEnd { is_up: self.far_end.borrow_and_update().is_some() },
-                Err(_) => Occurrence::FarEndGone,
+                Ok(()) => LinkInput::FarEnd { is_up: self.far_end.borrow_and_update().is_some() },
+                Err(_) => LinkInput::FarEndGone,
             },
-            Ok(()) = self.conditions.changed() => return Occurrence::Conditions,
-            Ok(()) = self.covered.changed() => return Occurrence::Covered(self.covered.borrow_and_update().clone()),
+            Ok(()) = self.conditions.changed() => return LinkInput::Conditions,
+            Ok(()) = self.covered.changed() => return LinkInput::Covered(self.covered.borrow_and_update().clone()),
             Ok(()) = self.losses.changed() => {
                 let heard = self.losses.borrow_and_update();
-                return Occurrence::DataLost(heard.as_ref().map(|(_, head)| head.clone()));
+                return LinkInput::DataLost(heard.as_ref().map(|(_, head)| head.clone()));
             }
             // A closed channel would return at once every time while the link drains.
-            command = self.commands.recv(), if !self.ending.is_abandoned => return Occurrence::Command(command),
-            () = until(&*self.clock, *wake_at) => return Occurrence::Woken,
-            () = route.measure.notified() => return Occurrence::FiguresWanted,
+            command = self.commands.recv(), if !self.ending.is_abandoned => return LinkInput::Command(command),
+            () = until(&*self.clock, *wake_at) => return LinkInput::Woken,
+            () = route.measure.notified() => return LinkInput::FiguresWanted,
             () = tokio::time::sleep_until(self.measures.next_at) => {}
         }
         // Boxed because it runs rarely: the memory of a thousand links is mostly that of their futures.
-        Occurrence::Measured(Box::pin(self.backlog_question().answer()).await)
+        LinkInput::Measured(Box::pin(self.backlog_question().answer()).await)
     }
 }
 

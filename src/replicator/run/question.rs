@@ -1,6 +1,6 @@
 //! Admin requests to a running link, such as retrying or listing failed versions. Only the link's event loop can access
 //! its state, so it answers them between steps.
-use crate::link::{Event, Link, Millis, ROWS_MAX, RetryRequest, Row, Standing};
+use crate::link::{Event, Link, Millis, ROWS_MAX, RetryRequest, Row, VersionStatus};
 use storage_engine::feed::Cursor;
 use storage_engine::version::Version;
 use tokio::sync::oneshot::Sender;
@@ -19,7 +19,7 @@ pub enum LinkQuestion {
     /// Requests the link's position in the change feed. Deletes held by the brake come after it.
     Place(Sender<Option<Cursor>>),
     /// The state of each of these versions, in the same order.
-    Standing(Vec<Version>, Sender<Vec<Standing>>),
+    Standing(Vec<Version>, Sender<Vec<VersionStatus>>),
 }
 
 impl LinkQuestion {

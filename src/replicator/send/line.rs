@@ -19,7 +19,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// Publishes the connection while there is one.
-pub type Standing = watch::Sender<Option<FarEnd>>;
+pub type ConnectionState = watch::Sender<Option<FarEnd>>;
+/// The former name of [`ConnectionState`].
+#[deprecated(note = "use `ConnectionState`")]
+pub type Standing = ConnectionState;
 
 /// Everything needed to keep the connection to one peer.
 pub struct Line {
@@ -30,7 +33,7 @@ pub struct Line {
     pub files: IdentityFiles,
     /// Tracks the tasks of the connection.
     pub tasks: TaskTracker,
-    pub standing: Arc<Standing>,
+    pub standing: Arc<ConnectionState>,
     /// Why there is no connection.
     pub trouble: watch::Sender<Option<String>>,
     /// When the last connection ended.

@@ -53,7 +53,7 @@ const USERS: &str = "StoreUser";
 /// The group, as rights name it.
 const GROUP: &str = "replication.isthmus.dev";
 /// How long a request may take, except a watch. A server that does not answer within this time is away.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for an answer when checking whether a server is back. Short, because events wait meanwhile.
 const ASK: Duration = Duration::from_secs(1);
 /// Longest silence on a connection. Every watch ends after 30 s, so a connection silent for longer is dead.
@@ -113,7 +113,7 @@ impl Cluster {
                 Config::incluster().map_err(|e| wrong(&e))?
             }
         };
-        config.connect_timeout = Some(PATIENCE);
+        config.connect_timeout = Some(REQUEST_TIMEOUT);
         config.read_timeout = Some(SILENCE);
         let namespace = settings.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
         let client =
@@ -258,8 +258,8 @@ impl Cluster {
     }
 
     async fn within<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Result<kube::Result<T>, Error> {
-        let late = |_| Error::Away(format!("no response within {}s", PATIENCE.as_secs()));
-        tokio::time::timeout(PATIENCE, request).await.map_err(late)
+        let late = |_| Error::Away(format!("no response within {}s", REQUEST_TIMEOUT.as_secs()));
+        tokio::time::timeout(REQUEST_TIMEOUT, request).await.map_err(late)
     }
 }
 

@@ -4,7 +4,7 @@ use super::mock::{Mock, specs};
 use super::*;
 use tokio::sync::watch;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn object(kind: &'static str, name: &str, generation: u64, spec: Json) -> (ObjectId, Arc<Object>) {
     let uid = format!("uid-{name}");
@@ -88,12 +88,12 @@ impl Watched {
     }
 
     async fn until(&mut self, holds: impl Fn(&Snapshot) -> bool) -> Snapshot {
-        let shown = tokio::time::timeout(PATIENCE, self.rules.wait_for(|s| holds(s))).await;
+        let shown = tokio::time::timeout(TIMEOUT, self.rules.wait_for(|s| holds(s))).await;
         shown.expect("in time").expect("it watches").clone()
     }
 
     async fn until_up(&self, up: bool) {
-        let by = tokio::time::Instant::now() + PATIENCE;
+        let by = tokio::time::Instant::now() + TIMEOUT;
         while self.cluster.is_up() != up {
             assert!(tokio::time::Instant::now() < by, "is_up stays {}", !up);
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -34,10 +34,10 @@ use tokio_util::task::TaskTracker;
 
 /// How long a request waits for a connection: a store that restarts takes about a second, and the caller retries
 /// anyway.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the request for changes waits for a connection: nothing is blocked by it, and each time it gives up a
 /// warning is logged.
-const PATIENCE_CHANGES: Duration = Duration::from_secs(30);
+const CHANGES_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time limit for commits and backlogs: a link's loop makes these requests and must not be held up.
 const BRIEF: Duration = Duration::from_secs(1);
 
@@ -85,7 +85,7 @@ impl NetworkStore {
 
     /// Sends a request with a body. It is sent once, because the body cannot be read twice.
     async fn ask_with_body(&self, call: ApiCall, body: Body) -> Result<ApiAnswer, Error> {
-        let (_, sender) = self.line_after(None, Instant::now() + PATIENCE).await?;
+        let (_, sender) = self.line_after(None, Instant::now() + CONNECT_TIMEOUT).await?;
         let operation = call.operation();
         let head = framed(&ApiRequest::from(call).to_bytes());
         let failed: Arc<OnceLock<String>> = Arc::default();
@@ -210,7 +210,7 @@ impl Provisioning for NetworkStore {
 #[async_trait]
 impl Client for NetworkStore {
     async fn drill(&self, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
-        match self.ask(ApiCall::Scratch { bucket: bucket.into(), request }, PATIENCE).await? {
+        match self.ask(ApiCall::Scratch { bucket: bucket.into(), request }, CONNECT_TIMEOUT).await? {
             (ApiAnswer::Done, _) => Ok(DrillReply::Nothing),
             (ApiAnswer::Made(id), _) => Ok(DrillReply::Made(id)),
             (ApiAnswer::Bytes { .. }, reader) => {
@@ -225,7 +225,7 @@ impl Client for NetworkStore {
 #[async_trait]
 impl Store for NetworkStore {
     async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
-        match self.ask(ApiCall::Bucket { bucket: name.into() }, PATIENCE).await?.0 {
+        match self.ask(ApiCall::Bucket { bucket: name.into() }, CONNECT_TIMEOUT).await?.0 {
             ApiAnswer::Bucket(info) => Ok(info),
             other => Err(unexpected(&other)),
         }
@@ -234,7 +234,7 @@ impl Store for NetworkStore {
     async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
         let limit = u32::try_from(limit).unwrap_or(u32::MAX);
         let call = ApiCall::Changes { bucket: bucket.into(), cursor: cursor.cloned(), limit };
-        match self.ask(call, PATIENCE_CHANGES).await? {
+        match self.ask(call, CHANGES_CONNECT_TIMEOUT).await? {
             (ApiAnswer::Changes { cursor, bucket }, mut reader) => {
                 Ok(FeedBatch { events: messages(&mut reader, event_from_bytes).await?, cursor, bucket })
             }
@@ -250,7 +250,7 @@ impl Store for NetworkStore {
     }
 
     async fn stat(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error> {
-        match self.ask(ApiCall::Stat { bucket: bucket.into(), key: key.into(), id }, PATIENCE).await?.0 {
+        match self.ask(ApiCall::Stat { bucket: bucket.into(), key: key.into(), id }, CONNECT_TIMEOUT).await?.0 {
             ApiAnswer::Version(version) => Ok(version.map(|v| *v)),
             other => Err(unexpected(&other)),
         }
@@ -258,7 +258,10 @@ impl Store for NetworkStore {
 
     async fn read_version(&self, bucket: &str, key: &str, id: VersionId) -> Result<Body, Error> {
         match self
-            .ask(ApiCall::ReadVersion { bucket: bucket.into(), key: key.into(), id, knows_encryption: true }, PATIENCE)
+            .ask(
+                ApiCall::ReadVersion { bucket: bucket.into(), key: key.into(), id, knows_encryption: true },
+                CONNECT_TIMEOUT,
+            )
             .await?
         {
             (ApiAnswer::Bytes { .. }, reader) => Ok(reader.rest()),
@@ -276,7 +279,7 @@ impl Store for NetworkStore {
         let (version, has_body) = (Box::new(version), body.is_some());
         let call = ApiCall::Apply { bucket: bucket.into(), version, has_body, traceparent };
         let answer = match body {
-            None => self.ask(call, PATIENCE).await?.0,
+            None => self.ask(call, CONNECT_TIMEOUT).await?.0,
             Some(body) => self.ask_with_body(call, body).await?,
         };
         match answer {
@@ -289,7 +292,7 @@ impl Store for NetworkStore {
         self.versions_since(bucket, key, None).await
     }
     async fn versions_since(&self, bucket: &str, key: &str, since: Option<Hlc>) -> Result<Vec<Version>, Error> {
-        match self.ask(ApiCall::VersionsOf { bucket: bucket.into(), key: key.into(), since }, PATIENCE).await? {
+        match self.ask(ApiCall::VersionsOf { bucket: bucket.into(), key: key.into(), since }, CONNECT_TIMEOUT).await? {
             (ApiAnswer::Versions, mut reader) => messages(&mut reader, Version::from_bytes).await,
             (other, _) => Err(unexpected(&other)),
         }
@@ -302,7 +305,7 @@ impl Store for NetworkStore {
         limit: usize,
     ) -> Result<Vec<Version>, Error> {
         let limit = u32::try_from(limit).unwrap_or(u32::MAX);
-        match self.ask(ApiCall::VersionsAfter { bucket: bucket.into(), after, limit }, PATIENCE).await? {
+        match self.ask(ApiCall::VersionsAfter { bucket: bucket.into(), after, limit }, CONNECT_TIMEOUT).await? {
             (ApiAnswer::Versions, mut reader) => messages(&mut reader, Version::from_bytes).await,
             (other, _) => Err(unexpected(&other)),
         }
@@ -311,7 +314,7 @@ impl Store for NetworkStore {
     async fn stretch(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error> {
         let limit = u32::try_from(limit).unwrap_or(u32::MAX);
         let (bucket, prefix, after) = (bucket.into(), prefix.into(), after.map(String::from));
-        match self.ask(ApiCall::Stretch { bucket, prefix, after, limit }, PATIENCE).await? {
+        match self.ask(ApiCall::Stretch { bucket, prefix, after, limit }, CONNECT_TIMEOUT).await? {
             (ApiAnswer::Stretch { through }, mut reader) => {
                 Ok(Stretch { versions: messages(&mut reader, Version::from_bytes).await?, through })
             }
@@ -321,7 +324,7 @@ impl Store for NetworkStore {
 
     async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error> {
         let call = ApiCall::Register { bucket: bucket.into(), consumer: consumer.into(), keeps_versioning };
-        match self.ask(call, PATIENCE).await?.0 {
+        match self.ask(call, CONNECT_TIMEOUT).await?.0 {
             ApiAnswer::Cursor(cursor) => Ok(cursor),
             other => Err(unexpected(&other)),
         }
@@ -351,7 +354,7 @@ impl Store for NetworkStore {
     }
 
     async fn set_destinations(&self, destinations: Destinations) -> Result<(), Error> {
-        match self.ask(ApiCall::SetDestinations { destinations }, PATIENCE).await?.0 {
+        match self.ask(ApiCall::SetDestinations { destinations }, CONNECT_TIMEOUT).await?.0 {
             ApiAnswer::Done => Ok(()),
             other => Err(unexpected(&other)),
         }
@@ -359,21 +362,21 @@ impl Store for NetworkStore {
 
     async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error> {
         let call = ApiCall::Deregister { bucket: bucket.into(), consumer: consumer.into() };
-        match self.ask(call, PATIENCE).await?.0 {
+        match self.ask(call, CONNECT_TIMEOUT).await?.0 {
             ApiAnswer::Done => Ok(()),
             other => Err(unexpected(&other)),
         }
     }
 
     async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error> {
-        match self.ask(ApiCall::Consumers, PATIENCE).await?.0 {
+        match self.ask(ApiCall::Consumers, CONNECT_TIMEOUT).await?.0 {
             ApiAnswer::Consumers(consumers) => Ok(consumers),
             other => Err(unexpected(&other)),
         }
     }
 
     async fn lifecycle(&self, question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error> {
-        match self.ask(ApiCall::Lifecycle { question: question.clone() }, PATIENCE).await?.0 {
+        match self.ask(ApiCall::Lifecycle { question: question.clone() }, CONNECT_TIMEOUT).await?.0 {
             ApiAnswer::Lifecycle(answer) => Ok(*answer),
             other => Err(unexpected(&other)),
         }
@@ -388,7 +391,7 @@ impl Store for NetworkStore {
     }
 
     async fn join_document(&self, bucket: &str, document: BucketDocument) -> Result<bool, Error> {
-        match self.ask(ApiCall::JoinDocument { bucket: bucket.into(), document }, PATIENCE).await?.0 {
+        match self.ask(ApiCall::JoinDocument { bucket: bucket.into(), document }, CONNECT_TIMEOUT).await?.0 {
             ApiAnswer::Applied(applied) => Ok(applied == Applied::Applied),
             other => Err(unexpected(&other)),
         }

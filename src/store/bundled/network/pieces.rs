@@ -1,5 +1,5 @@
 //! Implements [`Pieces`], the chunked transfer of large versions, over the store's private API.
-use super::{ApiAnswer, ApiCall, NetworkStore, PATIENCE, unexpected};
+use super::{ApiAnswer, ApiCall, CONNECT_TIMEOUT, NetworkStore, unexpected};
 use crate::store::{Applied, Body, Error, PieceLayout, Pieces};
 use async_trait::async_trait;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use storage_engine::version::{Version, VersionId};
 
 impl NetworkStore {
     async fn piece(&self, bucket: &str, request: PieceRequest) -> Result<ApiAnswer, Error> {
-        Ok(self.ask(ApiCall::Piece { bucket: bucket.into(), request }, PATIENCE).await?.0)
+        Ok(self.ask(ApiCall::Piece { bucket: bucket.into(), request }, CONNECT_TIMEOUT).await?.0)
     }
 }
 
@@ -17,7 +17,7 @@ impl Pieces for NetworkStore {
     async fn read_range(&self, bucket: &str, key: &str, id: VersionId, range: Range<u64>) -> Result<Body, Error> {
         let (bucket, key) = (bucket.into(), key.into());
         let call = ApiCall::ReadRange { bucket, key, id, range, knows_encryption: true };
-        match self.ask(call, PATIENCE).await? {
+        match self.ask(call, CONNECT_TIMEOUT).await? {
             (ApiAnswer::Bytes { .. }, reader) => Ok(reader.rest()),
             (other, _) => Err(unexpected(&other)),
         }

@@ -2,7 +2,7 @@
 //! when the resource is removed. `send/line.rs` runs a single connection.
 use super::Replicator;
 use super::send::far_end::{Far, FarEnd};
-use super::send::line::{self, Line, Standing};
+use super::send::line::{self, ConnectionState, Line};
 use crate::peer::client::{Connection, Target};
 use crate::report::PeerReport;
 use crate::rule::{PeerDoc, RuleSet};
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 /// The line to one peer.
 pub(super) struct PeerLine {
     pub doc: PeerDoc,
-    standing: Arc<Standing>,
+    standing: Arc<ConnectionState>,
     /// Why there is no connection.
     pub trouble: watch::Receiver<Option<String>>,
     /// When its last connection ended.
@@ -90,7 +90,7 @@ impl Replicator {
         });
     }
 
-    fn start_line(&self, set: &RuleSet, peer: &PeerDoc, standing: Arc<Standing>) -> PeerLine {
+    fn start_line(&self, set: &RuleSet, peer: &PeerDoc, standing: Arc<ConnectionState>) -> PeerLine {
         let (trouble, trouble_watch) = watch::channel(None);
         let (ended, end_watch) = watch::channel(None);
         let stop = CancellationToken::new();

@@ -3,12 +3,12 @@ use storage_engine::version::VersionId;
 
 /// A stream of numbers that depends on nothing but its seed.
 #[derive(Clone, Debug)]
-pub struct Dice(u64);
+pub struct Rng(u64);
 
-impl Dice {
+impl Rng {
     /// The stream of a seed.
     pub fn new(seed: u64) -> Self {
-        Dice(seed)
+        Rng(seed)
     }
     /// Any 64 bits.
     pub fn bits(&mut self) -> u64 {

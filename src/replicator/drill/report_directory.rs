@@ -13,11 +13,11 @@ const REPORT_BYTES_MAX: u64 = 1 << 20;
 
 /// The folder of reports.
 #[derive(Clone, Debug)]
-pub(super) struct ReportFolder(PathBuf);
+pub(super) struct ReportDirectory(PathBuf);
 
-impl ReportFolder {
+impl ReportDirectory {
     pub(super) fn new(folder: PathBuf) -> Self {
-        ReportFolder(folder)
+        ReportDirectory(folder)
     }
 
     /// Stores a report and removes the oldest beyond [`KEPT_MAX`].
@@ -101,7 +101,7 @@ mod tests {
     #[tokio::test]
     async fn the_newest_reports_are_kept_and_foreign_files_passed_over() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = ReportFolder::new(dir.path().join("drills"));
+        let folder = ReportDirectory::new(dir.path().join("drills"));
         assert_eq!(folder.list().await.unwrap(), []);
         for number in 0..REPORTS_MAX as u64 + 2 {
             folder.keep(&report(number)).await.unwrap();

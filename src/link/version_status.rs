@@ -9,7 +9,7 @@ use storage_engine::version::Version;
 
 /// The replication status of one version on one link.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Standing {
+pub enum VersionStatus {
     /// The link does not replicate the version, for the given reason.
     OutOfScope(&'static str),
     /// The version was sent and is awaiting acknowledgement.
@@ -24,9 +24,9 @@ pub enum Standing {
 
 impl Link {
     /// Returns the replication status of `version`, given its current local record.
-    pub fn standing(&self, version: &Version) -> Standing {
+    pub fn standing(&self, version: &Version) -> VersionStatus {
         if let Some(why) = why_not(&self.settings, version) {
-            return Standing::OutOfScope(why);
+            return VersionStatus::OutOfScope(why);
         }
         let id = (version.key.clone(), version.id);
         let is_same_version = |load: &Load| match load {
@@ -34,14 +34,14 @@ impl Link {
             Load::Row(row) => *row == id,
         };
         if self.flights.values().any(|flight| is_same_version(&flight.load)) {
-            return Standing::Flying;
+            return VersionStatus::Flying;
         }
         if let Some(item) = self.queue.of_key(&version.key).find(|item| item.is_of(&id)) {
-            return Standing::Queued { pending_since: item.change.pending_since };
+            return VersionStatus::Queued { pending_since: item.change.pending_since };
         }
         match self.rows.get(&id) {
-            Some(row) => Standing::Row(row.clone()),
-            None => Standing::NotHeld,
+            Some(row) => VersionStatus::Row(row.clone()),
+            None => VersionStatus::NotHeld,
         }
     }
 
