@@ -131,7 +131,7 @@ fn tags_with_delete_markers_contradict_each_other() {
     let loaded = Folder::with(&[("site.yaml", SITE), ("peer.yaml", PEER), ("rule.yaml", &text)]).read(None);
     assert!(rules(&loaded).is_empty());
     assert!(
-        loaded.snapshot.problems[0].message.contains("delete markers have no tags"),
+        loaded.snapshot.problems[0].message.contains("a delete marker has no tags"),
         "{:?}",
         loaded.snapshot.problems
     );
