@@ -1,7 +1,5 @@
-//! Makes a CA and certificates for the demo, for tests and for trying out, and defines the identities in the
-//! certificates of sites. In production certificates come from a real CA.
-//!
-//! Called by `setup.rs`, `cli/certs.rs`, `cli/demo/sites.rs` and tests.
+//! Generates a CA and site certificates for demos, tests and evaluation, and defines the SPIFFE IDs that identify a
+//! site's replicator and store. In production, certificates come from your own CA.
 use anyhow::Context;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
@@ -13,13 +11,13 @@ use std::path::Path;
 /// Writes a CA and certificates to `dir`: `ca.crt`, and for every site `tls.crt`, `tls.key` and `ca.crt` in `<site>`
 /// for its replicator, in `<site>/store` for its store and in `<site>/s3` for its S3 listener.
 ///
-/// `sites` has the siteID of each site with the DNS names and IP addresses of its listeners. Keys are ECDSA P-256 and
-/// readable by their owner only. Each certificate works as client and as server, and has exactly one URI, [`spiffe_id`]
-/// or [`store_id`]. That of the S3 listener has none, so it cannot be used to pose as a replicator or a store. The key
-/// of the CA is not written, so no certificates can be added later.
+/// `sites` lists each siteID with the DNS names and IP addresses of its listeners. Keys are ECDSA P-256 and readable
+/// only by their owner. Replicator and store certificates work as client and server and have exactly one URI,
+/// [`spiffe_id`] or [`store_id`]. The S3 listener's certificate has no URI, so it cannot impersonate a replicator or a
+/// store. The CA's key is not saved, so no certificates can be added later.
 ///
 /// # Errors
-/// A name that is not allowed in a certificate, or a file that cannot be written.
+/// Fails if a name is not valid in a certificate or a file cannot be written.
 pub fn make(dir: &Path, trust_domain: &str, sites: &[(&str, &[&str])]) -> anyhow::Result<()> {
     let ca = authority(&format!("isthmus {trust_domain}"))?;
     write(&dir.join("ca.crt"), &ca.pem(), 0o644)?;
@@ -61,17 +59,17 @@ pub(crate) type Authority = CertifiedIssuer<'static, KeyPair>;
 
 /// Makes a CA with a new key, which exists only in the returned value.
 pub(crate) fn authority(name: &str) -> anyhow::Result<Authority> {
-    let mut params = CertificateParams::new(Vec::new()).context("name the CA")?;
+    let mut params = CertificateParams::new(Vec::new()).context("cannot set the name of the CA")?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     fix_validity(&mut params);
-    CertifiedIssuer::self_signed(params, new_key()?).context("sign the CA")
+    CertifiedIssuer::self_signed(params, new_key()?).context("cannot sign the CA certificate")
 }
 
 /// Makes a certificate and its key, both PEM, with `hosts` and `uris` as alternative names.
 pub(crate) fn issue(ca: &Authority, name: &str, hosts: &[&str], uris: &[&str]) -> anyhow::Result<(String, String)> {
-    let mut params = CertificateParams::new(Vec::new()).context("name the site")?;
+    let mut params = CertificateParams::new(Vec::new()).context("cannot set the name of the site certificate")?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     // Strict clients, such as Python from version 3.13, require the id of the signing key.
@@ -80,20 +78,24 @@ pub(crate) fn issue(ca: &Authority, name: &str, hosts: &[&str], uris: &[&str]) -
     for host in hosts {
         params.subject_alt_names.push(match host.parse::<IpAddr>() {
             Ok(ip) => SanType::IpAddress(ip),
-            Err(_) => SanType::DnsName((*host).try_into().with_context(|| format!("take {host} as a DNS name"))?),
+            Err(_) => SanType::DnsName(
+                (*host).try_into().with_context(|| format!("invalid DNS name {host} for a certificate"))?,
+            ),
         });
     }
     for uri in uris {
-        params.subject_alt_names.push(SanType::URI((*uri).try_into().with_context(|| format!("take {uri} as a URI"))?));
+        params
+            .subject_alt_names
+            .push(SanType::URI((*uri).try_into().with_context(|| format!("invalid URI {uri} for a certificate"))?));
     }
     fix_validity(&mut params);
     let key = new_key()?;
-    let certificate = params.signed_by(&key, ca).context("sign a site's certificate")?;
+    let certificate = params.signed_by(&key, ca).context("cannot sign the site certificate")?;
     Ok((certificate.pem(), key.serialize_pem()))
 }
 
 fn new_key() -> anyhow::Result<KeyPair> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("make a key")
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("cannot generate a private key")
 }
 
 /// Sets fixed dates, so that no clock is needed.
@@ -107,7 +109,7 @@ pub(crate) fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     use std::io::Write;
     use std::os::unix::fs::OpenOptionsExt;
     if let Some(dir) = path.parent() {
-        std::fs::create_dir_all(dir).with_context(|| format!("make {}", dir.display()))?;
+        std::fs::create_dir_all(dir).with_context(|| format!("cannot create directory {}", dir.display()))?;
     }
     let mut options = std::fs::OpenOptions::new();
     let file = options.write(true).create(true).truncate(true).mode(mode).open(path);
@@ -116,5 +118,5 @@ pub(crate) fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     let file = file.and_then(|f| {
         if is_secret { storage_engine::drive::permissions::restrict(path, false).map(|_| f) } else { Ok(f) }
     });
-    file.and_then(|mut f| f.write_all(text.as_bytes())).with_context(|| format!("write {}", path.display()))
+    file.and_then(|mut f| f.write_all(text.as_bytes())).with_context(|| format!("cannot write {}", path.display()))
 }

@@ -1,26 +1,29 @@
-//! Exit codes. They mean the same for every verb, so that scripts can rely on them.
+//! Process exit codes. Each code has the same meaning for every command, so scripts can rely on it.
 
-/// Healthy, equal, pass.
+/// Success: the site is healthy, the comparison found no differences, or the drill passed.
 pub const OK: u8 = 0;
-/// Degraded, behind objective, different; or a checked document would not be in force as written.
+/// A problem was found: the site is degraded, lag exceeds the objective, sites differ, or a resource is invalid.
 pub const DEGRADED: u8 = 1;
-/// Not known or not done: the process cannot be reached, or a file cannot be read.
+/// The command could not complete, for example because the process is unreachable or a file is unreadable.
 pub const UNKNOWN: u8 = 2;
 /// Bad configuration or usage.
 pub const USAGE: u8 = 64;
 /// Internal error.
 pub const INTERNAL: u8 = 70;
-/// The API server lacks the definitions, or gives too few rights.
+/// The Kubernetes API server lacks the CRDs or the required RBAC permissions.
 pub const UNPREPARED: u8 = 78;
 
 /// All codes with their meaning, for `--help` and the manual.
 pub const ALL: [(u8, &str); 6] = [
     (OK, "healthy, equal, pass"),
-    (DEGRADED, "degraded, behind objective, different, something waits, a drill failed, a document not in force"),
-    (UNKNOWN, "could not be found out or done: the process cannot be reached, a file not read"),
+    (
+        DEGRADED,
+        "degraded, lag above the objective, differences found, changes pending, a failed drill or a rejected resource",
+    ),
+    (UNKNOWN, "could not be found out or done: for example, the process is unreachable or a file is unreadable"),
     (USAGE, "bad configuration or usage"),
     (INTERNAL, "internal error"),
-    (UNPREPARED, "the API server lacks the definitions, or gives too few rights"),
+    (UNPREPARED, "the API server lacks the definitions, i.e. the CRDs, or the RBAC permissions are insufficient"),
 ];
 
 pub(super) fn help() -> String {

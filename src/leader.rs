@@ -1,8 +1,8 @@
-//! The duties of a site's leader under Kubernetes: writes status, keeps deleted objects until their work has ended,
-//! and runs jobs and drills. It uses the objects that the watcher saw and the replicator's report. It decides nothing
-//! about links, and no link waits for it.
+//! The Kubernetes controller, which runs in the replicator that holds the leader Lease. It writes resource status,
+//! manages finalizers, and runs jobs and drills. Its inputs are the watched resources and the replicator's report.
+//! Replication never waits for it.
 //!
-//! Only the leader does any of this, and a process that loses the lead stops at once. Started by `role/watching.rs`.
+//! A process that loses leadership stops this work immediately. `role/watching.rs` starts the controller.
 mod drill;
 pub mod lease;
 pub mod status;
@@ -38,7 +38,7 @@ const OTHERS_EVERY: Duration = Duration::from_secs(10);
 /// Jobs that run at once; each reads a bucket and asks a peer.
 const JOBS_AT_ONCE: usize = 2;
 
-/// What the leader works with.
+/// The Kubernetes controller that runs while this process is the leader.
 pub struct Leader {
     pub replicator: Arc<Replicator>,
     pub objects: watch::Receiver<Option<Arc<Objects>>>,
@@ -58,7 +58,7 @@ pub(crate) struct Memory {
 }
 
 impl Leader {
-    /// Does the leader's work until `stop`.
+    /// Runs the controller until `stop` is cancelled.
     pub async fn run(mut self, stop: CancellationToken) {
         let mut memory = Memory::default();
         let mut ticks = tokio::time::interval(TICK);
@@ -103,7 +103,7 @@ impl Leader {
         let exists = |uid: &String| objects.values().any(|o| o.uid == *uid && !o.is_deleting);
         let is_unfinished = |uid: &str| objects.values().any(|o| o.uid == uid && !o.is_deleting && !job::is_over(o));
         if let Err(e) = self.replicator.end_jobs(is_unfinished).await {
-            tracing::warn!(error = %e, "The journal still holds what was asked for jobs that are over; it is asked again.");
+            tracing::warn!(error = %e, "Cannot remove finished jobs from the journal; will retry.");
         }
         memory.drills.retain(|uid, _| exists(uid));
         // Lazily, one after the other, so that only statuses that are due stay in memory.
@@ -200,7 +200,7 @@ impl Leader {
         }
         let running_jobs = self.replicator.other_jobs(&object.uid);
         if !is_known && running_jobs >= JOBS_AT_ONCE {
-            return Stage::Pending("Queued", format!("{running_jobs} other jobs run; this one is next"));
+            return Stage::Pending("Queued", format!("waiting for one of {running_jobs} running jobs to finish"));
         }
         let limit = accept::parse_rate("spec.bandwidthLimit", &spec.bandwidth_limit).ok().flatten();
         let request =
@@ -216,7 +216,7 @@ impl Leader {
             Some(Ok(report)) if report.is_running() => Stage::Running(report),
             Some(Ok(report)) => Stage::Ended(report),
             Some(Err(why)) => Stage::Pending("NothingToCompare", why),
-            None => Stage::Pending("NothingToCompare", "the job was just ended; it begins anew".into()),
+            None => Stage::Pending("NothingToCompare", "the job was just stopped and will restart".into()),
         }
     }
 }
@@ -235,6 +235,6 @@ fn status_of(view: &View<'_>, object: &Object) -> Option<WantedStatus> {
 }
 
 fn wanted(object: &Object, status: &impl serde::Serialize) -> WantedStatus {
-    let status = serde_json::to_value(status).expect("a status has string keys");
+    let status = serde_json::to_value(status).expect("the status serializes to JSON");
     WantedStatus { id: (object.kind, object.name.clone()), uid: object.uid.clone(), status }
 }

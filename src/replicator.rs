@@ -1,17 +1,17 @@
-//! Replicates the buckets of one site. It takes each new rule set, starts, alters and stops one link per rule and
-//! peer, keeps one connection (a "line") to each peer, and reports on all of it.
+//! The replicator of one site. For each new rule set it starts, updates and stops one link per rule and peer. It also
+//! keeps one connection (called a "line" in the code) to each peer, and reports the site's status.
 //!
-//! It owns the tasks of links and lines. What happens to a version is decided by `crate::link`, never here, and no
-//! report waits for a peer. Built and run by `role/replication.rs`.
+//! This module owns the tasks and performs the I/O; `crate::link` makes the decisions about each version. Status
+//! reports never wait for a peer. `role/replication.rs` creates and runs the replicator.
 pub mod accepted_documents;
 pub mod admin;
 pub mod compare;
+mod connections;
 mod consumers;
 mod destinations;
 pub mod drill;
 pub mod elsewhere;
 pub mod health;
-mod lines;
 mod links;
 pub mod read;
 pub mod receive;
@@ -32,9 +32,9 @@ use crate::store::{Cursor, Destinations, Store};
 use accepted_documents::AcceptedDocuments;
 use admin::suspend::Suspensions;
 use compare::job::Jobs;
+use connections::PeerLine;
 use drill::Drills;
 use health::Health;
-use lines::PeerLine;
 use links::{LinkHandle, foreign_report};
 use receive::{SiteReceiver, stale_pieces};
 use refill::Refill;
@@ -112,7 +112,7 @@ pub struct Replicator {
 }
 
 impl Replicator {
-    /// A replicator that has started nothing yet.
+    /// Creates a replicator without starting any task.
     pub fn new(
         site: &SiteDoc,
         shared: SiteResources,
@@ -162,7 +162,7 @@ impl Replicator {
         }
     }
 
-    /// Uses another network than TCP to call peers.
+    /// Replaces TCP with another transport for connections to peers.
     pub fn dialling(mut self, dial: Arc<dyn Dial>) -> Self {
         self.dial = dial;
         self
@@ -174,25 +174,25 @@ impl Replicator {
         self
     }
 
-    /// Tells where the own store ended before anybody could write to it in this process: so a loss of data is noticed
-    /// for certain.
+    /// Records the end of the local change feed before this process accepts writes, so that new writes cannot hide data
+    /// loss.
     pub fn store_ended_at(&self, end: Cursor) {
         self.refill.store_ended_at(end);
     }
 
-    /// What the peer listener passes incoming versions to.
+    /// The handler to which the peer listener passes incoming versions.
     pub fn receiver(&self) -> Arc<SiteReceiver> {
         self.receive.clone()
     }
 
-    /// This site's own store.
+    /// This site's local store.
     pub fn store(&self) -> &Arc<dyn Store> {
         &self.shared.store
     }
 
-    /// Carries out each new rule set until `stop`, then drains the links while their lines are still open. A link
-    /// that has not drained after [`shutdown::DRAIN`] is logged and cut. What it had in flight is sent again after a
-    /// restart; the same is true if this future is dropped.
+    /// Applies each new rule set until `stop`, then drains the links while their connections are still open. A link
+    /// that has not drained after [`shutdown::DRAIN`] is logged and aborted. Its in-flight versions are resent after a
+    /// restart, as they are if this future is dropped.
     pub async fn run(&self, stop: CancellationToken) {
         let stopping = self.stopping.clone();
         tokio::join!(
@@ -225,7 +225,7 @@ impl Replicator {
             self.destinations.send_replace(Some(destinations::of(&set, &self.site)));
             self.carry_out(set).await;
             if let Err(e) = documents.keep(&*self.shared.journal, &accepted).await {
-                tracing::warn!(error = %e, "The documents in force are not in the journal; they go there with the next change.");
+                tracing::warn!(error = %e, "Cannot save the accepted resources in the journal; will retry at the next resource change.");
             }
             self.ready.store(true, Ordering::Relaxed);
             tokio::select! {
@@ -246,14 +246,14 @@ impl Replicator {
             self.tasks.wait().await;
         };
         if timeout(LINES_END_MAX, ended).await.is_err() {
-            tracing::warn!("A line or the journal did not end in time; it is cut.");
+            tracing::warn!("Timed out closing the peer connections or the journal; shutting down anyway.");
         }
     }
 
     /// Waits until the suspensions are read from the journal: before that no link may send.
     async fn first_suspensions(&self) {
         while let Err(e) = self.read_suspensions().await {
-            tracing::warn!(error = %e, "The journal does not say what is suspended; links wait for it.");
+            tracing::warn!(error = %e, "Cannot read suspensions from the journal; links will start once it is readable.");
             tokio::time::sleep(SUSPENSIONS_EVERY).await;
         }
     }
@@ -286,13 +286,13 @@ impl Replicator {
         let by = Instant::now() + shutdown::DRAIN;
         for (name, task) in &mut draining {
             if timeout_at(by, &mut *task).await.is_err() {
-                tracing::warn!(rule = %name.rule, peer = %name.peer, "The link did not drain within {}s and is cut; what flew is sent again after the next start.", shutdown::DRAIN.as_secs());
+                tracing::warn!(rule = %name.rule, peer = %name.peer, "Link did not drain within {}s; in-flight versions will be resent after the restart.", shutdown::DRAIN.as_secs());
                 task.abort();
             }
         }
     }
 
-    /// Name of the Site document this process serves.
+    /// Name of the Site resource this process serves.
     pub fn site_name(&self) -> &str {
         &self.site
     }
@@ -309,13 +309,13 @@ impl Replicator {
         state.links.keys().chain(state.ending.keys()).any(|name| name.rule == rule_uid)
     }
 
-    /// Whether the links of a rule that is gone have ended: none runs here, and the journal knows none.
+    /// Whether a deleted rule has been fully cleaned up, with no link running here or recorded in the journal.
     pub async fn has_left(&self, rule_uid: &str) -> bool {
         !self.runs_links_of(rule_uid)
             && self.shared.journal.links(Some(rule_uid)).await.is_ok_and(|links| links.is_empty())
     }
 
-    /// Whether rules were planned and the process is not stopping.
+    /// Whether the first rule set has been applied and the process is not shutting down.
     pub fn is_ready(&self) -> bool {
         self.ready.load(Ordering::Relaxed)
     }
@@ -366,6 +366,6 @@ impl Replicator {
     }
 
     fn state(&self) -> MutexGuard<'_, ReplicatorState> {
-        self.state.lock().expect("no panic while held")
+        self.state.lock().expect("the lock is not poisoned")
     }
 }

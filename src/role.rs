@@ -1,5 +1,5 @@
-//! The roles a process can have, one file each, and what they share: exit codes, listeners, and the file of bound
-//! ports. Started by `main.rs`. Each role opens, binds, runs and stops in one flat function.
+//! The roles that a process can run (site, store or replicator), and their shared code for exit codes, listeners and
+//! the file of bound ports. Each role has one file, with one function that covers startup, running and shutdown.
 mod audit_webhook;
 mod event_receivers;
 mod issuer_keys;
@@ -66,7 +66,7 @@ async fn attach_services(node: &mut StoreNode, settings: &Settings) -> anyhow::R
 }
 
 async fn bind(address: SocketAddr, what: &str) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(address).await.with_context(|| format!("bind {what} to {address}"))
+    TcpListener::bind(address).await.with_context(|| format!("cannot bind {what} to {address}"))
 }
 
 /// Takes the listener for `address` out of those that were bound in advance.
@@ -83,5 +83,5 @@ fn write_ports(file: Option<&Path>, addresses: &serde_json::Value) -> anyhow::Re
     let written = std::fs::write(file, addresses.to_string());
     written
         .and_then(|()| storage_engine::drive::permissions::publish(file))
-        .with_context(|| format!("write {}", file.display()))
+        .with_context(|| format!("cannot write {}", file.display()))
 }

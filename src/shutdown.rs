@@ -1,14 +1,15 @@
-//! Signals that stop a process, and how long stopping may take.
+//! Signal handling and the time limits for graceful shutdown.
 //!
-//! The roles (`role.rs`) stop in this order: readiness, intake, links, the last checkpoint, listeners, the store node.
-//! What still runs at the deadline is logged and ended.
+//! Each role (`role.rs`) shuts down in this order: report not ready, stop reading the change feed, drain links, write
+//! the last checkpoint, close listeners, stop the store. Anything still running at the deadline is logged and aborted.
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// Longest time for a graceful stop; then the process ends anyway.
+/// The time limit for graceful shutdown, after which the process exits anyway.
 pub const DEADLINE: Duration = Duration::from_secs(30);
-/// The part of it in which links may wait for their last pushes to be answered and recorded. The rest is for the store.
+/// The part of the shutdown time in which links may finish and record their in-flight transfers. The rest is for the
+/// store.
 pub const DRAIN: Duration = Duration::from_secs(15);
 
 /// A token that is cancelled by SIGTERM or SIGINT.

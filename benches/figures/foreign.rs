@@ -1,5 +1,5 @@
-//! A bucket is copied to a bare S3 endpoint, by a rule and by `rclone sync`. The endpoint is a site of ours with one drive,
-//! which leaves most of the cores to the sender and counts the requests.
+//! Compares replication to an external S3 target with `rclone sync`. The target is a single-drive isthmus site, which
+//! leaves most of the CPU to the sender and counts the requests.
 use crate::Args;
 use crate::metrics::scrape;
 use crate::others::is_installed;
@@ -20,7 +20,7 @@ use tokio::process::Command;
 const BUCKETS: [(usize, u64, &str); 2] = [(SMALL, 6_000, "5 times rclone"), (1 << 20, 800, "2 times rclone")];
 const SAMPLE: Duration = Duration::from_millis(50);
 /// Longest time until the first object arrives.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn measure(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
     let (mut rows, has_rclone) = (Vec::new(), is_installed("rclone"));
@@ -65,7 +65,7 @@ pub async fn burst(args: &Args, dir: &Path, (bytes, count): (usize, u64)) -> any
     let copying = async {
         while requests(&b).await?.0 < count as f64 {
             let ended = rclone(a.server.s3, b.server.s3).args(["--transfers", "16", "--size-only"]).status().await?;
-            ensure!(ended.success() && started.elapsed() < 10 * PATIENCE, "rclone does not copy everything");
+            ensure!(ended.success() && started.elapsed() < 10 * TIMEOUT, "rclone does not copy everything");
         }
         Ok(())
     };
@@ -98,7 +98,7 @@ impl Copy<'_> {
             }
         };
         // The canaries of a link come first.
-        let (first, watch) = (until(8.0, PATIENCE).await?, Watch::start(pids)?);
+        let (first, watch) = (until(8.0, TIMEOUT).await?, Watch::start(pids)?);
         let (last, used) = (until(self.count as f64, self.span).await?, watch.stop()?);
         let objects = last.0 - first.0;
         ensure!(objects > 0.0, "nothing arrives at the endpoint");

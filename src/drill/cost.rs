@@ -1,39 +1,39 @@
-//! What a drill cost in service level: of the versions that were due while it ran, how many reached the other site
-//! too late, and how long the longest waited. Pure; `replicator/drill/conduct.rs` collects the numbers.
+//! Calculates how much of the replication SLO's error budget a drill used: how many versions reached the other site
+//! late, and the longest wait. `replicator/drill/conduct.rs` collects the input.
 //!
-//! How many versions a site writes in 30 days is not known here. So the cost is given in versions, next to how many
-//! of them the objective allows to be late, and never as a share of a month.
+//! The number of versions that a site writes in 30 days is unknown here. The cost is therefore reported as a number of
+//! versions, next to the number that the SLO allows to be late, and not as a share of the monthly budget.
 use crate::report::lateness::{IN_TIME_MS, Judged};
 use serde::{Deserialize, Serialize};
 
 /// One version in this many may be late: the objective is 99.9 % over 30 days (docs/operations/monitoring.md).
 const LATE_ONE_IN: u64 = 1_000;
 
-/// Versions that the drill's links sent in one direction.
+/// Counts of the versions replicated in one direction during a drill.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OneWayCost {
-    /// Versions acked, or found late, from just before the fault until everything had caught up.
+    /// The versions that were acknowledged or became late between just before the fault and the end of catch-up.
     pub versions: u64,
-    /// How many of them were not at the other site 60 s after their commit.
+    /// The number of versions that had not reached the other site 60 s after their commit.
     pub late: u64,
 }
 
-/// What the drill cost while it ran.
+/// A drill's impact on the replication SLO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Cost {
-    /// From the site that drives the drill; absent: not known.
+    /// The counts for replication from the site that runs the drill, if known.
     pub from_here: Option<OneWayCost>,
-    /// From the peer; absent: not known, or the peer's build is too old to say.
+    /// The counts for replication from the peer. `None` if unknown or if the peer is too old to report them.
     pub from_there: Option<OneWayCost>,
-    /// The longest that a version waited for the other site, in either direction. An upper bound; versions that came
-    /// and went between two measurements are not seen. Absent: not known for both.
+    /// An upper bound on the longest observed replication delay in either direction. Versions that were written and
+    /// replicated between two measurements are not observed. `None` unless both directions are known.
     pub longest_wait_seconds: Option<f64>,
-    /// How many of this many versions the objective allows to be late.
+    /// The number of late versions that the SLO allows for this volume of writes.
     pub late_allowed: f64,
 }
 
 impl OneWayCost {
-    /// What was counted between two moments; `None`: a link restarted its count in between.
+    /// Returns the difference between two counter snapshots, or `None` if a link reset its counters in between.
     pub fn between(before: Judged, after: Judged) -> Option<OneWayCost> {
         let late = after.late.checked_sub(before.late)?;
         let in_time = after.in_time.checked_sub(before.in_time)?;
@@ -42,21 +42,21 @@ impl OneWayCost {
 }
 
 impl Cost {
-    /// Takes the counts of both directions, and the longest wait in milliseconds.
+    /// Creates a cost from the counts of both directions and the longest delay in milliseconds.
     pub fn new(from_here: Option<OneWayCost>, from_there: Option<OneWayCost>, longest_millis: Option<u64>) -> Cost {
         let longest_wait_seconds = longest_millis.map(|ms| ms as f64 / 1000.0);
         let versions: u64 = [from_here, from_there].into_iter().flatten().map(|way| way.versions).sum();
         Cost { from_here, from_there, longest_wait_seconds, late_allowed: versions as f64 / LATE_ONE_IN as f64 }
     }
 
-    /// The sum of the directions that are known; `None`: neither is.
+    /// Returns the sum of the known directions, or `None` if neither is known.
     pub fn known(&self) -> Option<OneWayCost> {
         let add =
             |a: OneWayCost, b: OneWayCost| OneWayCost { versions: a.versions + b.versions, late: a.late + b.late };
         [self.from_here, self.from_there].into_iter().flatten().reduce(add)
     }
 
-    /// The cost in one sentence; `is_live`: the versions belonged to users.
+    /// Describes the cost in one sentence. `is_live` says whether the versions belonged to users.
     pub fn sentence(&self, is_live: bool) -> String {
         let allowed_seconds = IN_TIME_MS / 1000;
         let way = |(way, from): (Option<OneWayCost>, &str)| match way {
@@ -64,26 +64,29 @@ impl Cost {
             Some(OneWayCost { versions, late }) => Some(format!("{late} of {versions} versions {from}")),
             None => Some(format!("an unknown number of versions {from}")),
         };
-        let ways = [(self.from_here, "from here"), (self.from_there, "back")].into_iter().filter_map(way);
+        let ways = [(self.from_here, "from this site"), (self.from_there, "from the peer")].into_iter().filter_map(way);
         let ways = ways.reduce(|a, b| format!("{a} and {b}")).unwrap_or("none".into());
-        let longest = self.longest_wait_seconds.map_or("not known".into(), |s| format!("{s:.1}s"));
-        let late = format!("{ways} came later than {allowed_seconds}s, longest wait {longest}");
+        let longest = self.longest_wait_seconds.map_or("unknown".into(), |s| format!("{s:.1}s"));
+        let late = format!("{ways} took longer than {allowed_seconds}s to replicate, longest wait {longest}");
         let spent = match self.known() {
-            _ if !is_live => return format!("no cost to users; of the canary's own {late}"),
+            _ if !is_live => return format!("no impact on users; in the canary bucket, {late}"),
             Some(OneWayCost { late: late @ 1.., .. }) => {
                 let (allowed, budget) = (self.late_allowed, late * LATE_ONE_IN);
                 format!(
-                    "the objective (99.9 % over 30d) allows {allowed:.1} of as many: spent is the budget of {budget} versions"
+                    "the objective (99.9 % over 30d) allows {allowed:.1} to be late, so the drill used the error \
+                     budget of {budget} versions"
                 )
             }
-            _ if self.from_here.is_none() || self.from_there.is_none() => "what is spent is not known in full".into(),
-            _ => "nothing of the budget is spent".into(),
+            _ if self.from_here.is_none() || self.from_there.is_none() => {
+                "the error budget used is only partly known".into()
+            }
+            _ => "no error budget was used".into(),
         };
         format!("{late}; {spent}")
     }
 }
 
-/// Tracks the longest time that a version of some links waited, from the commit time of the oldest one waiting.
+/// Tracks the longest replication delay of a set of links, from the commit time of their oldest pending version.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Wait {
     oldest: Option<u64>,
@@ -100,7 +103,7 @@ impl Wait {
         self.oldest = oldest;
     }
 
-    /// The longest so far, milliseconds.
+    /// The longest delay observed so far, in milliseconds.
     pub fn longest_millis(&self) -> u64 {
         self.longest_millis
     }
@@ -129,15 +132,15 @@ mod tests {
         let table = [
             (
                 Cost::new(way(4_000, 12), way(312, 0), Some(74_120)),
-                "12 of 4000 versions from here and 0 of 312 versions back came later than 60s, longest wait 74.1s; the objective (99.9 % over 30d) allows 4.3 of as many: spent is the budget of 12000 versions",
+                "12 of 4000 versions from this site and 0 of 312 versions from the peer took longer than 60s to replicate, longest wait 74.1s; the objective (99.9 % over 30d) allows 4.3 to be late, so the drill used the error budget of 12000 versions",
             ),
             (
                 Cost::new(way(40, 0), way(0, 0), Some(9_000)),
-                "0 of 40 versions from here came later than 60s, longest wait 9.0s; nothing of the budget is spent",
+                "0 of 40 versions from this site took longer than 60s to replicate, longest wait 9.0s; no error budget was used",
             ),
             (
                 Cost::new(way(40, 0), None, None),
-                "0 of 40 versions from here and an unknown number of versions back came later than 60s, longest wait not known; what is spent is not known in full",
+                "0 of 40 versions from this site and an unknown number of versions from the peer took longer than 60s to replicate, longest wait unknown; the error budget used is only partly known",
             ),
         ];
         for (cost, said) in table {
@@ -149,7 +152,10 @@ mod tests {
     fn a_canary_costs_users_nothing_and_says_how_its_own_versions_fared() {
         let cost = Cost::new(Some(OneWayCost { versions: 60, late: 2 }), Some(OneWayCost::default()), Some(61_000));
         let said = cost.sentence(false);
-        assert!(said.starts_with("no cost to users; of the canary's own 2 of 60 versions from here"), "{said}");
+        assert!(
+            said.starts_with("no impact on users; in the canary bucket, 2 of 60 versions from this site"),
+            "{said}"
+        );
         assert!(said.ends_with("longest wait 61.0s") && !said.contains("budget"), "{said}");
     }
 

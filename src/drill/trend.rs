@@ -1,5 +1,5 @@
-//! How a drill compares with earlier ones of the same type, direction, peer and rules. Pure; the caller hands in the
-//! earlier reports.
+//! Compares a drill's results with those of earlier drills that had the same type, direction, peer and rules. The
+//! caller supplies the earlier reports.
 use super::report::{Report, Verdict};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 /// The most earlier drills that are listed.
 const BEFORE_MAX: usize = 5;
 
-/// The figures of one earlier drill.
+/// The results of one earlier drill.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Past {
     pub id: String,
-    /// Unix milliseconds.
+    /// When the drill started, in Unix milliseconds.
     pub began_at: u64,
     pub verdict: Verdict,
-    /// Absent: not measured.
+    /// The measured RPO, if any.
     pub rpo_seconds: Option<f64>,
     pub rto_seconds: Option<f64>,
 }
@@ -24,7 +24,7 @@ pub struct Past {
 pub struct Trend {
     /// Earlier drills, the newest first, five at most.
     pub before: Vec<Past>,
-    /// How many of the kept drills passed, of how many, this one included.
+    /// The number of stored drills that passed, including this one.
     pub passed: u64,
     pub of: u64,
 }
@@ -41,14 +41,15 @@ fn is_alike(a: &Report, b: &Report) -> bool {
         && rules(a) == rules(b)
 }
 
-/// How many of these passed, of how many that passed or failed.
+/// Returns the number of reports that passed, and the number that either passed or failed.
 pub fn passed<'a>(reports: impl IntoIterator<Item = &'a Report>) -> (u64, u64) {
     let count = |(passed, of), report: &Report| (passed + u64::from(report.verdict == Verdict::Pass), of + 1);
     reports.into_iter().filter(|report| is_judged(report)).fold((0, 0), count)
 }
 
 impl Trend {
-    /// Compares a finished drill with the kept reports, newest first; `None`: it neither passed nor failed.
+    /// Compares a finished drill with the stored reports, which are ordered newest first. Returns `None` unless the
+    /// drill passed or failed.
     pub fn of(report: &Report, kept: &[Report]) -> Option<Trend> {
         let is_earlier = |other: &&Report| {
             other.plan.id != report.plan.id && other.began_at <= report.began_at && is_alike(report, other)
@@ -65,17 +66,17 @@ impl Trend {
         is_judged(report).then(|| Trend { before: earlier.iter().take(BEFORE_MAX).map(past).collect(), passed, of })
     }
 
-    /// One line: this drill's figures and the earlier ones, newest first.
+    /// Formats this drill's RTO and RPO and those of earlier drills, newest first, as one line.
     pub fn line(&self, rpo_seconds: Option<f64>, rto_seconds: Option<f64>) -> String {
         if self.before.is_empty() {
-            return "the first of its kind that is kept here".into();
+            return "no earlier report of this kind of drill is stored at this site".into();
         }
         let shown = |seconds: Option<f64>| seconds.map_or("not measured".into(), |s| format!("{s:.3}s"));
         let all = |of: fn(&Past) -> Option<f64>| {
             self.before.iter().map(|past| shown(of(past))).collect::<Vec<_>>().join(", ")
         };
         format!(
-            "RTO {}, before {}; RPO {}, before {} ({} of {} passed)",
+            "RTO {}, previously {}; RPO {}, previously {} ({} of {} passed)",
             shown(rto_seconds),
             all(|past| past.rto_seconds),
             shown(rpo_seconds),
@@ -128,7 +129,7 @@ mod tests {
         assert_eq!((before.as_slice(), trend.passed, trend.of), (&[400, 300][..], 2, 3));
         assert_eq!(
             trend.line(Some(0.0), now.figures.rto_seconds),
-            "RTO 0.500s, before 0.400s, not measured; RPO 0.000s, before 0.000s, not measured (2 of 3 passed)"
+            "RTO 0.500s, previously 0.400s, not measured; RPO 0.000s, previously 0.000s, not measured (2 of 3 passed)"
         );
         assert_eq!(Trend::of(&drill(500, Verdict::Aborted, same), &kept), None);
     }
@@ -143,6 +144,6 @@ mod tests {
         assert_eq!((trend.before.len(), trend.before[0].began_at, trend.passed, trend.of), (BEFORE_MAX, 8, 9, 10));
         let first = Trend::of(&drill(10, Verdict::Pass, live(&["a"])), &kept).expect("it has a verdict");
         assert_eq!((first.passed, first.of), (1, 1));
-        assert!(first.line(None, Some(1.0)).starts_with("the first of its kind"));
+        assert!(first.line(None, Some(1.0)).starts_with("no earlier report"));
     }
 }

@@ -1,16 +1,17 @@
-//! The state of a link's brake as JSON text: all SQL journals store it in one column, because no query looks inside.
+//! Serializes the state of a link's mass-delete brake as JSON. The SQL journals store it in a single column because no
+//! query needs its fields.
 use super::Error;
 use crate::link::BrakeState;
 
-/// Encodes the state for the column.
+/// Serializes the brake state as JSON for its database column.
 pub fn to_text(brake: &BrakeState) -> String {
-    serde_json::to_string(brake).expect("its maps have string keys")
+    serde_json::to_string(brake).expect("the value serializes to JSON")
 }
 
-/// Decodes the column.
+/// Parses the brake state from its database column.
 ///
 /// # Errors
 /// [`Error::Unusable`]: the text is damaged.
 pub fn from_text(text: &str) -> Result<BrakeState, Error> {
-    serde_json::from_str(text).map_err(|e| Error::Unusable(format!("brake: {e}")))
+    serde_json::from_str(text).map_err(|e| Error::Unusable(format!("invalid brake state: {e}")))
 }

@@ -1,28 +1,29 @@
-//! What a journal stores about a foreign target: which of its versions is which of ours, and unfinished uploads.
+//! Journal records for external S3 targets: the mapping from local version IDs to the target's version IDs, and
+//! incomplete multipart uploads.
 //!
-//! Both can be found again at the target itself (`replicator/send/foreign/known.rs`): losing them costs one request
-//! per version, and sends nothing twice.
+//! Both can be rebuilt from the target (`replicator/send/foreign/known.rs`). Losing them costs one request per version
+//! and does not create duplicates.
 use storage_engine::version::VersionId;
 
-/// One of our versions at a foreign target.
+/// The mapping of a local version to its copy at an external S3 target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mapped {
     pub key: String,
     pub version_id: VersionId,
-    /// The id that the target gave it.
+    /// The version ID that the target assigned.
     pub remote_id: String,
-    /// When it was created, as the bits of its HLC: so the newest version of a key is found without reading the
-    /// store.
+    /// The version's creation time as a hybrid logical clock value, so that a key's newest version can be found without
+    /// reading the store.
     pub born: u64,
-    /// Hash of the state that was sent, as the rule compares it; 0: not known, so it must be compared.
+    /// A hash of the state that was sent, or 0 if the state is unknown and must be compared.
     pub state: u128,
 }
 
-/// An unfinished multipart upload at a foreign target.
+/// An incomplete multipart upload at an external S3 target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upload {
     pub key: String,
     pub version_id: VersionId,
-    /// The target's id for the upload; the target also knows which parts it has.
+    /// The upload ID assigned by the target.
     pub upload_id: String,
 }

@@ -1,5 +1,5 @@
-//! A journal in memory, for tests and the simulator. It behaves like the others except that nothing is durable.
-//! Clones share one state, so a simulated crash drops the owner and opens a clone.
+//! An in-memory journal for tests and simulations. Clones share their state, so a test simulates a crash by dropping
+//! the replicator and giving a clone to a new one.
 use super::sql::GROWING_TABLES;
 use super::{CONFLICTS_MAX, Claim, ClaimTerms, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Renewed, Upload};
 use crate::link::{Checkpoint, Record, Row, RowState};
@@ -52,7 +52,7 @@ struct Link {
 }
 
 impl MemoryJournal {
-    /// An empty journal whose claims end by this clock.
+    /// Creates an empty journal whose leases expire by `clock`.
     pub fn with_clock(clock: Arc<dyn Clock>) -> Self {
         MemoryJournal { state: Arc::default(), clock }
     }
@@ -61,7 +61,7 @@ impl MemoryJournal {
         self.locked().full = full;
     }
     fn locked(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nothing panics while it holds the lock")
+        self.state.lock().expect("the lock is not poisoned")
     }
     fn writing(&self) -> Result<MutexGuard<'_, State>, Error> {
         let state = self.locked();

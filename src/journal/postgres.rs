@@ -1,9 +1,9 @@
-//! The journal in one PostgreSQL database, shared by the replicators of a site: a bounded pool, statements for many
-//! rows at once, and retries if transactions collide. Opened by `journal::open`.
+//! The PostgreSQL journal, which the replicators of one site can share. It uses a bounded connection pool, batched
+//! statements, and retries when transactions conflict.
 //!
-//! The database's clock decides who owns a link (`postgres/owner.rs`). Every write of a link locks the owner's row in
-//! share mode, so a claim and a write never overlap (`postgres/rows.rs`). A future that is dropped halfway rolls its
-//! transaction back. The password comes from a file, which is read again when the database refuses a connection.
+//! Link ownership is a lease that expires by the database's clock (`postgres/owner.rs`). Every write takes a share lock
+//! on the link's owner row, so it cannot overlap a change of owner (`postgres/rows.rs`). Cancelling a future rolls back
+//! its transaction. The password is read from a file, which is reloaded when the database rejects a connection.
 mod foreign;
 mod owner;
 mod rows;
@@ -53,24 +53,25 @@ pub enum Tls {
     Off,
     /// The certificate must chain to the CA.
     VerifyCa,
-    /// …and name the host.
+    /// The certificate must chain to the CA and match the host name.
     VerifyFull,
 }
 
-/// Where the database is.
+/// The connection settings of a PostgreSQL journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// File that holds `postgres://user:password@host:port/database`; a host that is a folder is a Unix socket.
+    /// A file that contains `postgres://user:password@host:port/database`. A directory as the host selects a Unix
+    /// socket.
     pub url_file: PathBuf,
-    /// Unix sockets are never encrypted.
+    /// The TLS mode for TCP connections. Unix sockets are never encrypted.
     pub tls: Tls,
-    /// The CA of the server's certificate, PEM; `None`: the CAs that come with the program.
+    /// The CA of the server's certificate in PEM format, or `None` to use the built-in root CAs.
     pub ca_file: Option<PathBuf>,
-    /// The most connections.
+    /// The maximum size of the connection pool.
     pub connections_max: u32,
 }
 
-/// A journal in a database.
+/// A journal stored in PostgreSQL.
 pub struct PostgresJournal {
     pool: PgPool,
     settings: Settings,
@@ -99,13 +100,13 @@ impl Failure {
 }
 
 impl PostgresJournal {
-    /// Connects and updates the tables to this version; several processes may do so at once.
+    /// Connects and migrates the schema. Several processes may do so concurrently.
     ///
-    /// It waits up to 30 s for a database that cannot be reached.
+    /// It waits up to 30 s for an unreachable database.
     ///
     /// # Errors
-    /// [`Error::Unusable`]: the settings are wrong, the database refuses the user, or a newer version wrote it.
-    /// [`Error::Unavailable`]: it cannot be reached.
+    /// [`Error::Unusable`]: the settings are invalid, authentication failed, or the schema is from a newer release.
+    /// [`Error::Unavailable`]: the database is unreachable.
     pub async fn open(settings: Settings) -> Result<Self, Error> {
         let options = read_options(&settings).await?;
         let connect = || async { PgConnection::connect_with(&options).await.map_err(|e| open_error(&options, e)) };
@@ -156,7 +157,9 @@ impl PostgresJournal {
     async fn read_url_again(&self) {
         match read_options(&self.settings).await {
             Ok(options) => self.pool.set_connect_options(options),
-            Err(e) => tracing::warn!(error = %e, "The journal's URL file cannot be read again; the old one stays."),
+            Err(e) => {
+                tracing::warn!(error = %e, "Cannot reload the journal's URL file; keeping the previous database URL.")
+            }
         }
     }
 }
@@ -173,12 +176,14 @@ async fn read_options(settings: &Settings) -> Result<PgConnectOptions, Error> {
     let file = settings.url_file.display();
     let text = tokio::fs::read_to_string(&settings.url_file)
         .await
-        .map_err(|e| Error::Unusable(format!("{file}: {e}; write the database's URL into it")))?;
+        .map_err(|e| Error::Unusable(format!("cannot read {file}: {e}; this file must contain the PostgreSQL URL")))?;
     // The scheme is checked here because the parser takes any. Its error is dropped because it may quote the URL, and
     // with it the password.
     let url = Some(text.trim()).filter(|t| t.starts_with("postgres://") || t.starts_with("postgresql://"));
     let options = url.and_then(|url| PgConnectOptions::from_str(url).ok()).ok_or_else(|| {
-        Error::Unusable(format!("{file}: holds no URL such as postgres://user:password@host:5432/database"))
+        Error::Unusable(format!(
+            "{file} does not contain a PostgreSQL URL; expected postgres://user:password@host:5432/database"
+        ))
     })?;
     let mode = match settings.tls {
         _ if is_socket(&options) => PgSslMode::Disable,
@@ -216,7 +221,7 @@ fn address(options: &PgConnectOptions) -> String {
 /// Adds the server to an error from opening and, if a person must act, what to do.
 fn open_error(options: &PgConnectOptions, e: sqlx::Error) -> Error {
     let hint = match code(&e).unwrap_or_default().as_str() {
-        c if c.starts_with("28") => "; look at the user and password in the URL file, and at pg_hba.conf",
+        c if c.starts_with("28") => "; check the user and password in the URL file, and pg_hba.conf",
         "3D000" => "; create the database",
         "42501" => "; grant the user CREATE on the schema",
         _ => "",
@@ -234,7 +239,7 @@ fn uint(row: &PgRow, column: &str) -> Result<u64, Error> {
 /// Reads text that may contain NUL.
 fn text(row: &PgRow, column: &str) -> Result<String, Error> {
     let bytes: Vec<u8> = row.try_get(column)?;
-    String::from_utf8(bytes).map_err(|_| Error::Unusable(format!("{column} is not UTF-8")))
+    String::from_utf8(bytes).map_err(|_| Error::Unusable(format!("column {column} is not valid UTF-8")))
 }
 
 #[async_trait]

@@ -1,6 +1,6 @@
-//! Which older versions a link has sent, as JSON text: all SQL journals store it in one column, because no query
-//! looks inside. Unknown fields, written by a newer version, are an error and not ignored: what was already sent must
-//! not be misread.
+//! Serializes a link's backfill state (which existing versions it has replicated) as JSON. The SQL journals store it in
+//! a single column because no query needs its fields. Unknown fields from a newer release are an error, because
+//! ignoring them could misrepresent what has been replicated.
 use super::Error;
 use crate::link::{ExistingPass, Reach, Scope, Since};
 use bytes::Bytes;
@@ -36,7 +36,7 @@ struct PassColumn {
     compares: bool,
 }
 
-/// Encodes the value for the column.
+/// Serializes the backfill state as JSON for its database column.
 pub fn to_text(reach: &Reach) -> String {
     let pass = |e: &ExistingPass| PassColumn {
         cursor: e.cursor.as_ref().map(|c| c.0.to_vec()),
@@ -46,15 +46,16 @@ pub fn to_text(reach: &Reach) -> String {
     };
     let since = reach.since.clone().map(|Since { at, scope, remade }| SinceColumn { at, scope, remade });
     let column = ReachColumn { covered: reach.covered.clone(), since, existing: reach.existing.as_ref().map(pass) };
-    serde_json::to_string(&column).expect("its maps have string keys")
+    serde_json::to_string(&column).expect("the value serializes to JSON")
 }
 
-/// Decodes the column.
+/// Parses the backfill state from its database column.
 ///
 /// # Errors
 /// [`Error::Unusable`]: the text is damaged, or a newer version wrote it.
 pub fn from_text(text: &str) -> Result<Reach, Error> {
-    let column: ReachColumn = serde_json::from_str(text).map_err(|e| Error::Unusable(format!("reach: {e}")))?;
+    let column: ReachColumn = serde_json::from_str(text)
+        .map_err(|e| Error::Unusable(format!("invalid backfill state in column reach: {e}")))?;
     let cursor = |bytes: Vec<u8>| Cursor(Bytes::from(bytes));
     let pass = |p: PassColumn| ExistingPass {
         cursor: p.cursor.map(cursor),

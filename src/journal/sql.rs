@@ -1,5 +1,4 @@
-//! What the two SQL journals share: migrations for sqlx, the mapping of database errors to the journal's, and integer
-//! conversion. Called by `journal/sqlite.rs` and `journal/postgres.rs`.
+//! Helpers shared by the SQLite and PostgreSQL journals: sqlx migrations, error mapping and integer conversion.
 use super::Error;
 use sqlx::SqlSafeStr as _;
 use sqlx::migrate::{Migration, MigrationType, Migrator};
@@ -10,7 +9,7 @@ use std::collections::BTreeMap;
 /// database remembers the hash of each text it has run and refuses a different one: never change a released file.
 pub fn migrator(files: &[(&'static str, &'static str)]) -> Migrator {
     let migration = |(name, text): &(&'static str, &'static str)| {
-        let (number, title) = name.split_once('_').expect("a number stands before the title");
+        let (number, title) = name.split_once('_').expect("a migration name starts with a number and an underscore");
         let number = number.parse().expect("digits");
         Migration::new(number, title.replace('_', " ").into(), MigrationType::Simple, text.into_sql_str(), false)
     };
@@ -45,7 +44,7 @@ impl From<sqlx::Error> for Error {
     }
 }
 
-/// The tables that grow.
+/// The tables whose size grows with use.
 pub const GROWING_TABLES: [&str; 8] =
     ["checkpoint", "link_row", "version_map", "upload", "inbound_epoch", "conflict", "accepted_spec", "verb_state"];
 
@@ -71,7 +70,7 @@ pub fn int(value: u64) -> i64 {
 
 /// Reads an integer back; it was never negative when it was written.
 pub fn uint(value: i64, column: &str) -> Result<u64, Error> {
-    u64::try_from(value).map_err(|_| Error::Unusable(format!("{column} is negative")))
+    u64::try_from(value).map_err(|_| Error::Unusable(format!("column {column} is negative")))
 }
 
 #[cfg(test)]

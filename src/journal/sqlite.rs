@@ -1,9 +1,8 @@
-//! The journal in one SQLite file: WAL, synchronous=FULL, and one connection that locks the file exclusively.
+//! The SQLite journal: one file in WAL mode with `synchronous=FULL`, locked exclusively by one connection.
 //!
-//! A second process cannot open the same file. So every claim is granted, no lease is kept, and a renewal writes
-//! nothing. The epoch is checked in the transaction that writes. SQL runs on the connection's own thread, so nothing
-//! here blocks the async threads. A future that is dropped halfway rolls its transaction back. Opened by
-//! `journal::open`.
+//! Because no second process can open the file, every ownership claim succeeds and renewals write nothing. Each write
+//! transaction still checks the link's epoch. Queries run on the connection's own thread and never block the async
+//! runtime. Cancelling a future rolls back its transaction.
 mod foreign;
 
 use super::sql::{self, int};
@@ -39,7 +38,7 @@ const ROWS_PER_STATEMENT: usize = 512;
 /// not.
 const OPEN_WAIT: Duration = Duration::from_millis(500);
 
-/// A journal in a file.
+/// A journal stored in a SQLite file.
 pub struct SqliteJournal {
     path: PathBuf,
     connection: Mutex<SqliteConnection>,
@@ -76,7 +75,8 @@ impl SqliteJournal {
 /// Adds the path to an error from opening and, if another process holds the file, what to do.
 fn open_error(path: &Path, e: sqlx::Error) -> Error {
     if matches!(sql::sqlite_code(&e), Some(5 | 6)) {
-        let what = "another process holds it; stop that process, or give this one a journal of its own";
+        let what =
+            "another process has locked the file; stop that process, or configure a separate journal for this one";
         return Error::Unusable(format!("{}: {what}", path.display()));
     }
     match Error::from(e) {
@@ -116,7 +116,7 @@ fn row_of(row: &SqliteRow) -> Result<Row, Error> {
     let id: String = row.try_get("version_id")?;
     Ok(Row {
         key: row.try_get("key")?,
-        version_id: id.parse().map_err(|e| Error::Unusable(format!("version_id: {e}")))?,
+        version_id: id.parse().map_err(|e| Error::Unusable(format!("invalid value in column version_id: {e}")))?,
         pending_since: uint(row, "pending_since")?,
         bytes: uint(row, "bytes")?,
         attempts: u32::try_from(uint(row, "attempts")?).unwrap_or(u32::MAX),

@@ -1,6 +1,6 @@
-//! Runs FailoverDrills as the leader. A drill is claimed in its status before it begins, so that no two processes
-//! ever begin the same one, and is then carried out by the drill engine of this process. A process that loses the
-//! lead ends its drill. If a process was killed, each site's own deadline lifts the fault.
+//! Runs FailoverDrill resources on the leader. The leader first claims a drill in the resource's status, so that two
+//! processes never start the same drill. Losing leadership aborts the drill. If the process is killed, each site
+//! removes the injected fault when its own deadline expires.
 use super::status::WantedStatus;
 use super::status::drill::{self, Stage};
 use super::{Leader, Memory, wanted};
@@ -13,9 +13,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// A drill that this process has claimed.
 pub(crate) enum Claim {
-    /// The claim was written; the drill begins once the claim shows in its status.
+    /// The claim was written to the drill's status. The drill starts once the watcher sees that update.
     Written,
-    /// The drill was begun or refused. Dropping this value ends it.
+    /// The drill was started or refused. Dropping this value aborts it.
     Begun { first: Stage, _stop: Option<DropGuard> },
 }
 

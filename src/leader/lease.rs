@@ -1,9 +1,9 @@
-//! Elects, through a Kubernetes Lease, which of a site's replicators writes status and starts jobs. Who pushes a link
-//! is decided separately, in the journal.
+//! Leader election with a Kubernetes Lease, which the kube crate does not provide. The leader writes status and starts
+//! jobs. Link ownership is separate and is decided in the journal.
 //!
-//! The kube crate has no leader election. [`decide`] is pure. Whether a Lease has expired is judged by how long *this
-//! process* has seen it unchanged, never by comparing clocks. The lead ends at once if another process has written
-//! the Lease (409), or if it could not be renewed in time; links run on. Run by `role/watching.rs`.
+//! [`decide`] is a pure function. A Lease counts as expired when this process has seen it unchanged for its full
+//! duration, so clocks are never compared. Leadership ends immediately if another process updates the Lease (HTTP 409)
+//! or a renewal misses its deadline. Replication continues in both cases.
 use crate::report::Leadership;
 use crate::rule::watch_kube::cluster::{Cluster, chain};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
@@ -39,18 +39,18 @@ impl Default for Terms {
     }
 }
 
-/// What to do about the Lease.
+/// The next action in leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nobody holds it, or its holder has let it expire.
+    /// Acquire the Lease, which is free or has expired.
     Acquire,
     Renew,
-    /// Another process holds it.
+    /// Wait, because another process holds the Lease.
     Wait,
 }
 
-/// Decides what to do. `holder` is the holder of the Lease (empty: nobody), `lasts` its duration, and `unchanged` for
-/// how long this process has seen it unchanged.
+/// Chooses the next election action. `holder` is the Lease's holder (empty if none), `lasts` is its duration, and
+/// `unchanged` is how long this process has seen it unchanged.
 pub fn decide(holder: &str, me: &str, lasts: Duration, unchanged: Duration) -> Step {
     match holder {
         "" => Step::Acquire,
@@ -76,7 +76,7 @@ pub struct Election {
 }
 
 impl Election {
-    /// An election that has asked nobody yet; `leadership` receives who leads.
+    /// Creates an election participant without contacting the API server. Changes of leader are sent to `leadership`.
     pub fn new(
         cluster: &Cluster,
         name: &str,
@@ -89,14 +89,14 @@ impl Election {
         Election { api, name: name.into(), me, terms, clock, leadership, seen: None, renewed: None }
     }
 
-    /// Takes part until `stop`, then gives the Lease back if this process holds it.
+    /// Takes part in the election until `stop`, then releases the Lease if this process holds it.
     pub async fn run(mut self, stop: CancellationToken) {
         loop {
             // Neither an attempt nor the pause after it may outlast the lead: others take the Lease soon after.
             match timeout(self.within_lead(self.terms.renew_deadline / 2), self.try_lease()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(e)) => self.renewal_failed(&chain(&e)),
-                Err(_) => self.renewal_failed("no answer in time"),
+                Err(_) => self.renewal_failed("the request to the API server timed out"),
             }
             let pause = tokio::time::sleep(self.within_lead(self.terms.retry));
             if stop.run_until_cancelled(pause).await.is_none() {
@@ -106,7 +106,7 @@ impl Election {
         if self.leadership.borrow().is_ours {
             let released = timeout(self.terms.retry, self.release()).await;
             if !matches!(released, Ok(Ok(()))) {
-                tracing::warn!("The Lease was not given back; it expires by itself.");
+                tracing::warn!("Cannot release the leader Lease; it will expire on its own.");
             }
         }
         self.leadership.send_modify(|l| l.is_ours = false);
@@ -125,7 +125,8 @@ impl Election {
         if self.leadership.borrow().is_ours && self.within_lead(Duration::MAX).is_zero() {
             tracing::warn!(
                 error = why,
-                "The Lease cannot be renewed: status and jobs are left to others; links run on."
+                "Cannot renew the leader Lease; this process stops writing status and starting jobs. Replication \
+                 continues."
             );
             self.leadership.send_modify(|l| l.is_ours = false);
         }
@@ -203,7 +204,7 @@ impl Election {
                 tracing::info!(
                     holder = current.holder,
                     ours = current.is_ours,
-                    "Who writes status and starts jobs has changed."
+                    "The leader changed. The leader writes resource status and starts jobs."
                 );
             }
             *known = current;

@@ -1,9 +1,8 @@
-//! Writes the status of objects to the API server, and Events about changes people look for.
+//! Writes resource status and Kubernetes Events to the API server while this process is the leader.
 //!
-//! The content of a status is decided by the pure functions of `replication`, `job` and `drill`; this file decides
-//! when it is written. A changed condition is written at once, numbers at most every ten seconds. Writing is a forced
-//! server-side apply: a field that is left out is removed, and a status edited by hand does not block it. The spec is
-//! never touched. Called by `leader.rs` while this process leads.
+//! Pure functions in `replication`, `job` and `drill` compute each status, and this file decides when to write it:
+//! immediately if a condition changed, and at most every ten seconds if only numbers changed. Writes use forced
+//! server-side apply, so omitted fields are removed and manual edits cause no conflict. The spec is never modified.
 pub mod drill;
 pub mod events;
 pub mod job;
@@ -23,9 +22,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Shortest time between two writes of one object's numbers.
+/// The minimum interval between status writes that change only numbers.
 pub const NUMBERS_EVERY: Duration = Duration::from_secs(10);
-/// Writes under way at once: enough for a thousand rules within seconds, without flooding the server.
+/// The maximum number of concurrent status writes: enough for a thousand rules within seconds, without flooding the API
+/// server.
 pub const WRITES_AT_ONCE: usize = 8;
 /// Time after which a round starts no further writes. The rest is written in the next round, after anything more
 /// urgent.
@@ -70,14 +70,14 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// A writer that has written nothing yet; `process` names this process in Events.
+    /// Creates a status writer. `process` identifies this process in Events.
     pub fn new(cluster: Cluster, process: &str) -> Writer {
         let reporter = Reporter { controller: MANAGER.into(), instance: Some(process.into()) };
         Writer { recorder: Recorder::new(cluster.client.clone(), reporter), cluster, written: BTreeMap::new() }
     }
 
-    /// Writes the statuses that are due, and Events for what has changed, for about one round. What the server
-    /// refuses or what there is no time for is tried again with the next call.
+    /// Writes the statuses that are due and publishes Events, for about one round. Failed and remaining writes are
+    /// retried on the next call.
     pub async fn write(&mut self, objects: &Objects, wanted: impl IntoIterator<Item = WantedStatus>) {
         let now = Instant::now();
         self.written.retain(|id, written| objects.get(id).is_some_and(|o| o.uid == written.uid));
@@ -113,12 +113,12 @@ impl Writer {
         }
     }
 
-    /// Forgets what was written: another process leads, and may write something else.
+    /// Clears the cache of written statuses, because another leader may overwrite them.
     pub fn forget(&mut self) {
         self.written.clear();
     }
 
-    /// Adds our finalizer to an object, or removes it; false: try again.
+    /// Adds or removes the isthmus finalizer. Returns false if the caller should retry.
     pub async fn set_finalizer(&self, object: &Object, holds: bool) -> bool {
         let finalizers = if holds { vec![FINALIZER] } else { vec![] };
         // With the uid, the patch cannot create an object anew that was deleted in the meantime.
@@ -126,15 +126,15 @@ impl Writer {
             "metadata": {"name": object.name, "uid": object.uid, "finalizers": finalizers}});
         let how = PatchParams::apply("isthmus-finalizer").force();
         let patched = self.cluster.api(object.kind).patch(&object.name, &how, &Patch::Apply(&body)).await;
-        is_done(patched.map(drop), object.kind, &object.name, "its finalizer cannot be set")
+        is_done(patched.map(drop), object.kind, &object.name, "set the finalizer of")
     }
 
-    /// Deletes an object whose `ttlAfterFinished` has passed; false: try again.
+    /// Deletes an object whose `ttlAfterFinished` has passed. Returns false if the caller should retry.
     pub async fn delete(&self, object: &Object) -> bool {
         let only = Preconditions { uid: Some(object.uid.clone()), ..Preconditions::default() };
         let how = DeleteParams::default().preconditions(only);
         let deleted = self.cluster.api(object.kind).delete(&object.name, &how).await;
-        is_done(deleted.map(drop), object.kind, &object.name, "it cannot be deleted")
+        is_done(deleted.map(drop), object.kind, &object.name, "delete")
     }
 }
 
@@ -176,7 +176,7 @@ async fn apply_status(cluster: &Cluster, wanted: &WantedStatus) -> bool {
         "metadata": {"name": name, "uid": wanted.uid}, "status": wanted.status});
     let how = PatchParams::apply(MANAGER).force();
     let patched = cluster.api(kind).patch_status(name, &how, &Patch::Apply(&body)).await;
-    is_done(patched.map(drop), kind, name, "its status cannot be written")
+    is_done(patched.map(drop), kind, name, "write the status of")
 }
 
 /// Whether the request succeeded. An object that is gone needs no further attempt.
@@ -185,7 +185,7 @@ fn is_done(result: kube::Result<()>, kind: &str, name: &str, what: &str) -> bool
         Ok(()) => true,
         Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => false,
         Err(e) => {
-            tracing::warn!(kind, name, error = chain(&e), "An object is as it was, {what}; it is tried again.");
+            tracing::warn!(kind, name, error = chain(&e), "Cannot {what} a Kubernetes resource; will retry.");
             false
         }
     }
@@ -211,7 +211,7 @@ async fn write_event(cluster: &Cluster, recorder: &Recorder, wanted: &WantedStat
         secondary: None,
     };
     if let Err(e) = recorder.publish(&published, &about).await {
-        tracing::debug!(reason = event.reason, error = chain(&e), "An Event could not be written.");
+        tracing::debug!(reason = event.reason, error = chain(&e), "Cannot publish a Kubernetes Event.");
     }
 }
 

@@ -1,5 +1,5 @@
-//! Describes to the store which versions are at the peer, so that it can answer with `x-amz-replication-status`. It only
-//! reads the link. `storage_engine::feed::delivery` defines the description and what follows from it.
+//! Summarizes which versions have reached the peer, so that the store can answer with `x-amz-replication-status`.
+//! `storage_engine::feed::delivery` defines the summary and how the status is derived from it.
 use super::machine::Load;
 use super::retry::RowId;
 use super::{ExistingPass, Filter, Link, Millis, RowState, Scope};
@@ -25,12 +25,12 @@ impl Scope {
 }
 
 impl Link {
-    /// Versions not changed since this time are not copied; `None`: all that the settings cover is sent.
+    /// The time before which unchanged versions are not replicated, or `None` if existing versions are replicated.
     pub fn copies_since(&self) -> Option<Millis> {
         self.existing.since()
     }
 
-    /// Which versions are at the peer. The caller fills in `destination` and `start`.
+    /// Summarizes which versions have reached the peer. The caller sets `destination` and `start`.
     pub fn delivered(&self, now: Millis) -> Progress {
         let rows = |state: RowState| {
             let ids = self.rows.ids_in(state).take(EXCEPTIONS_MAX);

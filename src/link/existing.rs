@@ -1,13 +1,13 @@
-//! The pass over versions that existed before the rule covered them: how far it has come, and what it skips.
+//! Tracks a link's backfill: the scan that replicates versions which existed before the rule covered them.
 //!
-//! It starts when the settings cover more than before, reads the feed from its beginning up to where the link was
-//! then, and ends; its position is part of the checkpoint. Its changes give way to live ones: they queue behind them
-//! and take at most half of the window. If the feed has lost the link's position, the pass compares every key with
-//! the peer instead, and its positions are keys. Called by `link/machine.rs`.
+//! A backfill starts when the rule's scope widens. It reads the change feed from the beginning up to the link's
+//! position at that moment, and its progress is part of the checkpoint. Backfilled changes queue behind live ones and
+//! use at most half of the send window. If the link's feed position has expired, the backfill compares every key with
+//! the peer instead, and its position is a key.
 use super::lag::Pending;
 use super::planted::{self, Planted};
 use super::progress::Progress;
-use super::{ExistingPass, Millis, Reach, Scope, Since, Survey};
+use super::{BackfillScan, ExistingPass, Millis, Reach, Scope, Since};
 use storage_engine::feed::Cursor;
 
 /// Batches of passes are numbered from here: no link ever reads so many from the feed.
@@ -200,7 +200,7 @@ impl Existing {
     }
 
     /// What to tell the shell about reading, if anything; `has_room`: more may be taken in.
-    pub(super) fn steer(&mut self, has_room: bool) -> Option<Option<Survey>> {
+    pub(super) fn steer(&mut self, has_room: bool) -> Option<Option<BackfillScan>> {
         let wanted = self.pass.as_ref().filter(|p| !p.is_read && has_room);
         if wanted.is_some() == self.is_reading {
             return None;
@@ -210,12 +210,12 @@ impl Existing {
     }
 
     /// How far the pass has come, so that the shell can count what is left.
-    pub(super) fn survey(&self) -> Option<Survey> {
+    pub(super) fn survey(&self) -> Option<BackfillScan> {
         let pass = self.pass.as_ref().filter(|p| !p.is_read)?;
         Some(self.survey_of(pass))
     }
-    fn survey_of(&self, pass: &Pass) -> Survey {
-        Survey { cursor: self.progress.taken().cloned(), until: pass.until.clone(), compares: pass.compares }
+    fn survey_of(&self, pass: &Pass) -> BackfillScan {
+        BackfillScan { cursor: self.progress.taken().cloned(), until: pass.until.clone(), compares: pass.compares }
     }
     /// The newest commit time the pass has reached: the maximum without a pass, 0 if it goes by keys.
     pub(super) fn through(&self) -> Millis {

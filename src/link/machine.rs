@@ -1,8 +1,8 @@
-//! The state machine of a link: every event changes the state, then one pass decides what follows from it. The caller
-//! is whoever drives the link: `replicator/run.rs`, or the simulator. It never waits and never does I/O.
+//! The link's state machine. Each event updates the state, and a single pass then computes the resulting actions. It
+//! never blocks or performs I/O; `replicator/run.rs` or the simulator drives it.
 //!
-//! Invariant: every change taken in counts as outstanding in its batch until it is acked, has a row, or is forgotten
-//! by a rewind of the feed to the settled cursor. So no change before a recorded cursor is lost.
+//! Invariant: a change read from the feed stays outstanding in its batch until it is acknowledged, gets a retry row, or
+//! is discarded by a rewind to the checkpoint. No change before a saved cursor can therefore be lost.
 use super::brake::{Brake, Decision};
 use super::existing::{Existing, FIRST_PLACE};
 use super::lag::{Pending, earliest};
@@ -26,9 +26,9 @@ pub(super) use flight::{Flight, Load};
 const CLOCK_SLACK_MS: Millis = 1_000;
 
 impl Link {
-    /// A link as the journal has it: stopped at its checkpoint, with the peer not yet seen.
+    /// Restores a link from its checkpoint and retry rows. The peer is initially considered unreachable.
     ///
-    /// `seed` is used for the jitter of retries only.
+    /// `seed` is used only for retry jitter.
     pub fn new(settings: Settings, checkpoint: Option<Checkpoint>, rows: Vec<Row>, seed: u64) -> Link {
         let checkpoint = checkpoint.unwrap_or_default();
         let Checkpoint { cursor, floor, committed_through, reach, brake } = checkpoint.clone();
@@ -65,10 +65,10 @@ impl Link {
         }
     }
 
-    /// Takes an event in; returns what the caller must do, in this order.
+    /// Handles an event and returns the actions that the caller must perform, in order.
     ///
-    /// Answers to pushes from before a `PeerDown` and to old records are ignored, so late and repeated answers do no
-    /// harm.
+    /// Results of transfers started before a `PeerDown`, and of old journal writes, are ignored, so late or duplicate
+    /// results are harmless.
     pub fn step(&mut self, now: Millis, event: Event) -> Vec<Action> {
         let mut out = Vec::new();
         if self.is_stopped {
@@ -191,7 +191,7 @@ impl Link {
             self.rewind(out);
         }
         for row in self.rows.outside(&settings.prefix) {
-            let entry = self.rows.remove(&row).expect("it was just listed");
+            let entry = self.rows.remove(&row).expect("the row was just listed");
             self.progress_of(entry.place).release(entry.place);
         }
         if is_altered {

@@ -1,6 +1,5 @@
-//! Decides when to write to the journal: one record is outstanding at a time, so that a slow journal gets larger
-//! records instead of a queue of them. A failed record is asked for again, unchanged, until it is durable. Called by
-//! `link/machine.rs`.
+//! Decides when a link writes to the journal (group commit). Only one write is outstanding at a time, so a slow journal
+//! gets larger batches instead of a queue. A failed write is retried unchanged until it is durable.
 use super::{Action, Checkpoint, Millis, Record};
 
 /// Pause before a failed record is asked for again: doubles from 100 ms up to 5 s, so that a journal that recovers is
@@ -43,7 +42,7 @@ impl Recorder {
 
     /// Asks for a new record; only when idle.
     pub(super) fn ask(&mut self, record: Record) -> Action {
-        debug_assert!(self.is_idle(), "one record at a time");
+        debug_assert!(self.is_idle(), "only one journal write is outstanding at a time");
         self.seq += 1;
         self.last = record.checkpoint.clone();
         self.outstanding = Some((self.seq, record.clone()));

@@ -1,8 +1,8 @@
-//! Rows: versions that failed while the peer answered. Decides when to retry each one, and when to park it.
+//! The retry queue: one row for each version that failed while the peer was reachable. It decides when to retry a
+//! version and when to park it for an operator.
 //!
-//! Exponential back-off with full jitter. The jitter is a hash of version id, attempt and seed, so that the same run
-//! always decides the same. A row is never dropped: it goes when the version is at the peer, or when the rule stops
-//! covering it. Called by `link/machine.rs`.
+//! Retries use exponential backoff with full jitter. The jitter is a hash of the version ID, attempt number and seed,
+//! so runs are reproducible. A row is removed only when the version reaches the peer or the rule no longer covers it.
 use super::lag::Pending;
 use super::planted::{self, Planted};
 use super::{Failure, Millis, Reason, RetryRequest, Row, RowState, Why};
@@ -11,8 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage_engine::feed::Cursor;
 use storage_engine::version::VersionId;
 
-/// Rows a link keeps at most; at this limit nothing new is taken in. They take about 5 MiB, and are far more than a
-/// person reads.
+/// The maximum number of retry rows per link, about 5 MiB. At this limit the link stops reading new changes.
 pub const ROWS_MAX: usize = 10_000;
 /// The shortest pause before another attempt.
 const BACKOFF_MIN_MS: Millis = 100;
@@ -28,7 +27,7 @@ const DENIALS_MAX: u32 = 16;
 pub(super) const CLOCK_AHEAD: &str = "clock_ahead";
 
 /// `last_error` of a version that waits for an older one of its key.
-const BEHIND: &str = "waits for an older version of its key, which has failed";
+const BEHIND: &str = "waiting for an older version of the same key that failed to replicate";
 
 /// Identifies a row: key and version id.
 pub(super) type RowId = (String, VersionId);
@@ -154,7 +153,7 @@ impl Rows {
                 Failure::ClockAhead { after_ms } => {
                     (Why::new(Reason::ClockAhead, CLOCK_AHEAD), (*after_ms).clamp(BACKOFF_MIN_MS, CLOCK_WAIT_MAX_MS))
                 }
-                Failure::PeerGone => (Why::new(Reason::Other, "peer gone"), pause),
+                Failure::PeerGone => (Why::new(Reason::Other, "the connection to the peer was lost"), pause),
             };
             let refusals_max = match failure {
                 Failure::Refused(_) => REFUSALS_MAX,

@@ -1,12 +1,12 @@
-//! The sending end: one connection to one peer, with many versions in flight and acks in any order.
+//! The sending side of the peer protocol: one multiplexed connection to a peer, with many versions in flight and
+//! acknowledgements in any order.
 //!
-//! It does not decide what to send or when to retry: the links do. It never reconnects by itself: the holder of a
-//! [`Connection`] waits for [`Connection::closed`] and connects again. Called by `replicator/send/line.rs` (connecting)
-//! and `replicator/send/push.rs` (pushing).
+//! Links decide what to send and when to retry. The client does not reconnect: the owner of a [`Connection`]
+//! (`replicator/send/line.rs`) waits for [`Connection::closed`] and then connects again.
 mod abilities;
 mod pulse;
 mod push;
-mod questions;
+mod requests;
 
 use super::Ack;
 use super::connection::{self, Ended, FrameReader, HANDSHAKE_MAX, Outbox, PING_INTERVAL, SILENCE_MAX};
@@ -44,11 +44,11 @@ const READS_AT_ONCE: usize = 16;
 /// The peer to connect to, and how it must identify itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// `host:port`.
+    /// The peer's address as `host:port`.
     pub endpoint: String,
-    /// The DNS name or IP address that its certificate must contain; usually the host of the endpoint.
+    /// The DNS name or IP address that the peer's certificate must contain, usually the endpoint's host.
     pub server_name: String,
-    /// The accepted URIs: its certificate must contain exactly one URI, and that must be one of these.
+    /// The accepted identities. The peer's certificate must contain exactly one URI, which must be one of these.
     pub identities: Vec<String>,
     /// This site's siteID.
     pub site: String,
@@ -56,49 +56,49 @@ pub struct Target {
     pub peer_site: String,
 }
 
-/// Why there is no connection, or no ack.
+/// An error from connecting to a peer or sending it a request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The peer does not answer, or the connection broke; worth another try.
-    #[error("reach {endpoint}: {reason}")]
+    /// The peer did not respond or the connection failed. The attempt can be retried.
+    #[error("cannot reach {endpoint}: {reason}")]
     Unreachable { endpoint: String, reason: String },
-    /// Something answers, but it is not the site that the Peer document names: a person must look.
-    #[error("the peer at {endpoint} is not believed: {reason}")]
+    /// The server is not the site named in the Peer resource. This needs manual action.
+    #[error("the peer at {endpoint} failed authentication: {reason}")]
     WrongIdentity { endpoint: String, reason: String },
     /// The connection ended, and whether the version arrived is unknown. Sending it again is safe.
-    #[error("the peer is gone: {0}")]
+    #[error("lost the connection to the peer: {0}")]
     PeerGone(Ended),
-    /// The bytes could not be read here. The peer was told, and keeps nothing of them.
-    #[error("read the body: {0}")]
+    /// The object data could not be read locally. The transfer was aborted, and the peer stores nothing.
+    #[error("cannot read the object data: {0}")]
     Body(#[source] std::io::Error),
-    /// The link has another owner, or may have one. The peer drops what it received of the version.
-    #[error("the link is not owned here any more")]
+    /// This process may no longer own the link. The peer discards the partial version.
+    #[error("this process no longer owns the link")]
     NotOwned,
-    /// The peer's build does not compare ranges of keys.
-    #[error("the peer does not answer digests; upgrade it")]
+    /// The peer's release does not support key range comparisons.
+    #[error("the peer does not support comparisons; upgrade it")]
     NoReconcile,
-    /// The peer's build does not answer questions about its buckets.
-    #[error("the peer does not tell of its buckets; upgrade it")]
+    /// The peer's release does not support bucket checks.
+    #[error("the peer does not support bucket checks; upgrade it")]
     NoBuckets,
-    /// The peer's build does not take part in such drills.
-    #[error("the peer's build takes part in no {0}; upgrade it")]
+    /// The peer's release does not support this kind of drill.
+    #[error("the peer does not support {0}; upgrade it")]
     NoDrills(&'static str),
-    /// The peer's build does not return hashes of what it reads.
-    #[error("the peer does not tell of its bytes (compare: Content); upgrade it, or compare Checksum")]
+    /// The peer's release does not support content comparisons.
+    #[error("the peer does not support content comparisons (compare: Content); upgrade it, or use compare: Checksum")]
     NoContents,
-    /// The version's record alone does not fit the peer's window: it can never be sent there.
-    #[error("a record of {bytes} bytes is above what the peer takes in")]
+    /// The version's metadata alone exceeds the peer's receive window, so it can never be sent.
+    #[error("the version's metadata ({bytes} bytes) exceeds the peer's receive window")]
     TooLarge { bytes: usize },
 }
 
 impl Error {
-    /// Whether the connection failed, and not the version.
+    /// Whether the error concerns the connection rather than a particular version.
     pub fn is_peer_gone(&self) -> bool {
         matches!(self, Error::PeerGone(_) | Error::Unreachable { .. } | Error::WrongIdentity { .. })
     }
 }
 
-/// How to connect to a peer. Called once per connection; frames do not pass through it.
+/// Opens connections to peers. Simulations implement it to replace TCP.
 #[async_trait]
 pub trait Dial: Send + Sync + 'static {
     /// Like [`PeerClient::connect`], over any network.
@@ -131,7 +131,7 @@ impl PeerClient {
         PeerClient::connect_over(tcp, target, identity, tasks).await
     }
 
-    /// The same over the stream that `opening` returns.
+    /// Like [`PeerClient::connect`], over the stream that `opening` returns.
     ///
     /// # Errors
     /// As [`PeerClient::connect`].
@@ -143,7 +143,7 @@ impl PeerClient {
     ) -> Result<Connection, Error> {
         let unreachable = |reason: String| Error::Unreachable { endpoint: target.endpoint.clone(), reason };
         let opened = tokio::time::timeout(HANDSHAKE_MAX, open(opening, target, identity));
-        let opened = opened.await.map_err(|_| unreachable("took too long".into()))??;
+        let opened = opened.await.map_err(|_| unreachable("the connection attempt timed out".into()))??;
         Ok(Connection::start(opened, tasks))
     }
 }
@@ -174,17 +174,20 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
     let named =
         identity::subject_of(line.get_ref().1.peer_certificates()).map_err(|err| wrong_identity(err.to_string()))?;
     if !target.identities.contains(&named.uri) {
-        return Err(wrong_identity(format!("its certificate names {}", named.uri)));
+        return Err(wrong_identity(format!("its certificate was issued for {}", named.uri)));
     }
     let (read, mut line) = tokio::io::split(line);
     let hello = hello(&target.site, Vec::new()).encode().map_err(|err| unreachable(err.to_string()))?;
     line.write_all(&hello).await.map_err(|err| unreachable(err.to_string()))?;
     line.flush().await.map_err(|err| unreachable(err.to_string()))?;
     let mut reader = FrameReader::new(read, SILENCE_MAX, Arc::new(AtomicU64::new(0)));
-    let (answer, _) = reader.next().await.map_err(|err| unreachable(format!("no Hello: {err}")))?;
+    let (answer, _) = reader.next().await.map_err(|err| unreachable(format!("no Hello frame received: {err}")))?;
     let (windows, features) = match answer.message {
         Message::Hello(hello) if hello.site != target.peer_site => {
-            return Err(wrong_identity(format!("it says it is site {}", hello.site)));
+            return Err(wrong_identity(format!(
+                "it reports site ID {}, which is not the siteID of the Peer resource",
+                hello.site
+            )));
         }
         Message::Hello(Hello {
             versions: (PROTOCOL_VERSION, PROTOCOL_VERSION),
@@ -192,8 +195,8 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
             features,
             ..
         }) => (connection::check(windows).map_err(|err| unreachable(err.to_string()))?, features),
-        Message::Goodbye(reason) => return Err(unreachable(format!("it says goodbye: {reason}"))),
-        _ => return Err(unreachable("it speaks another protocol version".into())),
+        Message::Goodbye(reason) => return Err(unreachable(format!("the peer closed the connection: {reason}"))),
+        _ => return Err(unreachable("the peer uses an incompatible protocol version".into())),
     };
     let (abilities, certificate_until) = (Abilities::of(&features), named.not_after_millis);
     Ok(Opened { line, reader, windows, abilities, certificate_until })
@@ -204,7 +207,7 @@ fn hello(site: &str, links: Vec<String>) -> Frame {
     Frame::connection(Message::Hello(Hello { versions, site: site.into(), links, ..Hello::default() }))
 }
 
-/// An open connection. The pushes share it by reference; dropping it closes it.
+/// An open connection to a peer, shared by concurrent transfers. Dropping it closes the connection.
 pub struct Connection {
     shared: Arc<Shared>,
 }
@@ -307,12 +310,13 @@ impl Connection {
         Connection { shared }
     }
 
-    /// Whether the peer takes large versions in pieces.
+    /// Whether the peer supports chunked transfer of large versions.
     pub fn takes_pieces(&self) -> bool {
         self.shared.abilities.takes_pieces
     }
 
-    /// Whether the peer keeps no version plain that must be encrypted. Earlier builds would.
+    /// Whether the peer encrypts or rejects versions that must be encrypted. Older releases would store them as
+    /// plaintext.
     pub fn encrypts(&self) -> bool {
         self.shared.abilities.encrypts
     }
@@ -322,7 +326,7 @@ impl Connection {
         self.shared.abilities.undeletes
     }
 
-    /// Waits for a permit to send a piece. Few are given out, because each piece is in memory. Fails with
+    /// Waits for a permit to send a chunk. Permits are few because each chunk is held in memory. Fails with
     /// [`Error::PeerGone`].
     pub async fn piece_turn(&self) -> Result<tokio::sync::SemaphorePermit<'_>, Error> {
         self.shared.pieces.acquire().await.map_err(|_| self.shared.gone())
@@ -335,7 +339,7 @@ impl Connection {
         seen.ok().and_then(|e| e.clone()).unwrap_or(Ended::Stopped)
     }
 
-    /// Abilities of current builds that the peer's build lacks.
+    /// Lists the features of this release that the peer does not support.
     pub fn lacks(&self) -> Vec<&'static str> {
         self.shared.abilities.lacks()
     }
@@ -399,16 +403,16 @@ impl Shared {
             Message::Credit(bytes) => self.on_credit(frame.stream, bytes as usize)?,
             Message::Hello(hello) => match locked(&self.waiting).streams.remove(&frame.stream) {
                 Some(Waiter::Hello(tell)) => drop(tell.send(hello)),
-                _ => return Err(Ended::Protocol("a Hello nobody asked for")),
+                _ => return Err(Ended::Protocol("unexpected Hello frame")),
             },
             // The send fails if the caller has given up, which is fine.
             Message::Answer(answer) => match locked(&self.waiting).streams.remove(&frame.stream) {
                 Some(Waiter::Answer(tell)) => drop(tell.send((answer, frame_bytes(cost)))),
-                _ => return Err(Ended::Protocol("an answer nobody asked for")),
+                _ => return Err(Ended::Protocol("Answer frame without a matching request")),
             },
             Message::Found(found) => match locked(&self.waiting).streams.remove(&frame.stream) {
                 Some(Waiter::Found(tell, _turn)) => drop(tell.send(found)),
-                _ => return Err(Ended::Protocol("an answer nobody asked for")),
+                _ => return Err(Ended::Protocol("Found frame without a matching request")),
             },
             Message::Ping(number) => {
                 self.outbox.control(&Frame::connection(Message::Pong { number, clock_millis: None }));
@@ -431,7 +435,7 @@ impl Shared {
             | Message::Read(_)
             | Message::Contents(_)
             | Message::Drill(_) => {
-                return Err(Ended::Protocol("a frame only senders send"));
+                return Err(Ended::Protocol("the receiver sent a frame that only a sender may send"));
             }
         }
         Ok(())
@@ -442,10 +446,10 @@ impl Shared {
         match waiting.streams.remove(&stream) {
             // The send fails if the push was dropped; its slot is released all the same.
             Some(Waiter::Push { slot, ack: tell, .. }) => drop(tell.send((ack, slot))),
-            _ => return Err(Ended::Protocol("an ack for no stream")),
+            _ => return Err(Ended::Protocol("Ack frame for an unknown stream")),
         }
         if waiting.streams.is_empty() && self.leaving.load(Ordering::Acquire) {
-            return Err(Ended::Goodbye("all is acked".into()));
+            return Err(Ended::Goodbye("all versions were acknowledged".into()));
         }
         Ok(())
     }
@@ -462,7 +466,7 @@ impl Shared {
             }
         };
         if window.available_permits() + bytes > size as usize {
-            return Err(Ended::Protocol("more credit than was spent"));
+            return Err(Ended::Protocol("the peer returned more flow-control credit than was used"));
         }
         window.add_permits(bytes);
         Ok(())

@@ -1,7 +1,7 @@
-//! The receiving end: accepts connections on the peer listener, authenticates the caller, and counts what it refuses.
+//! The receiving side of the peer protocol: accepts connections, authenticates clients and counts rejections.
 //!
-//! `server/session.rs` handles the frames of an authenticated peer, and the `Receiver` checks what the peer may do,
-//! version by version. Started by `role/replication.rs`, which hands in the listener and the tasks.
+//! `server/session.rs` handles the frames of an authenticated peer, and the `Receiver` authorizes each version.
+//! `role/replication.rs` starts the server.
 mod session;
 
 use super::Receiver;
@@ -35,7 +35,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub struct Settings {
     /// The flow-control windows of each connection.
     pub windows: Windows,
-    /// The most connections at once, of all peers together.
+    /// The maximum number of concurrent connections from all peers.
     pub connections_max: usize,
     /// How many versions of one connection are written to the store at once; more wait, within the windows.
     pub receives_max: usize,
@@ -64,9 +64,9 @@ impl Default for Settings {
 pub struct KnownPeer {
     /// Its siteID.
     pub site: String,
-    /// The name of its Peer document.
+    /// The name of its Peer resource.
     pub peer: String,
-    /// The CAs that may sign its certificate: another peer's CA must not sign in its name.
+    /// The CAs that may sign this peer's certificate, so that another peer's CA cannot impersonate it.
     pub authority: CaBundle,
 }
 
@@ -78,23 +78,23 @@ pub type Resolver = Arc<dyn Fn(&str) -> Option<KnownPeer> + Send + Sync>;
 pub enum Refusal {
     /// TLS failed: no certificate, a wrong CA, an expired one.
     Certificate,
-    /// The certificate contains no URI, or several.
+    /// The certificate does not contain exactly one URI.
     Name,
     /// The URI belongs to no peer.
     UnknownPeer,
-    /// Hello names another site than the certificate.
+    /// The site ID in Hello does not match the certificate.
     ForgedSite,
     /// No common protocol version.
     ProtocolVersion,
-    /// No Hello in time.
+    /// The handshake failed or timed out before a valid Hello.
     Handshake,
     /// Too many connections.
     ConnectionLimit,
-    /// A frame above the limit.
+    /// A frame exceeded the size limit.
     Oversized,
-    /// Bytes that are no frame.
+    /// A frame could not be decoded.
     Malformed,
-    /// The peer broke a rule of the protocol: credit, streams, order of frames.
+    /// The peer violated the protocol's rules for flow control, streams or frame order.
     Protocol,
     /// A frame of an unknown type was skipped; the connection continues.
     UnknownFrame,
@@ -116,7 +116,7 @@ impl Refusal {
         Refusal::UnknownFrame,
     ];
 
-    /// The value of the label.
+    /// The reason's metric label value.
     pub fn label(self) -> &'static str {
         match self {
             Refusal::Certificate => "certificate",
@@ -144,7 +144,7 @@ pub struct Counters {
     pub connections: AtomicU64,
     /// Versions handed to the receiver.
     pub versions: AtomicU64,
-    /// Bytes of frames, after TLS.
+    /// The number of frame bytes received, excluding TLS overhead.
     pub bytes_in: Arc<AtomicU64>,
     pub bytes_out: Arc<AtomicU64>,
 }
@@ -169,7 +169,7 @@ pub struct Server {
     pub clock: Arc<dyn Clock>,
     pub settings: Settings,
     pub counters: Arc<Counters>,
-    /// Answers callers that do not replicate; `None`: nobody does, and they are treated as any other.
+    /// The handler for join and setup requests. With `None`, such clients are treated like replication clients.
     pub reception: Option<Arc<dyn Reception>>,
 }
 
@@ -180,10 +180,10 @@ struct RefusedCaller {
     detail: String,
 }
 
-/// Where callers come from: TCP, or a simulated network.
+/// A source of incoming connections: TCP, or a simulated network.
 pub trait Listen: Send + 'static {
     type Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static;
-    /// The next caller and its address.
+    /// Accepts the next connection and returns it with the client's address.
     fn accept(&mut self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
 }
 
@@ -236,7 +236,7 @@ impl Server {
                     Err(_) => self.counters.refuse(Refusal::ConnectionLimit),
                 },
                 Err(err) => {
-                    tracing::warn!(error = %err, "The peer listener cannot accept.");
+                    tracing::warn!(error = %err, "The peer listener failed to accept a connection.");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -255,7 +255,11 @@ impl Server {
         let opened = match stop.run_until_cancelled(opening).await {
             None => return,
             Some(opened) => opened.unwrap_or_else(|_| {
-                Err(RefusedCaller { why: Refusal::Handshake, from: from.to_string(), detail: "took too long".into() })
+                Err(RefusedCaller {
+                    why: Refusal::Handshake,
+                    from: from.to_string(),
+                    detail: "the handshake timed out".into(),
+                })
             }),
         };
         match opened {
@@ -265,7 +269,7 @@ impl Server {
                 let visit = visit::receive(line, from, peer, &**reception);
                 let visit = tokio::time::timeout(visit::VISIT_MAX, visit);
                 if let Some(Ok(Err(err))) = stop.run_until_cancelled(visit).await {
-                    tracing::info!(%from, error = %err, "A question of another site was not answered.");
+                    tracing::info!(%from, error = %err, "Failed to answer a join or setup request from another site.");
                 }
             }
             Err(refused) => {
@@ -274,7 +278,7 @@ impl Server {
                     from = refused.from,
                     reason = refused.why.label(),
                     detail = refused.detail,
-                    "A caller of the peer listener was refused."
+                    "The peer listener rejected a connection."
                 );
             }
         }
@@ -298,7 +302,7 @@ impl Server {
         };
         if let Some(why) = why {
             self.counters.refuse(why);
-            tracing::warn!(site, peer, error = %ended, "A peer was cut off.");
+            tracing::warn!(site, peer, error = %ended, "Disconnected a peer that violated the protocol.");
         } else {
             tracing::info!(site, peer, reason = %ended, "A peer disconnected.");
         }
@@ -321,17 +325,17 @@ impl Server {
         let mut reader = FrameReader::new(read, SENDER_SILENCE_MAX, self.counters.bytes_in.clone());
         let (first, _) = reader.next().await.map_err(|err| refused(Refusal::Handshake, err.to_string()))?;
         let Message::Hello(hello) = first.message else {
-            return Err(refused(Refusal::Handshake, "the first frame is no Hello".into()));
+            return Err(refused(Refusal::Handshake, "the first frame is not a Hello frame".into()));
         };
         if hello.site != known.site {
-            let detail = format!("{} says it is {}", named.uri, hello.site);
+            let detail = format!("the client authenticated as {} but claims to be site {}", named.uri, hello.site);
             return Err(refused(Refusal::ForgedSite, detail));
         }
         let (low, high) = hello.versions;
         let answer = if (low..=high).contains(&PROTOCOL_VERSION) {
             self.hello(&known.site, &hello.links).await
         } else {
-            Message::Goodbye(format!("this end speaks protocol version {PROTOCOL_VERSION} only"))
+            Message::Goodbye(format!("this site supports only protocol version {PROTOCOL_VERSION}"))
         };
         let is_accepted = matches!(answer, Message::Hello(_));
         let bytes = Frame::connection(answer).encode().map_err(|err| refused(Refusal::Handshake, err.to_string()))?;
@@ -341,7 +345,10 @@ impl Server {
         };
         sent.await.map_err(|err| refused(Refusal::Handshake, err.to_string()))?;
         if !is_accepted {
-            return Err(refused(Refusal::ProtocolVersion, format!("versions {low} to {high}")));
+            return Err(refused(
+                Refusal::ProtocolVersion,
+                format!("the client supports only versions {low} to {high}"),
+            ));
         }
         let expires_in = named.not_after_millis.saturating_sub(self.clock.now_millis());
         let lifetime = self.settings.lifetime.min(Duration::from_millis(expires_in));

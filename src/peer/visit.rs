@@ -1,9 +1,9 @@
-//! One question and one answer between two sites outside of replication, at the same port: to become peers, and to offer a
-//! bucket. The caller says by ALPN what it comes for.
+//! Single request-response exchanges on the peer port, outside replication: joining two sites and setting up a bucket.
+//! The client selects the kind of exchange with ALPN.
 //!
-//! A caller that wants to join shows no certificate yet: both ends prove that they know a secret, bound to this very TLS
-//! connection (`Visitor::channel`). Callers that ask for more are peers. Who is answered what is decided by a
-//! [`Reception`]; `joining.rs` is the only one.
+//! A joining client has no trusted certificate yet. Instead, both sides prove that they know a shared secret, bound to
+//! this TLS connection (channel binding, `Visitor::channel`). All other requests require an authenticated peer. A
+//! [`Reception`], implemented in `joining.rs`, handles the requests.
 use super::connection::HANDSHAKE_MAX;
 use super::server::KnownPeer;
 use async_trait::async_trait;
@@ -21,52 +21,52 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// What a caller without a certificate comes for: to join.
+/// The ALPN protocol name for join requests, whose client has no trusted certificate yet.
 pub const JOIN: &[u8] = b"isthmus-join/1";
-/// What a peer comes for: to ask for something once.
+/// The ALPN protocol name for a single request from an authenticated peer.
 pub const ASK: &[u8] = b"isthmus-ask/1";
 /// Longest question, which anybody may send: an introduction with its CA has a few KiB.
 const QUESTION_BYTES_MAX: u32 = 64 << 10;
 /// Longest message: an answer may have all users of a store, 384 KiB.
 const MESSAGE_BYTES_MAX: u32 = 512 << 10;
-/// Longest visit. To answer, the other end may have to call back, and to wait until a document is in force.
+/// The timeout for one exchange. The responder may have to connect back and wait for a resource to become active.
 pub const VISIT_MAX: Duration = Duration::from_secs(30);
-/// Longest wait for a site that is called back, so that two addresses can be tried within a visit.
+/// The timeout for connecting back to a site, short enough to try two addresses in one exchange.
 pub const CALL_MAX: Duration = Duration::from_secs(5);
 /// Label of the bytes that both ends of a connection, and nobody else, can derive from it (RFC 8446, 7.5).
 const EXPORTER: &[u8] = b"EXPORTER-isthmus-join";
 
-/// Bytes that only the two ends of one TLS connection know.
+/// Keying material exported from a TLS connection, known only to its two ends and used for channel binding.
 pub type Channel = [u8; 32];
 
-/// Who asks.
+/// The client of a join or setup request.
 #[derive(Clone, Debug)]
 pub struct Visitor {
     pub from: SocketAddr,
-    /// The peer that its certificate proves; `None`: it showed none.
+    /// The peer authenticated by the client certificate, or `None` if there was no certificate.
     pub peer: Option<KnownPeer>,
     pub channel: Channel,
 }
 
-/// Answers visitors.
+/// Handles join and setup requests.
 #[async_trait]
 pub trait Reception: Send + Sync + 'static {
-    /// The answer to a question. Both are JSON.
+    /// Returns the response to a request. Both are JSON.
     async fn answer(&self, visitor: Visitor, question: Vec<u8>) -> Vec<u8>;
 }
 
-/// Why there is no answer.
+/// The error for a request that got no response.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct NoAnswer(pub String);
 
-/// The end that answered.
+/// The server that responded to a request.
 pub struct Host {
     pub channel: Channel,
     pub certificates: Vec<CertificateDer<'static>>,
 }
 
-/// The settings of a listener for callers that join: it shows its certificate and asks for none.
+/// Returns the server TLS configuration for join requests, which asks for no client certificate.
 pub fn settings_for_strangers(listener: &ServerConfig) -> Arc<ServerConfig> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13]);
@@ -76,15 +76,15 @@ pub fn settings_for_strangers(listener: &ServerConfig) -> Arc<ServerConfig> {
     Arc::new(settings)
 }
 
-/// The settings of a listener for peers that ask: as for any peer.
+/// Returns the server TLS configuration for requests from peers, with the usual client authentication.
 pub fn settings_for_peers(listener: &ServerConfig) -> Arc<ServerConfig> {
     let mut settings = listener.clone();
     settings.alpn_protocols = vec![ASK.into()];
     Arc::new(settings)
 }
 
-/// The settings of a caller that joins. With `roots` the other end must chain to them; without, its certificate is looked
-/// at only after the secret was proven.
+/// Returns the client TLS configuration for joining. With `roots`, the server's certificate must chain to them.
+/// Otherwise it is checked only after the server has proven that it knows the secret.
 pub fn settings_to_join(roots: Option<RootCertStore>) -> ClientConfig {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(&[&TLS13]);
@@ -121,7 +121,7 @@ impl ServerCertVerifier for ProvenLater {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Err(rustls::Error::General("TLS 1.3 only".into()))
+        Err(rustls::Error::General("only TLS 1.3 is supported".into()))
     }
     fn verify_tls13_signature(
         &self,
@@ -136,10 +136,10 @@ impl ServerCertVerifier for ProvenLater {
     }
 }
 
-/// Checks a chain as a connection does that trusts only `authorities` and calls `server_name`.
+/// Verifies a server's certificate chain against `authorities` and `server_name`, as a TLS client would.
 ///
 /// # Errors
-/// Why it does not hold.
+/// Returns why the chain is invalid.
 pub fn check(
     chain: &[CertificateDer<'_>],
     authorities: Vec<CertificateDer<'_>>,
@@ -152,15 +152,15 @@ pub fn check(
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
     let verifier = verifier.build().map_err(|e| e.to_string())?;
     let name = ServerName::try_from(server_name).map_err(|e| e.to_string())?;
-    let (leaf, between) = chain.split_first().ok_or("there is none")?;
+    let (leaf, between) = chain.split_first().ok_or("no certificate was presented")?;
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now_millis));
     verifier.verify_server_cert(leaf, between, &name, &[], now).map(drop).map_err(|e| e.to_string())
 }
 
-/// Calls `endpoint` (`host:port`) and asks one question, which may depend on the connection.
+/// Connects to `endpoint` (`host:port`) and sends one request, which may depend on the connection's channel binding.
 ///
 /// # Errors
-/// [`NoAnswer`]: nobody is there, it is another program, or its build is older.
+/// [`NoAnswer`]: the endpoint is unreachable, is not isthmus, or runs an older release.
 pub async fn ask(
     endpoint: &str,
     server_name: &str,
@@ -171,21 +171,24 @@ pub async fn ask(
     let asking = async {
         let tcp = TcpStream::connect(endpoint).await.map_err(|e| NoAnswer(e.to_string()))?;
         let line = TlsConnector::from(Arc::new(settings)).connect(name, tcp).await;
-        let mut line = line.map_err(|e| NoAnswer(format!("no isthmus of this version answers there: {e}")))?;
+        let mut line =
+            line.map_err(|e| NoAnswer(format!("the endpoint did not respond as a compatible isthmus site: {e}")))?;
         let connection = line.get_ref().1;
         if connection.alpn_protocol().is_none() {
-            return Err(NoAnswer("the isthmus there is older and cannot be asked; upgrade it".into()));
+            return Err(NoAnswer(
+                "the remote site runs an older isthmus version that does not support this request; upgrade it".into(),
+            ));
         }
         let certificates = connection.peer_certificates().unwrap_or_default();
         let certificates = certificates.iter().map(|certificate| certificate.clone().into_owned()).collect();
         let channel = connection.export_keying_material(Channel::default(), EXPORTER, None);
         let channel = channel.map_err(|e| NoAnswer(e.to_string()))?;
-        let cut = |e: io::Error| NoAnswer(format!("the connection broke: {e}"));
+        let cut = |e: io::Error| NoAnswer(format!("the connection failed: {e}"));
         write_message(&mut line, &question(&channel)).await.map_err(cut)?;
         let answer = read_message(&mut line, MESSAGE_BYTES_MAX).await.map_err(cut)?;
         Ok((answer, Host { channel, certificates }))
     };
-    let late = |_| NoAnswer(format!("no answer within {}s", VISIT_MAX.as_secs()));
+    let late = |_| NoAnswer(format!("no response within {}s", VISIT_MAX.as_secs()));
     tokio::time::timeout(VISIT_MAX, asking).await.map_err(late)?
 }
 
@@ -209,7 +212,7 @@ pub(super) async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
 /// A message is its length in four bytes, big-endian, and its bytes.
 async fn write_message(line: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> io::Result<()> {
     let length = u32::try_from(message.len()).ok().filter(|length| *length <= MESSAGE_BYTES_MAX);
-    line.write_u32(length.ok_or_else(|| io::Error::other("the message is too long"))?).await?;
+    line.write_u32(length.ok_or_else(|| io::Error::other("the message exceeds the size limit"))?).await?;
     line.write_all(message).await?;
     line.flush().await
 }
@@ -217,7 +220,7 @@ async fn write_message(line: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> 
 async fn read_message(line: &mut (impl AsyncRead + Unpin), bytes_max: u32) -> io::Result<Vec<u8>> {
     let length = line.read_u32().await?;
     if length > bytes_max {
-        return Err(io::Error::other("the message is too long"));
+        return Err(io::Error::other("the message exceeds the size limit"));
     }
     let mut message = vec![0; length as usize];
     line.read_exact(&mut message).await?;

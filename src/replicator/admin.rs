@@ -1,6 +1,6 @@
-//! The admin listeners. A network port serves probes, metrics and the status page; a local socket also serves
-//! requests that show keys or change something. They answer from snapshots and never wait for a peer, except
-//! `explain` and drills, which ask one. Started by `role/replication.rs`.
+//! The admin HTTP listeners. The network port serves health probes, metrics and the status page. The local Unix socket
+//! also serves requests that reveal object keys or change state. Responses come from snapshots, and only `explain` and
+//! drills wait for a peer.
 pub mod accounts;
 mod drills;
 pub mod explain;
@@ -34,7 +34,7 @@ pub struct VersionQuery {
 /// Versions on one page.
 pub const PAGE: usize = 1000;
 
-/// Routes that anybody on the network may use: nothing that shows a key.
+/// The routes served on the network port. They need no authentication, so none may reveal an object key.
 pub fn public(replicator: Arc<Replicator>) -> Router {
     Router::new()
         .route("/livez", get(|| async { "ok\n" }))
@@ -71,7 +71,7 @@ async fn status(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse 
     Json(replicator.report())
 }
 
-/// Which rule to compare.
+/// The query parameters of a verify request.
 #[derive(Debug, Deserialize)]
 pub struct VerifyQuery {
     rule: String,
@@ -101,14 +101,17 @@ async fn verify_report(
 }
 
 fn no_rule(name: &str) -> impl IntoResponse {
-    (StatusCode::NOT_FOUND, format!("no rule {name} is in force here; isthmus status lists those that are\n"))
+    (
+        StatusCode::NOT_FOUND,
+        format!("rule {name} is not active at this site; run `isthmus status` to list the active rules\n"),
+    )
 }
 
 async fn versions(State(replicator): State<Arc<Replicator>>, Query(query): Query<VersionQuery>) -> impl IntoResponse {
     let after = match (query.after_key, query.after_id.as_deref().map(str::parse::<VersionId>)) {
         (Some(key), Some(Ok(id))) => Some((key, id)),
         (None, None) => None,
-        _ => return (StatusCode::BAD_REQUEST, "after_key and after_id go together\n").into_response(),
+        _ => return (StatusCode::BAD_REQUEST, "after_key and after_id must be given together\n").into_response(),
     };
     match replicator.store().list_versions(&query.bucket, after, PAGE).await {
         Ok(page) => {

@@ -1,6 +1,6 @@
-//! Compares what a peer holds with this site: when a person or a job asks for it (`verify`, `job`), slowly and
-//! continuously as a proof (`proof`), and for the settings of the two buckets of a link (`buckets`). `answer` and
-//! `content` are the other side: they answer a peer that compares.
+//! Compares this site's buckets with those of its peers. `verify` and `job` compare on request, `proof` compares
+//! continuously in the background (anti-entropy), and `buckets` checks bucket settings. `answer` and `content` serve
+//! the same requests from peers.
 pub mod answer;
 pub mod buckets;
 pub mod content;
@@ -17,8 +17,8 @@ use tokio::sync::watch;
 use verify::Comparison;
 
 impl Replicator {
-    /// Compares what the peers of a rule hold with this site, and sends again what they lack if `repair` is set. If a
-    /// comparison of the rule is running already, its report is returned. `None` if no such rule is in force.
+    /// Starts comparing a rule's bucket with its peers, and resends missing versions if `repair` is set. If a
+    /// comparison is already running, its report is returned. Returns `None` if the rule is not active.
     pub fn verify(&self, rule: &str, repair: bool) -> Option<VerifyReport> {
         self.verify_to(rule, None, repair, false)
     }

@@ -1,7 +1,8 @@
-//! The consumers of the own store: who reads its feeds, and what keeping each of them costs. People can drop one that is
-//! gone for good. Those of rules that were deleted while no process ran are found after a start and dropped.
+//! Lists the consumers of the local store's change feed and their backlogs, and lets an operator drop one that is
+//! permanently gone. After startup, it also drops the consumers of rules that were deleted while no replicator was
+//! running.
 //!
-//! Nothing is dropped because something could not be read: neither documents nor the journal nor the store.
+//! A consumer is never dropped merely because the resources, the journal or the store could not be read.
 use super::Replicator;
 use super::admin::verbs::Refused;
 use super::run::link_of_consumer;
@@ -59,9 +60,9 @@ pub(super) fn unneeded(rules: &RuleSet, found: Vec<ConsumerUsage>) -> Vec<Consum
 /// Why consumers that were left behind could not be dropped.
 #[derive(Debug, thiserror::Error)]
 enum Error {
-    #[error("some documents cannot be read")]
+    #[error("some resources cannot be read")]
     Documents,
-    #[error("another process pushes the link")]
+    #[error("another process owns the link")]
     Elsewhere,
     #[error(transparent)]
     Removal(#[from] removal::Error),
@@ -80,17 +81,17 @@ impl From<crate::journal::Error> for Error {
 }
 
 impl Replicator {
-    /// All consumers of the own store.
+    /// Lists the consumers of the local store's change feeds.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store is unavailable.
     pub async fn consumers(&self) -> Result<Vec<ConsumerReport>, Refused> {
         let found = self.shared.store.consumers().await.map_err(|e| Refused::Unavailable(e.to_string()))?;
         let rules = &self.rules.borrow().rules;
         Ok(found.into_iter().map(|usage| report(rules, usage)).collect())
     }
 
-    /// What the lifecycle of a bucket takes, and for which rules and peers something of it waits.
+    /// Reports what a bucket's lifecycle rules affect, and which replication rules and peers delay them.
     ///
     /// # Errors
     /// The store does not answer, or there is no such bucket.
@@ -112,7 +113,7 @@ impl Replicator {
         Ok(answer)
     }
 
-    /// Drops a consumer that is gone for good. If something waits for it, `confirmed` must be the name of its bucket.
+    /// Removes a change feed consumer permanently. If it has a backlog, `confirmed` must be the name of its bucket.
     ///
     /// # Errors
     /// [`Refused`]; nothing is dropped then.
@@ -125,28 +126,38 @@ impl Replicator {
         let of_bucket: Vec<_> = self.consumers().await?.into_iter().filter(|c| c.bucket == bucket).collect();
         let Some(found) = of_bucket.iter().find(|c| c.consumer == name) else {
             let names: Vec<_> = of_bucket.iter().map(|c| c.consumer.as_str()).collect();
-            let there = if names.is_empty() { "it has none".into() } else { format!("it has: {}", names.join(", ")) };
-            return Err(Refused::Unknown(format!("bucket {bucket} has no consumer {name}; {there}")));
+            let there = if names.is_empty() {
+                "it has no consumers".into()
+            } else {
+                format!("its consumers are: {}", names.join(", "))
+            };
+            return Err(Refused::Unknown(format!("bucket {bucket} has no change feed consumer {name}; {there}")));
         };
         let link = link_of_consumer(name);
         if let (Some(rule), Some(peer)) = (&found.rule, &found.peer) {
-            let why =
-                format!("rule {rule} sends to peer {peer} with it: take {peer} out of the rule, and it goes by itself");
+            let why = format!(
+                "rule {rule} uses this consumer to replicate to peer {peer}; remove {peer} from the rule, and the \
+                 consumer is removed automatically"
+            );
             return Err(Refused::Unknown(why));
         }
         if let Some(receiver) = &found.receiver {
             let why = format!(
-                "the bucket sends events to {receiver} with it: take that out of its notification configuration, and it goes by itself"
+                "this consumer delivers the bucket's events to {receiver}; remove that target from the bucket's \
+                 notification configuration, and the consumer is removed automatically"
             );
             return Err(Refused::Unknown(why));
         }
         if link.as_ref().is_some_and(|link| is_canary(&link.rule)) {
-            return Err(Refused::Unknown("a failover drill needs it, and removes it when it ends".into()));
+            return Err(Refused::Unknown(
+                "a failover drill is using this consumer and removes it when the drill ends".into(),
+            ));
         }
         if found.versions > 0 && confirmed != Some(bucket) {
             let (versions, size) = (found.versions, bytes(found.bytes));
             let why = format!(
-                "{versions} versions ({size}) wait for it, and it will never be told of them; if it is gone for good, say --confirm {bucket}"
+                "this consumer has {versions} pending versions ({size}) that it will never receive if you drop it; if \
+                 it is permanently gone, add --confirm {bucket}"
             );
             return Err(Refused::Unknown(why));
         }
@@ -178,7 +189,10 @@ impl Replicator {
                 Err(e) if last_reason == e.to_string() => {}
                 Err(e) => {
                     last_reason = e.to_string();
-                    tracing::info!(reason = last_reason, "Consumers of deleted rules are looked for later.");
+                    tracing::info!(
+                        reason = last_reason,
+                        "Cannot check for change feed consumers of deleted rules; will retry."
+                    );
                 }
             }
         }
@@ -212,7 +226,7 @@ impl Replicator {
             tracing::info!(
                 bucket,
                 peer = link.peer,
-                "Dropped the link of a rule that was deleted while no process ran."
+                "Removed the link of a rule that was deleted while no replicator was running."
             );
         }
         Ok(())

@@ -1,8 +1,8 @@
-//! Tells the local store where each bucket is replicated to. The store shows that in `GetBucketReplication`, and reports
-//! a version as pending for each destination until the link says otherwise (`run/progress.rs`).
+//! Sends the local store the replication destinations of each bucket. The store shows them in `GetBucketReplication`,
+//! and reports a version as pending for a destination until the link reports progress (`run/progress.rs`).
 //!
-//! Every replicator of a site sends the whole list, whichever links it owns. So a rule counts before its link has
-//! started, and a rule that was deleted while no replicator ran is gone after the next start.
+//! Every replicator sends the complete list, whichever links it owns. A rule therefore appears before its link starts,
+//! and a rule deleted while no replicator was running disappears at the next start.
 use crate::drill::is_canary;
 use crate::link::Scope;
 use crate::rule::plan::{self, LinkView};
@@ -53,7 +53,7 @@ fn destination(view: &LinkView) -> Destination {
 
 /// Identifies a link together with its scope, so that progress under an earlier scope does not count for a wider one.
 pub(super) fn id(rule_uid: &str, far_end: &str, scope: &Scope) -> String {
-    let text = serde_json::to_string(&(rule_uid, far_end, scope)).expect("its keys are strings");
+    let text = serde_json::to_string(&(rule_uid, far_end, scope)).expect("the value serializes to JSON");
     STANDARD_NO_PAD.encode(&Sha256::digest(text)[..16])
 }
 
@@ -66,7 +66,7 @@ pub(super) async fn publish(store: &dyn Store, mut lists: watch::Receiver<Option
             None => Ok(()),
         };
         if let Err(e) = &sent {
-            tracing::debug!(error = %e, "The store did not accept the list of replicated buckets; it is sent again.");
+            tracing::debug!(error = %e, "The store did not accept the list of replicated buckets; will retry.");
         }
         let pause = match sent {
             // An older store does not know the request.

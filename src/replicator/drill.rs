@@ -1,10 +1,10 @@
-//! Failover drills at this site: who takes part in them, which fault is injected, and until when. A canary drill adds
-//! to the documents in force, in memory only, a rule of its own towards one peer and a grant of its own for that
-//! peer. A live drill changes no document: it names links that exist already (`live.rs`).
+//! Tracks the failover drills that involve this site, their injected faults and their deadlines. A canary drill adds a
+//! temporary in-memory rule and grant for one peer. A live drill uses existing links and changes no resource
+//! (`live.rs`).
 //!
-//! Faults are kept in memory with their own deadline, so a restart lifts them. What must be removed afterwards (the
-//! canary's bucket, or objects in users' buckets) is recorded in the journal, and any process of the site that sees
-//! the deadline pass removes it (`canary.rs`). A fault affects only links that the drill names.
+//! Faults are held in memory with a deadline, so a restart also removes them. Whatever needs cleanup (the canary
+//! bucket, or test objects in user buckets) is recorded in the journal, and any of the site's processes removes it
+//! after the deadline (`canary.rs`). A fault affects only the links that the drill names.
 mod answer;
 mod canary;
 mod client;
@@ -12,7 +12,7 @@ mod conduct;
 mod live;
 mod measure;
 mod preflight;
-mod report_folder;
+mod report_directory;
 
 use super::Replicator;
 use super::health::LastSeen;
@@ -25,7 +25,7 @@ use crate::rule::plan::LinkName;
 use crate::rule::{Brake, Destination, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet};
 pub(super) use answer::answer;
 use live::LivePart;
-use report_folder::ReportFolder;
+use report_directory::ReportDirectory;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
@@ -100,7 +100,7 @@ pub struct Drills {
     /// Allows one removal at a time.
     removal: tokio::sync::Mutex<()>,
     /// The replicator that carries drills out and the folder of reports, set by [`Replicator::open_drills`].
-    host: OnceLock<(Weak<Replicator>, ReportFolder)>,
+    host: OnceLock<(Weak<Replicator>, ReportDirectory)>,
 }
 
 impl Drills {
@@ -165,7 +165,10 @@ impl Drills {
     /// The report of a link, with the drill that has cut it as its error.
     pub(super) fn with_cut(&self, name: &LinkName, report: LinkReport) -> LinkReport {
         match self.cut_by(name) {
-            Some(id) => LinkReport { last_error: Some(format!("cut by failover drill {id}, until its end")), ..report },
+            Some(id) => LinkReport {
+                last_error: Some(format!("disconnected by failover drill {id} until the drill ends")),
+                ..report
+            },
             None => report,
         }
     }
@@ -205,7 +208,13 @@ impl Drills {
             part.fault = Fault { cut, is_fenced, until };
         }
         self.turned.send_replace(());
-        tracing::info!(drill = id, cut.outbound, cut.inbound, ?fence, "The fault of a drill was set.");
+        tracing::info!(
+            drill = id,
+            cut.outbound,
+            cut.inbound,
+            ?fence,
+            "Updated the fault injected by a failover drill."
+        );
         true
     }
 
@@ -220,11 +229,11 @@ impl Drills {
     }
 
     fn parts(&self) -> MutexGuard<'_, BTreeMap<String, Part>> {
-        self.parts.lock().expect("no panic while held")
+        self.parts.lock().expect("the lock is not poisoned")
     }
 
     fn driven(&self) -> MutexGuard<'_, Option<DrivenDrill>> {
-        self.driven.lock().expect("no panic while held")
+        self.driven.lock().expect("the lock is not poisoned")
     }
 
     /// The replicator that carries drills out; `None` until [`Replicator::open_drills`].

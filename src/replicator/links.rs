@@ -1,4 +1,4 @@
-//! Plans, starts, changes and stops the links as the documents in force change. `run.rs` runs a single link.
+//! Starts, updates and stops links when the active resources change. `run.rs` runs a single link.
 use super::Replicator;
 use super::compare::buckets::BucketWatcher;
 use super::compare::proof::Proof;
@@ -25,15 +25,15 @@ const END_MAX: Duration = Duration::from_secs(30);
 /// Commands that may wait for one link: only people send them, so there are few.
 const COMMANDS: usize = 16;
 
-/// What other tasks can watch of a running link.
+/// The state of a running link that other tasks can watch.
 #[derive(Clone)]
 pub struct LinkWatch {
-    /// The far end, while it can be reached.
+    /// The link's destination, while it is reachable.
     pub far_end: Far,
-    /// What is needed to push on it, while this process owns the link.
+    /// The context for sending on the link, while this process owns it.
     pub route: watch::Receiver<Option<Arc<Route>>>,
     pub report: watch::Receiver<LinkReport>,
-    /// What does not fit between its two buckets.
+    /// Any incompatibilities between the source and destination buckets.
     pub conditions: watch::Receiver<Vec<ConditionReport>>,
 }
 
@@ -41,7 +41,7 @@ pub struct LinkWatch {
 pub(super) struct LinkHandle {
     pub commands: mpsc::Sender<Command>,
     pub watch: LinkWatch,
-    /// Why the far end cannot be reached.
+    /// Why the destination is unreachable, if it is.
     pub trouble: watch::Receiver<Option<String>>,
     /// For a link to an S3 endpoint: passes changes of the rule to its gate.
     gate: Option<watch::Sender<LinkView>>,
@@ -145,7 +145,7 @@ impl Replicator {
         let (tell_route, route) = watch::channel(None);
         let former = state.ending.remove(&name);
         state.ending.retain(|_, task| !task.is_finished());
-        tracing::info!(rule = %view.rule.name, bucket = %view.rule.bucket, peer = view.peer.name(), "Starting the link.");
+        tracing::info!(rule = %view.rule.name, bucket = %view.rule.bucket, peer = view.peer.name(), "Starting replication link.");
         let watch = LinkWatch { far_end, route, report, conditions };
         let (compared, comparison) = watch::channel(Arc::new(self.comparison(&view, watch.clone(), true)));
         let (show_proof, proof) = watch::channel(None);
@@ -174,7 +174,7 @@ impl Replicator {
     /// Runs the gate of a link to an S3 endpoint until `stop`.
     fn open_gate(&self, view: &LinkView, stop: CancellationToken) -> Gateway {
         let (far, far_end) = watch::channel(None);
-        let (tell_trouble, trouble) = watch::channel(Some("the S3 endpoint was not reached yet".to_string()));
+        let (tell_trouble, trouble) = watch::channel(Some("the S3 target has not been reached yet".to_string()));
         let (gate, view) = watch::channel(view.clone());
         let (unfit, conditions) = watch::channel(Vec::new());
         let SiteResources { store, journal, clock, .. } = self.shared.clone();

@@ -1,13 +1,12 @@
-//! Notices that a store has lost data, and has it filled again from its peers.
+//! Detects that a store has lost data, and resyncs it from its peers.
 //!
-//! Each site remembers in its journal how far its own store and those of its peers had come ([`StoreMark`]), and tells
-//! its peers with every question about a bucket and every answer. A store that does not reach a mark of it any more was
-//! replaced by an empty one, or by an older copy. Then two things happen:
-//! - every link to the site and from it compares all keys with its far end and sends what that lacks (`links`);
-//! - the site fetches what it wrote itself, which no link brings (`own_versions`).
+//! Each site saves high-water marks ([`StoreMark`]) of its own and its peers' change feeds in the journal, and
+//! exchanges them with every bucket check. A store whose feed is behind one of its marks was wiped or restored from an
+//! older copy. Then:
+//! - every link to and from that site compares all keys and sends the missing versions (`links`);
+//! - the site fetches the versions that it wrote itself, which no link would send back (`own_versions`).
 //!
-//! The journal keeps all of it among the states of commands, below [`ROOT`], so that a restart or another replicator of
-//! the site goes on with it.
+//! This state is saved in the journal under [`ROOT`], so the resync continues after a restart or on another replicator.
 mod links;
 mod marks;
 mod own_versions;
@@ -36,7 +35,7 @@ const SKEW_MS: u64 = 10_000;
 /// A link of a peer that has not asked for this long does not run any more.
 const LINK_SILENT: Duration = Duration::from_secs(30);
 
-/// What a site knows of losses of data, at itself and at its peers.
+/// Tracks data loss and resync progress at this site and its peers.
 pub struct Refill {
     store: Arc<dyn Store>,
     journal: Arc<dyn Journal>,
@@ -87,7 +86,7 @@ impl MarkRow {
     fn text(own: &OwnStore) -> String {
         let OwnStore { mark, is_refilled } = own;
         let row = MarkRow { loss: mark.loss, at: mark.at, end: mark.end.0.to_vec(), is_refilled: *is_refilled };
-        serde_json::to_string(&row).expect("it has string keys")
+        serde_json::to_string(&row).expect("the value serializes to JSON")
     }
     fn parse(text: &str) -> Option<OwnStore> {
         let row: MarkRow = serde_json::from_str(text).ok()?;
@@ -96,13 +95,13 @@ impl MarkRow {
     }
 }
 
-/// Whether the states in a journal tell how far the site's own store had come.
+/// Whether the journal's saved states include a high-water mark of the local store.
 pub fn knows_store(states: &[(String, String)]) -> bool {
     states.iter().any(|(subject, _)| subject.strip_prefix(ROOT) == Some("own"))
 }
 
 impl Refill {
-    /// Knows nothing yet; [`Refill::learn`] adds what the journal has.
+    /// Creates an empty tracker. [`Refill::learn`] loads the state from the journal.
     pub fn new(store: Arc<dyn Store>, journal: Arc<dyn Journal>, clock: Arc<dyn Clock>) -> Self {
         let (memory, judging, is_started, last_loss) = Default::default();
         Refill { store, journal, clock, memory, judging, is_started, last_loss }
@@ -212,7 +211,7 @@ impl Refill {
 
     /// A link has compared everything after these losses.
     async fn set_compared(&self, link: &str, losses: Losses) {
-        let state = serde_json::to_string(&losses).expect("it has string keys");
+        let state = serde_json::to_string(&losses).expect("the value serializes to JSON");
         if self.keep(&format!("compared/{link}"), &state).await {
             self.memory().compared.insert(link.into(), losses);
         }
@@ -244,7 +243,7 @@ impl Refill {
         match self.store.head(bucket).await {
             Ok(end) => self.judge_at(end, told).await,
             Err(e) => {
-                tracing::debug!(bucket, error = %e, "The end of the own store is not known now.");
+                tracing::debug!(bucket, error = %e, "Cannot read the latest change feed position of the local store.");
                 false
             }
         }
@@ -267,7 +266,7 @@ impl Refill {
         let known_loss = known.as_ref().map_or(0, |known| known.mark.loss);
         let is_unheard_of = own.mark.loss > told.map_or(known_loss, |told| told.loss.max(known_loss));
         if is_unheard_of && !self.has_most_drives().await {
-            tracing::warn!("Too few drives answer to say whether the store has lost data.");
+            tracing::warn!("Too few drives are online to determine whether the store has lost data.");
             return false;
         }
         let is_news = known.as_ref().is_none_or(|known| {
@@ -279,7 +278,7 @@ impl Refill {
         }
         if own.is_refilled && own.mark.loss > known_loss {
             tracing::warn!(
-                "The store does not hold what it held before: it was replaced or set back. It is filled again from the peers."
+                "The local store has lost data: it was replaced or restored from an older copy. Resyncing from peers."
             );
         }
         let mut memory = self.memory();
@@ -344,7 +343,7 @@ impl Refill {
         if self.keep("own", &MarkRow::text(&own)).await {
             let mut memory = self.memory();
             memory.own = Some(own);
-            tracing::info!(versions = memory.versions, "The store was filled again from the peers.");
+            tracing::info!(versions = memory.versions, "Finished resyncing the local store from peers.");
             (memory.versions, memory.waits_for) = Default::default();
         }
     }
@@ -353,7 +352,7 @@ impl Refill {
     async fn keep(&self, subject: &str, state: &str) -> bool {
         let kept = self.journal.set_verb_state(&format!("{ROOT}{subject}"), Some(state)).await;
         if let Err(e) = &kept {
-            tracing::warn!(error = %e, "The journal does not take how far the stores have come; it is told again.");
+            tracing::warn!(error = %e, "Cannot save the change feed positions used to detect data loss in the journal; will retry.");
         }
         kept.is_ok()
     }
@@ -364,7 +363,7 @@ impl Refill {
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().expect("no panic while held")
+        self.memory.lock().expect("the lock is not poisoned")
     }
 }
 

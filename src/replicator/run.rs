@@ -1,9 +1,8 @@
-//! Runs one link. The loop waits in one function (`next`), which returns what happened, and reacts in another
-//! (`apply`), which never waits. All decisions are made by the pure state machine in `crate::link`; `perform` carries
-//! out what it orders.
+//! The event loop of one link. `next` waits for an input, `apply` passes it to the pure state machine in `crate::link`
+//! without blocking, and `perform` executes the resulting actions.
 //!
-//! `owner` claims a link and runs it for as long as this process owns it; `begin` and `recreated` decide where it
-//! starts to read.
+//! `owner` acquires the link's lease and runs the loop while it holds it. `begin` and `recreated` choose the starting
+//! position in the change feed.
 mod apply;
 mod begin;
 pub mod existing;
@@ -22,7 +21,7 @@ use super::send::attempts::Attempts;
 use super::send::far_end::Far;
 use super::send::push::Route;
 use crate::journal::Journal;
-use crate::link::{Event, Link, Scope, Settings, Survey};
+use crate::link::{BackfillScan, Event, Link, Scope, Settings};
 use crate::report::labels::LinkLabels;
 use crate::report::{ConditionReport, LinkReport};
 use crate::rule::plan::LinkView;
@@ -40,29 +39,29 @@ use storage_engine::clock::Clock;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// What the replicator tells a running link.
+/// A command from the replicator to a running link.
 #[derive(Debug)]
 pub enum Command {
     Alter(Box<LinkView>),
     Ask(LinkQuestion),
-    /// Finish what is in flight, then end. The link continues from there at its next start.
+    /// Finish in-flight transfers and stop. The link resumes from there at its next start.
     Drain,
-    /// The same, for good: the rule no longer has this link.
+    /// Finish in-flight transfers and stop permanently, because the rule no longer has this link.
     Remove,
 }
 
 /// Why a link's loop ended.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// A person or a rule ended it.
+    /// The link drained after a command to stop.
     Drained,
-    /// Drained, and the rule no longer has it.
+    /// The link drained and has been removed from its rule.
     Removed,
-    /// Drained, so that another process can take the link over.
+    /// The link drained so that another process can take it over.
     CalledBack,
-    /// The bucket is gone, or there is another one under its name.
+    /// The source bucket was deleted or recreated.
     BucketGone,
-    /// The claim on the link has ended: nothing more may be sent or recorded.
+    /// The link's lease was lost, so nothing more may be sent or recorded.
     Lost,
     /// The receiver or the journal has seen another owner of the link, under this epoch.
     Fenced { highest: u64 },
@@ -109,7 +108,7 @@ struct Place {
     /// Whether the feed is being read.
     is_intake_open: bool,
     /// The pass over existing versions, with the position where it continues.
-    survey: Option<Survey>,
+    survey: Option<BackfillScan>,
     /// Pause before the next read of the feed, after a failed one.
     pause: Duration,
     /// The bucket was missing when it was last checked.
@@ -152,8 +151,8 @@ impl RunningLink<'_> {
                 break ended;
             }
             self.start_reads();
-            let occurrence = self.next().await;
-            if let Err(ended) = self.apply(occurrence) {
+            let input = self.next().await;
+            if let Err(ended) = self.apply(input) {
                 break ended;
             }
         };

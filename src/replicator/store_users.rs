@@ -1,6 +1,7 @@
-//! Brings the StoreUser documents to the own store, which keeps them: they count there while this process is away, too.
+//! Syncs StoreUser resources to the local store. The store persists the users, so they keep working while the
+//! replicator is down.
 //!
-//! A user whose Secret cannot be read stays as the store has it. Started by `role/replication.rs`.
+//! A user whose Secret cannot be read is left unchanged in the store.
 use crate::rule::refs::{CREDENTIALS, Refs};
 use crate::rule::watch_folder::Snapshot;
 use crate::rule::{FileRef, StoreUserDoc};
@@ -17,7 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// What the store calls them, where somebody wants to change one by hand.
 const SOURCE: &str = "a StoreUser document";
 
-/// Brings the users at every change until `stop`. May be dropped at any time.
+/// Syncs the StoreUser resources to the store after every change, until `stop`. Cancel-safe.
 pub async fn bring(
     mut rules: watch::Receiver<Snapshot>,
     refs: Refs,
@@ -32,12 +33,12 @@ pub async fn bring(
         if brought.as_ref() != Some(&wanted) && (brought.is_some() || !users.is_empty() || has_any(&*store).await) {
             match store.administer(wanted.clone()).await {
                 Ok(_) => {
-                    tracing::info!(users = users.len(), "The store has the users of the documents.");
+                    tracing::info!(users = users.len(), "Applied the StoreUser resources to the store.");
                     (brought, last_error) = (Some(wanted), String::new());
                 }
                 Err(error) if error.to_string() == last_error => {}
                 Err(error) => {
-                    tracing::warn!(%error, "The store does not take the users of the documents; they are brought again soon.");
+                    tracing::warn!(%error, "Cannot apply the StoreUser resources to the store; will retry.");
                     last_error = error.to_string();
                 }
             }

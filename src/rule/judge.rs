@@ -1,9 +1,8 @@
-//! Judges one document by itself: by its schema, by its CEL rules, and by whether its values can be used. Pure.
+//! Validates a single resource against its schema and CEL rules, and checks that its values are usable.
 //!
-//! `rule/watch_folder.rs` and `rule/watch_kube.rs` both call it, so that a folder and an API server accept the same
-//! documents. Objects of an API server are judged again here because the definitions installed there may be older than
-//! this binary. `rule/check.rs` calls it before documents are applied. `rule/validate.rs` checks several documents
-//! against each other.
+//! The directory watcher, the Kubernetes watcher and `isthmus check` all use this module, so they accept the same
+//! resources. Objects from an API server are validated again because its CRDs may be older than this binary.
+//! `rule/validate.rs` checks resources against each other.
 use super::accept;
 use super::resource::{API_VERSION, REQUEST_KINDS, RULE_SET_KINDS, Request, Resource, spec_schema};
 use super::validate::Draft;
@@ -14,29 +13,29 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-/// A document that is valid by itself.
+/// A resource that passed individual validation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ValidDocument {
-    /// `file:line`; empty for an object of an API server.
+    /// The location as `file:line`, or empty for a Kubernetes object.
     pub place: String,
     pub resource: Resource,
-    /// Counts the changes of its spec.
+    /// The generation, which increases with each change of the spec.
     pub generation: u64,
-    /// What the replicator works with.
+    /// The resource converted to the plain value that the replicator uses.
     pub value: accept::Doc,
 }
 
-/// A mistake in a document.
+/// A validation error in a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub line: u64,
-    /// Such as `spec.destinations[0].peer`.
+    /// The field path, such as `spec.destinations[0].peer`.
     pub field: String,
     pub reason: &'static str,
     pub message: String,
 }
 
-/// A valid document in the form in which the journal stores it.
+/// A valid resource in the form in which the journal stores it.
 #[derive(Serialize, Deserialize)]
 pub struct StoredDocument {
     /// Empty for an object of an API server.
@@ -47,7 +46,7 @@ pub struct StoredDocument {
 }
 
 impl StoredDocument {
-    /// Writes a document that came from `file` as JSON.
+    /// Writes a resource that came from `file` as JSON.
     pub fn encode(file: PathBuf, document: &ValidDocument) -> String {
         let stored = StoredDocument {
             file,
@@ -55,10 +54,10 @@ impl StoredDocument {
             kind: document.resource.kind().into(),
             document: document.resource.to_json(),
         };
-        serde_json::to_string(&stored).expect("its maps have string keys")
+        serde_json::to_string(&stored).expect("the value serializes to JSON")
     }
 
-    /// Reads the JSON of [`StoredDocument::encode`]. `None`: this version cannot read it, and the document counts as
+    /// Reads the JSON of [`StoredDocument::encode`]. `None`: this version cannot read it, and the resource counts as
     /// never accepted.
     pub fn decode(generation: u64, json: &str) -> Option<(PathBuf, ValidDocument)> {
         let StoredDocument { file, place, kind, document } = serde_json::from_str(json).ok()?;
@@ -69,25 +68,24 @@ impl StoredDocument {
 }
 
 impl ValidDocument {
-    /// The parts that `rule/validate.rs` needs to check documents against each other.
+    /// The parts that `rule/validate.rs` needs to check resources against each other.
     pub fn draft(&self) -> Draft {
         let namespace = self.resource.namespace().map(str::to_string);
         Draft { place: self.place.clone(), namespace, value: self.value.clone() }
     }
 
-    /// `kind/namespace/name`.
+    /// Formats the resource's name as `kind/namespace/name`.
     pub fn name(&self) -> String {
         let namespace = self.resource.namespace().unwrap_or(super::validate::NAMESPACE);
         format!("{}/{namespace}/{}", self.resource.kind(), self.resource.name())
     }
 }
 
-/// Judges a document of a kind that describes replication. `last` is its form in force. If an API server does not give
-/// a `generation`, it is counted here: one more than the last if the document differs.
+/// Validates a Site, Peer, ReplicationRule or StoreUser. `last` is its currently active version. Without a `generation`
+/// from the API server, the last generation is incremented if the resource has changed.
 ///
 /// # Errors
-/// All mistakes that the schema finds; if there are none, all broken CEL rules; otherwise the first value that cannot
-/// be used.
+/// Returns all schema violations or, if there are none, all failed CEL rules, or else the first unusable value.
 pub fn judge(
     node: &Node,
     place: String,
@@ -96,7 +94,12 @@ pub fn judge(
 ) -> Result<ValidDocument, Vec<Finding>> {
     let kind = node.text("kind").unwrap_or_default();
     if REQUEST_KINDS.contains(&kind) && node.text("apiVersion") == Some(API_VERSION) {
-        return Err(finding(node, "kind", "KindUnsupported", format!("{kind} is not carried out from a folder")));
+        return Err(finding(
+            node,
+            "kind",
+            "KindUnsupported",
+            format!("{kind} is supported only on Kubernetes, not in a rules directory"),
+        ));
     }
     let json = check_schema(node, kind, &RULE_SET_KINDS)?;
     let resource = Resource::from_json(kind, json).map_err(|e| finding(node, "spec", "InvalidSpec", e))?;
@@ -107,10 +110,10 @@ pub fn judge(
     Ok(ValidDocument { place, resource, generation, value })
 }
 
-/// Judges a ReplicationJob or a FailoverDrill by itself, as an API server does before it accepts one.
+/// Validates a ReplicationJob or FailoverDrill on its own, as an API server does on admission.
 ///
 /// # Errors
-/// All mistakes that the schema finds; if there are none, all broken CEL rules.
+/// Returns all schema violations or, if there are none, all failed CEL rules.
 pub fn judge_request(node: &Node) -> Result<Request, Vec<Finding>> {
     let kind = node.text("kind").unwrap_or_default();
     let json = check_schema(node, kind, &REQUEST_KINDS)?;
@@ -134,7 +137,7 @@ fn check_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<Json, Vec<Fin
         return Err(findings.into_iter().map(of_schema).collect());
     }
     let mut json = node.to_json();
-    json.as_object_mut().expect("the schema says it is a map").remove("status");
+    json.as_object_mut().expect("the schema guarantees a map").remove("status");
     Ok(json)
 }
 
@@ -151,7 +154,7 @@ fn report_cel(node: &Node, broken: Vec<(String, String)>) -> Result<(), Vec<Find
 /// (field, message): this is no document, or not one of `kinds`.
 fn document_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<&'static Json, (&'static str, String)> {
     if !matches!(node.value, Value::Map(_)) {
-        return Err(("", format!("is no document; it begins with apiVersion: {API_VERSION}")));
+        return Err(("", format!("is not a resource; expected a YAML mapping with apiVersion: {API_VERSION}")));
     }
     if node.text("apiVersion") != Some(API_VERSION) {
         return Err(("apiVersion", format!("must be {API_VERSION}")));
@@ -160,7 +163,7 @@ fn document_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<&'static J
     let schema = |kind| Some((kind, wrap_spec(spec_schema(kind)?)));
     let schemas = SCHEMAS.get_or_init(|| RULE_SET_KINDS.into_iter().chain(REQUEST_KINDS).filter_map(schema).collect());
     let known = schemas.get(kind).filter(|_| kinds.contains(&kind));
-    known.ok_or_else(|| ("kind", format!("`{kind}` is none of {}", kinds.join(", "))))
+    known.ok_or_else(|| ("kind", format!("unknown kind `{kind}`; expected one of {}", kinds.join(", "))))
 }
 
 /// Wraps the schema of a spec into that of a whole document.

@@ -1,15 +1,14 @@
-//! What a ReplicationJob or a FailoverDrill asks for, and what prevents it under the rules in force.
+//! Converts ReplicationJob and FailoverDrill resources into requests, and checks them against the active rules.
 //!
-//! Pure. `rule/check.rs` asks before a document is applied and `leader.rs` before it is carried out, so both find the
-//! same.
+//! `isthmus check` and the leader both use these pure functions, so they report the same problems.
 pub mod drill;
 pub mod job;
 
-/// Why a request cannot be carried out: a condition's reason and a message.
+/// Why a job or drill cannot run, as a reason code and message.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Obstacle {
-    /// It may resolve itself, for example when a missing document is applied.
+    /// The problem may resolve later, for example when a missing resource is applied.
     Waiting(&'static str, String),
-    /// It remains until the request is changed.
+    /// The problem persists until the request is changed.
     Refused(&'static str, String),
 }

@@ -1,12 +1,10 @@
-//! Reads rules from an API server: watches the five kinds in one namespace and sends the whole [`RuleSet`] at every
-//! change.
+//! Watches the isthmus resources in one Kubernetes namespace and publishes a complete [`RuleSet`] after each change.
 //!
-//! Nothing is sent before every kind has been listed once. If the server is away later, the last set stays, and links
-//! run on. An invalid object keeps its last valid form in force and does not affect others: objects arrive untyped and
-//! are checked one by one, so that one of them cannot make a whole kind unreadable.
+//! Nothing is published until every kind has been listed once. If the API server later becomes unavailable, the last
+//! rule set stays active and replication continues. Objects are received untyped and validated individually, so an
+//! invalid object keeps its last valid version and does not affect the others.
 //!
-//! Started by `role/watching.rs`. It knows nothing of links and never writes to the objects; `leader/status.rs` does
-//! that.
+//! The watcher never modifies resources. `leader/status.rs` writes their status.
 pub mod cluster;
 #[cfg(test)]
 pub mod mock;
@@ -46,10 +44,10 @@ const PAGE: u32 = 500;
 /// Shortest and longest pause after a failure. The kube crate would wait up to 30 s after the server is back.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(800), Duration::from_secs(5));
 
-/// Kind and name; all are of one namespace.
+/// Identifies an object by kind and name within the watched namespace.
 pub type ObjectId = (&'static str, String);
 
-/// Every object of the five kinds.
+/// All watched isthmus resources.
 pub type Objects = BTreeMap<ObjectId, Arc<Object>>;
 
 /// The parts of an object at the API server that are needed here.
@@ -59,14 +57,14 @@ pub struct Object {
     pub name: String,
     pub uid: String,
     pub generation: u64,
-    /// It is deleted and stays only until its finalizers are removed.
+    /// Whether the object is being deleted and is waiting for its finalizers.
     pub is_deleting: bool,
     pub finalizers: Vec<String>,
     pub spec: Json,
     pub status: Packed,
 }
 
-/// A status as JSON text. A thousand of them as maps would take most of a process's memory.
+/// A status stored as JSON text. Keeping a thousand statuses as parsed maps would dominate the process's memory use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Packed(Arc<str>);
 
@@ -76,7 +74,7 @@ impl Packed {
     }
 
     pub fn json(&self) -> Json {
-        serde_json::from_str(&self.0).expect("it was JSON")
+        serde_json::from_str(&self.0).expect("the text was serialized from JSON")
     }
 }
 
@@ -87,7 +85,7 @@ impl Default for Packed {
 }
 
 impl Object {
-    /// Takes what is needed out of an object of this kind.
+    /// Extracts the needed fields from a Kubernetes object of the given kind.
     pub fn of(kind: &'static str, object: DynamicObject) -> Object {
         let DynamicObject { metadata, mut data, .. } = object;
         Object {
@@ -108,7 +106,7 @@ impl Object {
     }
 }
 
-/// Judges objects. Remembers the last valid form of each, and the set in force.
+/// Validates Kubernetes objects, and remembers the last valid version of each and the active rule set.
 #[derive(Debug, Default)]
 pub struct Judge {
     verdicts: BTreeMap<ObjectId, Verdict>,
@@ -125,7 +123,7 @@ struct Verdict {
 }
 
 impl Judge {
-    /// Restores the documents in force before a restart from the generations and specs in the journal.
+    /// Restores the resources that were active before a restart from the journal's rows.
     pub fn restore(rows: impl IntoIterator<Item = (u64, String)>) -> Judge {
         let documents = rows.into_iter().filter_map(|(generation, spec)| StoredDocument::decode(generation, &spec));
         let verdicts: BTreeMap<ObjectId, Verdict> = documents
@@ -139,7 +137,7 @@ impl Judge {
         Judge { verdicts, set }
     }
 
-    /// All objects in their last valid form, and what is wrong with those that have changed since.
+    /// Returns the last valid version of every object, with the problems of any that have since become invalid.
     pub fn snapshot(&mut self, objects: &Objects, namespace: &str) -> Snapshot {
         let is_there = |id: &ObjectId| objects.get(id).is_some_and(|o| !o.is_deleting);
         self.verdicts.retain(|id, _| is_there(id));
@@ -177,7 +175,8 @@ impl Judge {
             Ok(document) => Verdict { judged, in_force: Some(document), problems: Vec::new() },
             Err(findings) => {
                 let document = format!("{}/{namespace}/{}", object.kind, object.name);
-                let stays = if last.is_some() { "; its last accepted form stays in force" } else { "" };
+                let stays =
+                    if last.is_some() { "; the last accepted version of the resource stays active" } else { "" };
                 let problem = |f: Finding| Problem {
                     document: document.clone(),
                     place: f.field,
@@ -190,16 +189,16 @@ impl Judge {
     }
 }
 
-/// Where a watch sends what it reads.
+/// The channels on which the watcher publishes its results.
 pub struct Outputs {
-    /// `None` until every kind was listed.
+    /// The watched objects, or `None` until every kind has been listed.
     pub objects: Sender<Option<Arc<Objects>>>,
     pub rules: Sender<Snapshot>,
 }
 
-/// Watches until `token` is cancelled. Never fails: mistakes in objects are sent as problems, and a server that is away
-/// is tried again for ever. `secrets`, if given, writes the Secrets and ConfigMaps that the objects name to the folder
-/// of references.
+/// Watches the API server until `token` is cancelled. It never fails: invalid objects are reported as problems, and an
+/// unreachable server is retried indefinitely. If given, `secrets` writes the referenced Secrets and ConfigMaps to
+/// `refs_dir`.
 pub async fn watch(
     cluster: Cluster,
     mut judge: Judge,

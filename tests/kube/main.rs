@@ -1,5 +1,5 @@
-//! Two sites that take their rules from a real API server, as local processes: what people do with `kubectl`, an API server
-//! that goes away, and a rule that is deleted. Needs `ISTHMUS_E2E_KUBECONFIGS`; without it says SKIPPED.
+//! Tests two local site processes that load their rules from a real API server: `kubectl` workflows, an API server
+//! outage and rule deletion. Prints SKIPPED unless `ISTHMUS_E2E_KUBECONFIGS` is set.
 mod cluster;
 mod damage;
 mod environment;
@@ -283,7 +283,7 @@ async fn kube_a_controller_without_rights_says_which_and_exits_78() {
     api.delete_role_binding(&fleet.sites[0].namespace).await;
     let (code, said) = fleet.sites[0].run_to_end().await;
     assert_eq!(code, Some(78), "{said}");
-    assert!(said.contains("no right to list sites.replication.isthmus.dev"), "{said}");
+    assert!(said.contains("permission to list sites.replication.isthmus.dev"), "{said}");
     assert!(said.contains("update leases.coordination.k8s.io named isthmus-controller"), "{said}");
 }
 

@@ -1,5 +1,5 @@
-//! Traces of real processes: one trace from the PUT at one site to the version at the other, nothing of what is not sampled,
-//! and a collector that is away disturbs nobody.
+//! Tests distributed tracing with real processes: one trace spans the PUT and its replication, unsampled requests
+//! produce no spans, and an unreachable collector has no effect on service.
 use crate::collector::{Collector, Span, tree};
 use crate::proxy::Fault;
 use crate::site::{BUCKET, Fleet, LOOK, Site};
@@ -152,7 +152,7 @@ async fn refused(from: &Site, to: &Site) {
     loop {
         put(from, "refused", 10, Some(header.clone())).await;
         let log = fs::read_to_string(to.dir.join("log")).expect("a log");
-        if let Some(line) = log.lines().find(|line| line.contains("A version was refused.")) {
+        if let Some(line) = log.lines().find(|line| line.contains("Rejected a version sent by a peer.")) {
             let said: serde_json::Value = serde_json::from_str(line).expect("a line of JSON");
             assert_eq!(said["span"]["trace_id"], trace.as_str(), "{line}");
             return;

@@ -1,5 +1,5 @@
-//! Records what happened: a hash of all events, and the last fifty in words for a failure's report.
-use super::dice::mix;
+//! Records a run's trace: a hash of all events, and the last fifty events as text for failure reports.
+use super::rng::mix;
 use std::collections::VecDeque;
 use std::fmt;
 

@@ -1,14 +1,13 @@
-//! Starts a private PostgreSQL for one test or measurement: initdb in a temporary folder, with a Unix socket there,
-//! removed when the value is dropped. It needs Debian's packages (or any `initdb` and `postgres`); a test without
-//! them prints why it is skipped.
+//! Starts a temporary PostgreSQL server for one test or benchmark. The data directory and Unix socket are removed when
+//! the value is dropped. It needs `initdb` and `postgres`; without them the test reports that it is skipped.
 //!
-//! It uses nothing else of this crate, so that a benchmark can include it by its path.
+//! This file uses nothing else from the crate, so a benchmark can include it by path.
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// A running server.
+/// A running temporary PostgreSQL server.
 pub struct Server {
     child: Child,
     bin: PathBuf,
@@ -16,10 +15,10 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates a database cluster and starts it; `more` are settings, `name=value`.
+    /// Creates a database cluster and starts it. `more` contains extra settings as `name=value`.
     ///
     /// # Errors
-    /// Why it cannot run here: the reason for a SKIPPED line.
+    /// Returns why PostgreSQL cannot run here, for a SKIPPED message.
     pub async fn start(more: &[&str]) -> Result<Server, String> {
         let bin = binaries().ok_or("PostgreSQL is not installed (apt-get install postgresql)")?;
         let dir = tempfile::Builder::new().prefix("pg").tempdir().map_err(|e| e.to_string())?;
@@ -28,7 +27,8 @@ impl Server {
         std::fs::create_dir(&data).map_err(|e| e.to_string())?;
         if is_root() {
             // PostgreSQL refuses to run as root; Debian's package creates the user `postgres`.
-            let user = user_ids("postgres").ok_or("running as root, and there is no user postgres")?;
+            let user =
+                user_ids("postgres").ok_or("cannot run PostgreSQL as root, and the user postgres does not exist")?;
             for path in [dir.path(), &data] {
                 chown(path, Some(user.0), Some(user.1)).map_err(|e| e.to_string())?;
             }
@@ -54,19 +54,20 @@ impl Server {
         format!("postgres:///postgres?host={}&user=isthmus", self.dir.path().display())
     }
 
-    /// Writes the URL to a file, as a journal's settings want it.
+    /// Writes the server's URL to a file, as the journal's settings require.
     pub fn url_file(&self) -> PathBuf {
         let file = self.dir.path().join("url");
-        std::fs::write(&file, self.url()).expect("the folder is ours");
+        std::fs::write(&file, self.url()).expect("the temporary directory is writable");
         file
     }
 
     /// Stops the server without a shutdown, as a power cut would, and starts it again on the same files.
     pub async fn crash_and_restart(&mut self) {
         self.signal("QUIT");
-        let log = std::fs::File::options().append(true).open(self.dir.path().join("log")).expect("the log is there");
-        self.child = spawn(&self.bin, self.dir.path(), &[], log).expect("it started before");
-        self.wait_ready().await.expect("it recovers");
+        let log =
+            std::fs::File::options().append(true).open(self.dir.path().join("log")).expect("the server log exists");
+        self.child = spawn(&self.bin, self.dir.path(), &[], log).expect("PostgreSQL starts again");
+        self.wait_ready().await.expect("PostgreSQL recovers from the crash");
     }
 
     /// Stops the server.
@@ -92,12 +93,14 @@ impl Server {
                 }
                 if self.child.try_wait().ok().flatten().is_some() {
                     let log = std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
-                    return Err(format!("postgres ended at once: {}", log.trim()));
+                    return Err(format!("postgres exited during startup: {}", log.trim()));
                 }
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(120), ready).await.map_err(|_| "postgres does not get ready")?
+        tokio::time::timeout(Duration::from_secs(120), ready)
+            .await
+            .map_err(|_| "timed out waiting for postgres to accept connections")?
     }
 }
 

@@ -1,4 +1,4 @@
-//! Translates the report of the drill engine into the status of a FailoverDrill. Pure.
+//! Converts a drill report into the status of a FailoverDrill resource, without I/O.
 use super::replication::{ConditionDraft, conditions, time, verdict};
 use crate::drill::machine::{Step, StepRun};
 use crate::drill::report::{Report, Verdict};
@@ -9,20 +9,20 @@ use crate::rule::watch_kube::Object;
 /// Most examples of lost writes in a status.
 const SAMPLES_MAX: usize = 20;
 
-/// How far a drill is.
+/// The lifecycle stage of a FailoverDrill.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Stage {
-    /// Why it does not begin yet, as reason and message.
+    /// The drill cannot start yet, with a reason code and message.
     Pending(&'static str, String),
-    /// Why it can never be carried out, as reason and message.
+    /// The drill can never run, with a reason code and message.
     Refused(&'static str, String),
-    /// The leader that writes this status will begin the drill next; no other leader ever will.
+    /// This leader has claimed the drill and will start it. No other leader will.
     Claimed,
-    /// The report of the drill engine.
+    /// The drill has a report, which the status shows.
     Shown(Box<Report>),
-    /// The process that drove the drill has ended or lost the lead. Each site has lifted the fault by itself.
+    /// The process running the drill exited or lost leadership. Each site removes the fault on its own.
     Lost,
-    /// It was aborted before it began.
+    /// The drill was aborted before it started.
     Aborted,
 }
 
@@ -35,17 +35,17 @@ impl From<Obstacle> for Stage {
     }
 }
 
-/// Whether its status says that it has ended.
+/// Whether the drill's status shows that it has finished.
 pub fn is_over(object: &Object) -> bool {
     matches!(object.status.json()["phase"].as_str(), Some("Succeeded" | "Failed" | "Aborted"))
 }
 
-/// Whether a leader has claimed it.
+/// Whether a leader has claimed the drill.
 pub fn is_claimed(object: &Object) -> bool {
     object.status.json()["startTime"].is_string()
 }
 
-/// The status of a drill.
+/// Computes the status of a FailoverDrill.
 pub fn status(object: &Object, stage: &Stage, now: u64) -> FailoverDrillStatus {
     let old: FailoverDrillStatus = serde_json::from_value(object.status.json()).unwrap_or_default();
     let mut status = FailoverDrillStatus { observed_generation: i64::try_from(object.generation).ok(), ..old };
@@ -61,10 +61,12 @@ pub fn status(object: &Object, stage: &Stage, now: u64) -> FailoverDrillStatus {
             ("Preparing", vec![accepted()])
         }
         Stage::Lost => {
-            let why = "the process that drove it ended or leads no more; each site lifted the fault by itself";
+            let why = "the process running the drill exited or lost leadership; each site removed the injected fault on its own";
             ("Aborted", vec![accepted(), failed("Aborted", why)])
         }
-        Stage::Aborted => ("Aborted", vec![accepted(), failed("Aborted", "spec.abort was set before it began")]),
+        Stage::Aborted => {
+            ("Aborted", vec![accepted(), failed("Aborted", "spec.abort was set before the drill started")])
+        }
         Stage::Shown(report) => {
             status.start_time = Some(time(report.began_at));
             status.steps = report.steps.iter().map(step).collect();
@@ -260,7 +262,15 @@ mod tests {
         assert_eq!(figures.samples, ["k 1"]);
         let cost =
             (figures.versions_due, figures.versions_late, figures.longest_wait.as_deref(), figures.trend.as_deref());
-        assert_eq!(cost, (Some(110), Some(3), Some("61.200s"), Some("the first of its kind that is kept here")));
+        assert_eq!(
+            cost,
+            (
+                Some(110),
+                Some(3),
+                Some("61.200s"),
+                Some("no earlier report of this kind of drill is stored at this site")
+            )
+        );
         assert!(passed.completion_time.is_some() && passed.steps.len() == steps.len());
         let events = |before: &FailoverDrillStatus, after: &FailoverDrillStatus| {
             let json = |s: &FailoverDrillStatus| serde_json::to_value(s).expect("a status");

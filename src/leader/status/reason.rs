@@ -1,5 +1,6 @@
-//! Finds the reason of a condition in the error messages and figures of a report: one fixed word that people can
-//! filter by. Pure. Called by `leader/status/replication.rs`.
+//! Derives the reason code of a Kubernetes condition from the error messages and values in a report.
+//!
+//! These functions match on words in error messages, so check them when you reword a connection or journal error.
 use crate::report::PeerReport;
 use crate::report::health::CLOCK_OFF_MAX_MS;
 
@@ -8,13 +9,13 @@ fn has(text: &str, words: &[&str]) -> bool {
     words.iter().any(|word| lower.contains(&word.to_lowercase()))
 }
 
-/// Why the own store cannot be reached. A store that rejects this process's certificate closes the connection without
-/// a reason; only its own log tells.
+/// Returns the reason code for a failed connection to the local store. A store that rejects the client certificate
+/// closes the connection without a reason, which appears only in the store's log.
 pub fn of_store(why: &str) -> &'static str {
     if has(why, &["tls: ", "certificate", "handshake"]) { "TLSFailed" } else { "Unreachable" }
 }
 
-/// What is wrong with the journal, if the error of a link came from the journal.
+/// Returns the reason code for a journal error, or `None` if the error did not come from the journal.
 pub fn of_journal(error: &str) -> Option<&'static str> {
     if error.starts_with("journal cannot be used") {
         return Some("Corrupt");
@@ -23,7 +24,7 @@ pub fn of_journal(error: &str) -> Option<&'static str> {
     error.starts_with("journal is unavailable").then_some(if is_full { "Full" } else { "Unreachable" })
 }
 
-/// Which of a peer's files cannot be used: a certificate or a revocation list.
+/// Returns the reason code if a peer's certificate or revocation list is unusable.
 pub fn of_files(peer: &PeerReport) -> Option<&'static str> {
     let why = peer.last_error.as_ref().filter(|_| !peer.is_up)?;
     match why {
@@ -35,7 +36,7 @@ pub fn of_files(peer: &PeerReport) -> Option<&'static str> {
     }
 }
 
-/// Why a peer cannot be reached; `None` if it answers and something else is wrong ([`of_fit`]).
+/// Returns the reason code for an unreachable peer, or `None` if it responds but is incompatible ([`of_fit`]).
 pub fn of_line(why: &str, is_s3: bool) -> Option<&'static str> {
     Some(match () {
         () if is_s3 && has(why, &["AccessDenied", "Credentials"]) => "AccessDenied",
@@ -55,7 +56,7 @@ fn is_skewed(why: &str) -> bool {
     why.starts_with("ClockSkewed")
 }
 
-/// Why a peer that answers cannot work with this site, as reason and message.
+/// Returns the reason code and message if a responding peer is incompatible with this site.
 pub fn of_fit(peer: &PeerReport) -> Option<(&'static str, String)> {
     if let (false, Some(why)) = (peer.is_up, &peer.last_error) {
         let reason = match () {
@@ -69,12 +70,14 @@ pub fn of_fit(peer: &PeerReport) -> Option<(&'static str, String)> {
     if let Some(off) = peer.clock_offset_ms.filter(|off| off.abs() > CLOCK_OFF_MAX_MS) {
         let (seconds, whose) = (off.abs() / 1000, if off > 0 { "ahead of" } else { "behind" });
         let why = format!(
-            "its clock is {seconds}s {whose} this site's: of two writes of a key the older may read as the newer; look at the time service of both"
+            "the peer's clock is {seconds}s {whose} this site's, so an older write to a key can win over a newer one; \
+             check time synchronization (NTP) at both sites"
         );
         return Some(("ClockSkewTooLarge", why));
     }
     let lacks = peer.lacks.join(", ");
-    (!lacks.is_empty()).then(|| ("FeatureMissing", format!("its build lacks: {lacks}; upgrade it")))
+    (!lacks.is_empty())
+        .then(|| ("FeatureMissing", format!("the peer's isthmus version does not support: {lacks}; upgrade the peer")))
 }
 
 #[cfg(test)]
@@ -85,18 +88,18 @@ mod tests {
     #[test]
     fn every_reason_has_words_that_lead_to_it() {
         assert_eq!(of_store("TLS: invalid peer certificate: UnknownIssuer"), "TLSFailed");
-        assert_eq!(of_store("its certificate names spiffe://x, not spiffe://y"), "TLSFailed");
+        assert_eq!(of_store("the store's certificate was issued for spiffe://x, expected spiffe://y"), "TLSFailed");
         assert_eq!(of_store("Connection refused (os error 111)"), "Unreachable");
         let unavailable = |why: &str| of_journal(&crate::journal::Error::Unavailable(why.into()).to_string());
         assert_eq!(unavailable("(code: 13) database or disk is full"), Some("Full"));
         assert_eq!(unavailable("pool timed out"), Some("Unreachable"));
         assert_eq!(of_journal(&crate::journal::Error::Unusable("malformed".into()).to_string()), Some("Corrupt"));
-        assert_eq!(of_journal("read own store: no"), None);
+        assert_eq!(of_journal("cannot read the local store: no"), None);
         let refused = Error::Unfit { reason: "CredentialsInvalid", message: "put them right".into() }.to_string();
         assert_eq!(of_line(&refused, true), Some("AccessDenied"));
         assert_eq!(of_line(&Error::Silent("a probe".into()).to_string(), true), Some("ProbeFailed"));
-        assert_eq!(of_line("reach ams:8443: Connection refused", false), Some("DialFailed"));
-        assert_eq!(of_line("its certificate names spiffe://x", false), Some("IdentityMismatch"));
+        assert_eq!(of_line("cannot reach ams:8443: Connection refused", false), Some("DialFailed"));
+        assert_eq!(of_line("its certificate was issued for spiffe://x", false), Some("IdentityMismatch"));
     }
 
     #[test]
@@ -108,7 +111,7 @@ mod tests {
             let why = Error::Unfit { reason, message: "mend it".into() }.to_string();
             assert_eq!((fit(&down(&why)), of_line(&why, true)), (Some(word), None));
         }
-        let old = "reach ams:8443: it says goodbye: this end speaks protocol version 2 only";
+        let old = "cannot reach ams:8443: the peer closed the connection: this end speaks protocol version 2 only";
         assert_eq!(fit(&down(old)), Some("ProtocolTooOld"));
         assert_eq!(fit(&up), None);
         assert_eq!(fit(&PeerReport { clock_offset_ms: Some(-60_000), ..up.clone() }), None);

@@ -1,23 +1,22 @@
-//! What a peer's build can do besides taking versions, according to its Hello. Older builds lack some abilities. Used
-//! by `peer/client.rs` only.
+//! The optional protocol features that a peer announced in its Hello frame. Older releases support fewer of them.
 use crate::peer::frame::{
     BUCKETS, CONTENTS, DRILLS, ENCRYPTS, LIVE_DRILLS, ONE_WAY_DRILLS, PIECES, PROTECTS, READS, RECONCILES, RETURNS,
     UNDELETES,
 };
 
-/// Which drills a peer takes part in.
+/// The optional kinds of drill that a peer supports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Drilling {
     pub any: bool,
-    /// Drills that cut one direction.
+    /// Whether the peer supports one-way partitions.
     pub one_way: bool,
-    /// Drills on live rules.
+    /// Whether the peer supports live drills.
     pub live: bool,
 }
 
 impl Drilling {
-    /// The names of drills that older builds do not support, for errors.
-    pub const ONE_WAY: &str = "drills with a cut in one direction";
+    /// The feature name used in the error for a peer that does not support one-way partitions.
+    pub const ONE_WAY: &str = "drills with a one-way partition";
     pub const LIVE: &str = "live drills";
 }
 
@@ -51,11 +50,11 @@ impl Abilities {
     pub(super) fn lacks(&self) -> Vec<&'static str> {
         let all = [
             (self.reconciles, "comparisons"),
-            (self.tells_of_buckets, "telling of its buckets"),
-            (self.takes_pieces, "large versions in pieces"),
-            (self.lends, "reads for a peer"),
-            (self.returns, "returning versions after a loss"),
-            (self.tells_of_contents, "comparisons of contents"),
+            (self.tells_of_buckets, "bucket checks"),
+            (self.takes_pieces, "chunked transfer of large versions"),
+            (self.lends, "proxied reads"),
+            (self.returns, "resync after data loss"),
+            (self.tells_of_contents, "content comparisons"),
             (self.encrypts, "encrypted versions"),
             (self.undeletes, "removal of delete markers"),
             (self.protects, "keeping conflicting null versions, and bucket defaults for replicas"),

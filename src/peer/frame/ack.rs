@@ -1,10 +1,10 @@
-//! The Ack frame: the receiver's answer to one version. Pure.
+//! Encodes and decodes the Ack frame, the receiver's response to one version.
 use super::{AtMost, Error};
 use crate::link::{Reason, Why};
 use crate::peer::Ack;
 use storage_engine::wire::Fields;
 
-/// The most pieces named in one ack: a version has no more.
+/// The maximum number of chunks listed in one Ack, which is also the maximum per version.
 pub const PIECES_MAX: usize = 10_000;
 
 /// Outcomes by number; never reuse one for another meaning.
@@ -80,6 +80,6 @@ pub(super) fn from_fields(mut f: Fields) -> Result<Ack, Error> {
         outcome::RETRY => Ack::Retry { why: need_why(&mut f)?, after_ms: f.need(3)? },
         outcome::CLOCK_AHEAD => Ack::ClockAhead { after_ms: f.need(3)? },
         outcome::FENCED => Ack::Fenced { highest: f.need(4)? },
-        other => return Err(Error::Malformed(format!("outcome {other} is unknown"))),
+        other => return Err(Error::Malformed(format!("unknown Ack outcome {other}"))),
     })
 }

@@ -1,27 +1,26 @@
-//! Frames to compare contents: a question for hashes of the bytes that the other side reads of versions, and the
-//! answer. Pure.
+//! Frames that request and return hashes of object data, used to compare contents between sites.
 //!
-//! Large versions are asked for in spans, so that one answer reads at most [`SPAN_BYTES_MAX`] of one span and
-//! [`ASKED_BYTES_MAX`] in all. `replicator/compare/content.rs` decides what a peer may be told.
+//! Large versions are requested in byte ranges (spans). One request covers at most [`SPAN_BYTES_MAX`] per span and
+//! [`ASKED_BYTES_MAX`] in total. `replicator/compare/content.rs` checks permissions.
 use super::{AtMost, Error};
 use minicbor::bytes::ByteVec;
 use storage_engine::version::VersionId;
 use storage_engine::wire::Fields;
 
-/// The most bytes in one span.
+/// The maximum size of one byte range in a content hash request.
 pub const SPAN_BYTES_MAX: u64 = 16 << 20;
-/// The most bytes in all spans of one question: a slow drive reads them in a few seconds.
+/// The maximum total size of the byte ranges in one request. A slow drive reads this much in a few seconds.
 pub const ASKED_BYTES_MAX: u64 = 32 << 20;
-/// The most spans in one question.
+/// The maximum number of byte ranges in one request.
 pub const SPANS_MAX: usize = 256;
 
-/// Asks for hashes of the bytes read of versions.
+/// A request for hashes of object data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContentAsk {
-    /// The bucket, at the side that answers.
+    /// The bucket name at the responding site.
     pub bucket: String,
     pub spans: Vec<Span>,
-    /// Fields of a newer build.
+    /// Unknown fields from a newer release.
     pub unknown: Fields,
 }
 
@@ -39,7 +38,7 @@ pub struct Span {
 pub enum Content {
     /// SHA-256 of the bytes.
     Hash([u8; 32]),
-    /// The version does not exist there, or the peer may not know of it.
+    /// The version does not exist, or the requester is not allowed to see it.
     Absent,
     /// The version exists, but its bytes cannot be read: the store's error.
     Unreadable(String),
@@ -70,7 +69,7 @@ impl ContentAsk {
         let sum = spans.iter().try_fold(0u64, |sum, s| sum.checked_add(s.bytes));
         let is_too_much = |s: &Span| s.bytes > SPAN_BYTES_MAX || s.offset.checked_add(s.bytes).is_none();
         if sum.is_none_or(|sum| sum > ASKED_BYTES_MAX) || spans.iter().any(is_too_much) {
-            return Err(Error::Malformed("more bytes than are read at once".into()));
+            return Err(Error::Malformed("the content hash request covers too many bytes".into()));
         }
         Ok(ContentAsk { bucket: f.need(1)?, spans, unknown: f })
     }
@@ -92,11 +91,11 @@ impl Content {
         Ok(match kind {
             outcome::HASH => {
                 let hash = <[u8; 32]>::try_from(&hash[..]);
-                Content::Hash(hash.map_err(|_| Error::Malformed("a content hash has 32 bytes".into()))?)
+                Content::Hash(hash.map_err(|_| Error::Malformed("a content hash must be 32 bytes long".into()))?)
             }
             outcome::ABSENT => Content::Absent,
             outcome::UNREADABLE => Content::Unreadable(why),
-            other => return Err(Error::Malformed(format!("content {other} is unknown"))),
+            other => return Err(Error::Malformed(format!("unknown content result type {other}"))),
         })
     }
 }

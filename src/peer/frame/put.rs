@@ -1,22 +1,22 @@
-//! The Put frame: one version or a piece of it. Its bytes are in the frame, or follow in Data frames. Pure.
+//! The Put frame, which carries one version or one chunk of it. The object data is inline or follows in Data frames.
 use super::{Error, Parts, assemble, flag, kind, split_head};
 use crate::peer::Portion;
 use bytes::Bytes;
 use storage_engine::version::Version;
 use storage_engine::wire::{self, Fields};
 
-/// Where the bytes of a Put are.
+/// How the object data of a Put frame is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PutBody {
-    /// There are no bytes.
+    /// The frame has no object data.
     None,
     /// All bytes are in this frame.
     Inline(Bytes),
-    /// They are in the Data frames that follow on this stream, up to End.
+    /// The data follows in Data frames on the same stream, up to an End frame.
     Streamed,
 }
 
-/// One version, with its bytes or an announcement of them.
+/// A frame that carries one version, with its object data inline or in the following frames.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Put {
     pub link: String,
@@ -26,9 +26,9 @@ pub struct Put {
     pub traceparent: Option<String>,
     pub relayed: bool,
     pub body: PutBody,
-    /// Anything but the whole version requires the receiver's ability [`PIECES`](super::PIECES).
+    /// The part of the version that is sent. Chunks require the receiver's [`PIECES`](super::PIECES) feature.
     pub portion: Portion,
-    /// Fields of a newer build.
+    /// Unknown fields from a newer release.
     pub unknown: Fields,
 }
 
@@ -78,7 +78,7 @@ impl Put {
             flag::PUT_BODY_INLINE => PutBody::Inline(payload.slice_ref(raw)),
             flag::PUT_BODY_STREAMED if raw.is_empty() => PutBody::Streamed,
             0 if raw.is_empty() => PutBody::None,
-            _ => return Err(Error::Malformed("bytes where the flags promise none".into())),
+            _ => return Err(Error::Malformed("the Put frame contains data that its flags do not declare".into())),
         };
         let mut f = Fields::parse(head)?;
         let version = f.take_bytes(4)?.ok_or(wire::Error::Missing(4))?;

@@ -1,30 +1,29 @@
-//! The frames Read and Found: a site reads a version that it does not have yet from a peer. Pure.
+//! The Read and Found frames, with which a site reads a version from a peer before it has been replicated.
 //!
-//! A large version is read with several questions, each for a range. `replicator/read/lend.rs` decides what a peer
-//! may read.
+//! A large version is read with several range requests. `replicator/read/lend.rs` checks permissions.
 use super::{Error, Parts, kind};
 use bytes::Bytes;
 use storage_engine::version::{Version, VersionId};
 use storage_engine::wire::{self, Fields};
 
-/// The most bytes in one answer.
+/// The maximum number of object bytes in one read response.
 pub const READ_BYTES_MAX: u32 = 512 << 10;
 
 /// Asks for a version and some of its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadRequest {
-    /// The bucket, at the side that answers.
+    /// The bucket name at the responding site.
     pub bucket: String,
     pub key: String,
-    /// `None`: the latest.
+    /// The version to read, or `None` for the latest.
     pub version_id: Option<VersionId>,
     pub offset: u64,
-    /// How many bytes to read from there, at most [`READ_BYTES_MAX`].
+    /// The number of bytes to read from the offset, at most [`READ_BYTES_MAX`].
     pub bytes: u32,
-    /// Asks for what the asking site wrote of the version, whatever has become of it: delete markers and tombstones
-    /// too.
+    /// Requests the parts of the version that the requesting site wrote, including delete markers and tombstones, for a
+    /// resync.
     pub returns: bool,
-    /// Fields of a newer build.
+    /// Unknown fields from a newer release.
     pub unknown: Fields,
 }
 
@@ -33,11 +32,11 @@ pub struct ReadRequest {
 pub enum ReadAnswer {
     /// The version, and the bytes asked for.
     Version { version: Box<Version>, bytes: Bytes },
-    /// Nothing that S3 would return: no version, a delete marker or a purged one.
+    /// The version does not exist, is a delete marker or was permanently deleted.
     Nothing,
-    /// The asking site may not read it.
+    /// The requesting site is not allowed to read the version.
     Refused(String),
-    /// The store there does not answer right now.
+    /// The responding site's store is temporarily unavailable.
     Unavailable(String),
 }
 
@@ -69,7 +68,7 @@ impl ReadRequest {
         let version_id = f.take_bytes(3)?.map(|bytes| super::reconcile::version_id(&bytes));
         let bytes: u32 = f.need(5)?;
         if bytes > READ_BYTES_MAX {
-            return Err(Error::Malformed(format!("{bytes} bytes asked for at once")));
+            return Err(Error::Malformed(format!("a read of {bytes} bytes exceeds the limit per request")));
         }
         Ok(ReadRequest {
             bucket: f.need(1)?,
@@ -120,7 +119,7 @@ impl ReadAnswer {
             found::NOTHING => ReadAnswer::Nothing,
             found::REFUSED => ReadAnswer::Refused(f.need(3)?),
             found::UNAVAILABLE => ReadAnswer::Unavailable(f.need(3)?),
-            other => return Err(Error::Malformed(format!("answer {other} is unknown"))),
+            other => return Err(Error::Malformed(format!("unknown read response type {other}"))),
         })
     }
 }

@@ -1,7 +1,7 @@
-//! The frames Digest, Items and Answer: questions about ranges of keys, and the answers to all kinds of questions.
-//! Pure.
+//! The Digest and Items frames, which request the contents of key ranges for a comparison, and the Answer frame, which
+//! is also the response to bucket, content and drill requests.
 //!
-//! `replicator/compare/answer.rs` decides what a peer may be told; this file only limits sizes.
+//! This file only enforces size limits. `replicator/compare/answer.rs` checks permissions.
 use super::bucket::BucketState;
 use super::content::{Content, ContentFields, SPANS_MAX};
 use super::drill::DrillState;
@@ -14,21 +14,22 @@ use std::collections::BTreeMap;
 use storage_engine::version::{Origin, VersionId};
 use storage_engine::wire::{self, Fields};
 
-/// The most ranges in one question: comparing a page never asks for more at once.
+/// The maximum number of key ranges in one request. Comparing a page never needs more.
 pub const RANGES_MAX: usize = 4096;
-/// The most items in one answer: enough for a leaf, unless the other side holds far more.
+/// The maximum number of items in one response. This covers a leaf range unless the responder has far more versions in
+/// it.
 pub const ITEMS_MAX: usize = 1000;
 /// The most rules of higher priority in one question.
 const YIELDS_TO_MAX: usize = 1000;
 
-/// Asks what the other side holds of a bucket.
+/// A comparison request for key ranges of a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
-    /// The bucket, at the side that answers.
+    /// The bucket name at the responding site.
     pub bucket: String,
     pub projection: Projection,
     pub ask: RangeQuestion,
-    /// Fields of a newer build.
+    /// Unknown fields from a newer release.
     pub unknown: Fields,
 }
 
@@ -37,17 +38,17 @@ pub struct Question {
 pub enum Answer {
     /// One digest for each range, in the same order.
     Digests(Vec<Digest>),
-    /// Ascending by key and id; `is_last`: the range has no more.
+    /// The items of a range, ordered by key and version ID. `is_last` means that the range has no more.
     Items { items: Vec<Item>, is_last: bool },
-    /// Outside the grant: a person must look.
+    /// The request was rejected, usually because it is outside the grant. This needs manual action.
     Refused(String),
-    /// The store there does not answer right now.
+    /// The responding site is temporarily unable to answer.
     Unavailable(String),
     /// A bucket's settings; `None`: the bucket does not exist. Answers a question about a bucket.
     Bucket(Option<Box<BucketState>>),
-    /// What was read, one result for each span, in the same order. Answers a question about contents.
+    /// The response to a content request, with one result per byte range in the same order.
     Contents(Vec<Content>),
-    /// The step was done, and the state after it. Answers a step of a drill.
+    /// The response to a drill request: the state after the step was performed.
     Drill(Box<DrillState>),
 }
 
@@ -57,7 +58,7 @@ mod flag {
     pub const DELETE_MARKERS: u8 = 2;
     pub const VERSION_DELETES: u8 = 4;
     pub const OBJECT_LOCK: u8 = 8;
-    /// Negative, because earlier releases always compare tags.
+    /// The flag for not comparing tags. It is inverted because earlier releases always compare them.
     pub const WITHOUT_TAGS: u8 = 16;
 }
 
@@ -125,7 +126,8 @@ impl Question {
         let mut ranges: Vec<_> = ranges.into_iter().map(|(after, upto)| KeyRange { after, upto }).collect();
         let ask = if is_items {
             let range = ranges.pop().filter(|_| ranges.is_empty());
-            let range = range.ok_or_else(|| Error::Malformed("items of one range are asked for".into()))?;
+            let range =
+                range.ok_or_else(|| Error::Malformed("an Items request must contain exactly one key range".into()))?;
             let behind = match (f.take::<String>(8)?, f.take_bytes(9)?) {
                 (Some(key), Some(bytes)) => Some((key, version_id(&bytes)?)),
                 _ => None,
@@ -214,7 +216,9 @@ impl Answer {
                 let beside = f.take::<AtMost<ITEMS_MAX, (u32, ByteVec, ByteVec)>>(7)?;
                 for (at, core, gathered) in beside.map(|AtMost(beside)| beside).unwrap_or_default() {
                     let item = items.get_mut(at as usize);
-                    let item = item.ok_or_else(|| Error::Malformed("something beside no item".into()))?;
+                    let item = item.ok_or_else(|| {
+                        Error::Malformed("extra item data refers to an item that does not exist".into())
+                    })?;
                     item.beside =
                         Some(Box::new(Beside { core: core_of(&core)?, gathered: Vec::from(gathered).into() }));
                 }
@@ -233,7 +237,7 @@ impl Answer {
                 let state = f.take_fields(7)?.ok_or(wire::Error::Missing(7))?;
                 Answer::Drill(Box::new(DrillState::from_fields(state)?))
             }
-            other => return Err(Error::Malformed(format!("answer {other} is unknown"))),
+            other => return Err(Error::Malformed(format!("unknown response type {other}"))),
         })
     }
 }
@@ -260,10 +264,10 @@ fn core_of(bytes: &[u8]) -> Result<Core, wire::Error> {
 
 pub(super) fn version_id(bytes: &[u8]) -> Result<VersionId, wire::Error> {
     let id = <[u8; 16]>::try_from(bytes);
-    Ok(VersionId::from_bytes(id.map_err(|_| wire::Error::Malformed("a version id has 16 bytes".into()))?))
+    Ok(VersionId::from_bytes(id.map_err(|_| wire::Error::Malformed("a version ID must be 16 bytes long".into()))?))
 }
 
 fn hash(bytes: &[u8]) -> Result<u128, wire::Error> {
     let hash = <[u8; 16]>::try_from(bytes);
-    Ok(u128::from_be_bytes(hash.map_err(|_| wire::Error::Malformed("a state hash has 16 bytes".into()))?))
+    Ok(u128::from_be_bytes(hash.map_err(|_| wire::Error::Malformed("a state hash must be 16 bytes long".into()))?))
 }

@@ -1,4 +1,5 @@
-//! `isthmus store user`, `group`, `policy` and `key` on the local socket: a request as JSON, and the answer of the store.
+//! The admin socket route behind `isthmus store user`, `group`, `policy` and `key`. It passes a JSON request to the
+//! store and returns the response.
 use crate::store::{AccountRequest, Administration, Error};
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -7,7 +8,7 @@ use axum::routing::post;
 use axum::{Json, Router};
 use std::sync::Arc;
 
-/// The route of these verbs.
+/// The admin route for the user, group, policy and key commands.
 pub fn routes(store: Arc<dyn Administration>) -> Router {
     Router::new().route("/accounts", post(change)).with_state(store)
 }

@@ -1,5 +1,5 @@
-//! Routes of the local socket that start, show and end failover drills. A drill that its preflight check refused is a
-//! normal answer with a report, not an error.
+//! Admin socket routes that start, show and abort failover drills. A drill that fails its preflight checks returns a
+//! report, not an HTTP error.
 use super::requests::answer;
 use super::verbs::Refused;
 use crate::drill::report::Report;
@@ -74,8 +74,10 @@ fn new_id() -> String {
 async fn show(State(replicator): State<Arc<Replicator>>, Query(query): Query<ReportQuery>) -> Response {
     let report = replicator.drill_report(query.id.as_deref()).await;
     let none = || match &query.id {
-        Some(id) => Refused::Unknown(format!("no report of drill {id} here; isthmus drill list shows those there are")),
-        None => Refused::Unknown("this site drove no drill".into()),
+        Some(id) => Refused::Unknown(format!(
+            "no report found for drill {id}; run `isthmus drill list` to see the stored reports"
+        )),
+        None => Refused::Unknown("this site has not run any drill".into()),
     };
     answer(report.ok_or_else(none))
 }

@@ -1,5 +1,5 @@
-//! Remembers how far behind each link was over the last hour and how fast its backlog shrinks, for the status page.
-//! It is kept in memory only, so it starts empty with the process.
+//! Keeps the last hour of each link's lag and the rate at which its backlog shrinks, for the status page. The history
+//! is in memory and starts empty after a restart.
 use crate::replicator::Replicator;
 use crate::report::{LinkReport, SiteReport};
 use std::collections::{BTreeMap, VecDeque};
@@ -30,12 +30,12 @@ struct LinkHistory {
     backlogs: VecDeque<(u64, u64)>,
 }
 
-/// The points of all links. Its size is bounded by the number of links.
+/// The recent lag samples of all links. Its size is bounded by the number of links.
 #[derive(Default)]
 pub struct History(Mutex<BTreeMap<LinkKey, LinkHistory>>);
 
 impl History {
-    /// Adds a point for every link every 30 s, until it is dropped.
+    /// Samples every link every 30 s, until the future is dropped.
     pub async fn remember(&self, replicator: &Replicator) {
         loop {
             self.add_points(&replicator.report());
@@ -78,7 +78,7 @@ impl History {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<LinkKey, LinkHistory>> {
-        self.0.lock().expect("no panic while held")
+        self.0.lock().expect("the lock is not poisoned")
     }
 }
 

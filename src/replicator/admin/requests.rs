@@ -1,5 +1,5 @@
-//! The commands of `isthmus` as requests on the local socket: a query in, JSON out. A refused command is answered
-//! with a sentence for people, as 404 where a name is not known, or as 503 where it cannot be done at the moment.
+//! HTTP handlers for CLI commands on the admin socket. They take query parameters and return JSON. A rejected command
+//! gets a human-readable message, with status 404 for an unknown name or 503 for a temporary failure.
 use super::PAGE;
 use super::verbs::Refused;
 use crate::link::{ROWS_MAX, RetryRequest};
@@ -89,7 +89,7 @@ async fn explain(State(replicator): State<Arc<Replicator>>, Query(query): Query<
 
 fn version_id(query: &CommandQuery) -> Result<Option<VersionId>, Refused> {
     let id = query.version.as_deref().map(str::parse::<VersionId>).transpose();
-    id.map_err(|_| Refused::Unknown("that is no version id of this store".into()))
+    id.map_err(|_| Refused::Unknown("invalid version ID".into()))
 }
 
 async fn rows(State(replicator): State<Arc<Replicator>>, Query(query): Query<CommandQuery>) -> Response {

@@ -1,6 +1,5 @@
-//! The commands of `isthmus` that act on links or ask about them, without their HTTP form. Names are looked up in the
-//! documents in force; an unknown name is answered with the names that exist. Called by
-//! `replicator/admin/requests.rs`.
+//! Implements the CLI commands that control or inspect links, independently of HTTP. Names are resolved against the
+//! active resources, and the error for an unknown name lists the valid ones.
 use super::suspend::{Subject, Suspensions};
 use crate::journal::{self, Conflict};
 use crate::link::{ROWS_MAX, RetryRequest, Row, RowState, is_delete};
@@ -21,20 +20,20 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 /// How long a link may take to answer. It answers between two steps, and a step waits only for the own store.
-const PATIENCE: Duration = Duration::from_secs(5);
+const LINK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Most changes of one link that are searched for deletes its brake holds back.
 const DELETES_READ: usize = 16_384;
 /// How long a feed may yield nothing before it counts as read to its end.
 const FEED_END: Duration = Duration::from_millis(250);
 
-/// Why a command was not carried out.
+/// Why an admin command was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
-    /// There is nothing of this name, or nothing to act on: a person must correct the request.
+    /// The request is invalid, for example because it names something that does not exist.
     #[error("{0}")]
     Unknown(String),
-    /// It cannot be done at the moment. Nothing was changed; trying again may help.
+    /// A temporary failure. Nothing was changed, and the command can be retried.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -46,7 +45,7 @@ impl From<journal::Error> for Refused {
 }
 
 fn not_pushed_here() -> Refused {
-    Refused::Unavailable("no link of it is pushed by this process now; see isthmus status".into())
+    Refused::Unavailable("this process does not currently own any matching link; see isthmus status".into())
 }
 
 /// One link, with the rule and the destination that define it.
@@ -76,8 +75,8 @@ impl NamedLink {
 }
 
 impl Replicator {
-    /// Stops sending on the links of a rule, of a peer, or of a rule to one peer. Versions in flight still arrive. It
-    /// lasts over restarts.
+    /// Suspends the links of a rule, of a peer, or of a rule to one peer. In-flight versions still arrive, and the
+    /// suspension survives restarts.
     ///
     /// # Errors
     /// [`Refused`]; nothing is suspended then.
@@ -90,7 +89,7 @@ impl Replicator {
         Ok(self.reports(&named))
     }
 
-    /// Resumes what [`Replicator::suspend`] stopped. A link that a document suspends stays suspended, and the answer
+    /// Resumes what [`Replicator::suspend`] stopped. A link that a resource suspends stays suspended, and the answer
     /// says so.
     ///
     /// # Errors
@@ -104,10 +103,10 @@ impl Replicator {
         Ok(self.reports(&named))
     }
 
-    /// Sends failed versions of a rule (`None`: of all rules) again at once; returns how many.
+    /// Immediately retries the failed versions of a rule, or of all rules with `None`. Returns their number.
     ///
     /// # Errors
-    /// [`Refused`]: there is no such rule, or this process pushes none of its links.
+    /// [`Refused`]: there is no such rule, or this process owns none of its links.
     pub async fn retry(&self, rule: Option<&str>, which: RetryRequest) -> Result<usize, Refused> {
         let (mut count, mut answered) = (0, 0);
         let named = self.named(rule, None)?;
@@ -125,7 +124,7 @@ impl Replicator {
     /// Releases the deletes that the brake of a rule holds back; returns how many.
     ///
     /// # Errors
-    /// [`Refused`]: there is no such rule, or this process pushes none of its links.
+    /// [`Refused`]: there is no such rule, or this process owns none of its links.
     pub async fn release(&self, rule: &str) -> Result<u64, Refused> {
         let (mut released, mut answered) = (0, 0);
         let named = self.named(Some(rule), None)?;
@@ -137,7 +136,7 @@ impl Replicator {
         if answered == 0 { Err(not_pushed_here()) } else { Ok(released) }
     }
 
-    /// Versions that failed although their peer answered, parked ones first; at most `limit` per link.
+    /// Lists up to `limit` failed versions per link, parked ones first.
     pub async fn rows(&self, limit: usize) -> Vec<RowReport> {
         let mut all = Vec::new();
         let Ok(named) = self.named(None, None) else { return all };
@@ -149,8 +148,7 @@ impl Replicator {
         all
     }
 
-    /// The newest parked versions of the links this process pushes, at most `limit`. It asks at most `limit` of the
-    /// links that have any.
+    /// Lists up to `limit` of the newest parked versions on this process's links, querying at most `limit` links.
     pub async fn parked(&self, limit: usize) -> Vec<RowReport> {
         let Ok(named) = self.named(None, None) else { return Vec::new() };
         let report = self.report();
@@ -167,8 +165,8 @@ impl Replicator {
         all
     }
 
-    /// Deletes that the brake holds back, oldest first: at most `limit` per link, from its next [`DELETES_READ`]
-    /// changes. They have no retry rows, so they are read from the feed, behind the cursor of the link.
+    /// Lists up to `limit` deletes per link that the brake is holding, oldest first. Held deletes have no retry rows,
+    /// so they are read from the next [`DELETES_READ`] changes after the link's cursor.
     pub async fn deletes(&self, limit: usize) -> Vec<DeleteReport> {
         let mut all = Vec::new();
         let Ok(named) = self.named(None, None) else { return all };
@@ -274,7 +272,7 @@ impl Replicator {
     fn subject(&self, rule: Option<&str>, peer: Option<&str>) -> Result<(Subject, Vec<NamedLink>), Refused> {
         let named = self.named(rule, peer)?;
         let subject = match (rule, peer) {
-            (None, None) => return Err(Refused::Unknown("say what: a rule, a peer, or both".into())),
+            (None, None) => return Err(Refused::Unknown("specify a rule, a peer, or both".into())),
             (None, Some(peer)) => Subject::Peer(peer.into()),
             (Some(rule), peer) => {
                 let uid = self.documents().rules.get(rule).map(|r| r.uid.clone()).unwrap_or_default();
@@ -292,15 +290,15 @@ impl Replicator {
     pub(crate) fn named(&self, rule: Option<&str>, peer: Option<&str>) -> Result<Vec<NamedLink>, Refused> {
         let set = self.documents();
         let existing = |names: Vec<&String>| match names.len() {
-            0 => "there is none".to_string(),
-            _ => format!("there are: {}", names.into_iter().cloned().collect::<Vec<_>>().join(", ")),
+            0 => "none is configured".to_string(),
+            _ => format!("available: {}", names.into_iter().cloned().collect::<Vec<_>>().join(", ")),
         };
         let own_rules = || set.rules.values().filter(|r| r.site == self.site).map(|r| &r.name).collect();
         if let Some(rule) = rule.filter(|name| set.rules.get(*name).is_none_or(|r| r.site != self.site)) {
-            return Err(Refused::Unknown(format!("no rule {rule}; {}", existing(own_rules()))));
+            return Err(Refused::Unknown(format!("rule {rule} not found; {}", existing(own_rules()))));
         }
         if let Some(peer) = peer.filter(|name| set.far(name).is_none()) {
-            return Err(Refused::Unknown(format!("no peer {peer}; {}", existing(set.peer_names().collect()))));
+            return Err(Refused::Unknown(format!("peer {peer} not found; {}", existing(set.peer_names().collect()))));
         }
         let is_meant = |(r, d): &(&Rule, &Destination)| {
             rule.is_none_or(|name| r.name == name) && peer.is_none_or(|name| d.peer == name)
@@ -314,7 +312,7 @@ impl Replicator {
         if let (Some(rule), Some(peer), true) = (rule, peer, links.is_empty()) {
             let rule_doc = &set.rules[rule];
             let peers = existing(rule_doc.destinations.iter().map(|d| &d.peer).collect());
-            return Err(Refused::Unknown(format!("rule {rule} does not send to peer {peer}; {peers}")));
+            return Err(Refused::Unknown(format!("rule {rule} does not replicate to peer {peer}; {peers}")));
         }
         Ok(links)
     }
@@ -336,6 +334,6 @@ impl Replicator {
             commands.send(Command::Ask(question(reply))).await.ok()?;
             answer.await.ok()
         };
-        timeout(PATIENCE, exchange).await.ok().flatten()
+        timeout(LINK_TIMEOUT, exchange).await.ok().flatten()
     }
 }

@@ -1,10 +1,8 @@
-//! Watches whether the two buckets of a link fit each other. Every few seconds it compares them, reports what does
-//! not fit, and sends the bucket's documents where the rule says so. The link's loop (`replicator/run.rs`) sends
-//! nothing while a reported condition holds the link. Both sites also tell each other how far their stores have come, so
-//! that a loss of data is noticed (`replicator/refill.rs`).
+//! Checks every few seconds that a link's source and destination buckets are compatible, reports mismatches as
+//! conditions, and replicates bucket configuration if the rule enables that. A blocking condition pauses the link. The
+//! same exchange carries the change feed positions used to detect data loss (`replicator/refill.rs`).
 //!
-//! One task per link, spawned by `replicator/links.rs`; it is safe to drop it at any point. The peer answers with
-//! `replicator/receive/bucket.rs`.
+//! One cancel-safe task runs per link. `replicator/receive/bucket.rs` is the peer's side.
 use super::verify::Comparison;
 use crate::drill::is_canary;
 use crate::peer::client::Connection;
@@ -30,12 +28,12 @@ const EVERY: Duration = Duration::from_secs(2);
 /// When refused documents are sent again: the peer may have extended the grant since.
 const REFUSED_AGAIN: Duration = Duration::from_secs(30);
 /// How long a peer may take to answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The task that watches the buckets of one link.
+/// The task that checks the source and destination buckets of one link.
 pub struct BucketWatcher {
     pub show: watch::Sender<Vec<ConditionReport>>,
-    /// What is known of losses of data.
+    /// The site's data loss and resync state.
     pub refill: Arc<Refill>,
 }
 
@@ -48,7 +46,7 @@ struct BroughtDocuments {
 }
 
 impl BucketWatcher {
-    /// Runs until it is dropped. `links` yields the link under its present rule.
+    /// Runs the checks until the future is dropped. `links` provides the link's current settings.
     pub async fn run(self, mut links: watch::Receiver<Arc<Comparison>>) {
         let mut brought: Option<BroughtDocuments> = None;
         loop {
@@ -68,7 +66,12 @@ impl BucketWatcher {
                 // The last known conditions stay: while a peer is down its bucket does not change for us.
                 Ok(None) => {}
                 Err(why) => {
-                    tracing::debug!(peer = link.peer, bucket = link.bucket, why, "A bucket cannot be looked at.")
+                    tracing::debug!(
+                        peer = link.peer,
+                        bucket = link.bucket,
+                        why,
+                        "Cannot check the link's source and destination buckets."
+                    )
                 }
             }
             tokio::select! {
@@ -111,12 +114,14 @@ impl BucketWatcher {
         if !route.claim.is_held() {
             return Ok(None);
         }
-        let answer = timeout(PATIENCE, line.ask_bucket(ask)).await.map_err(|_| "no answer".to_string())?;
+        let answer = timeout(PEER_TIMEOUT, line.ask_bucket(ask))
+            .await
+            .map_err(|_| "the peer did not respond in time".to_string())?;
         let there = match answer.map_err(|e| e.to_string())? {
             Answer::Bucket(there) => there,
             Answer::Refused(why) => return Ok(Some(vec![condition("RefusedByPeer", why, false)])),
             Answer::Unavailable(why) => return Err(why),
-            _ => return Err("the peer's answer does not fit the question".into()),
+            _ => return Err("the peer sent an unexpected response".into()),
         };
         if let (Some(there), false) = (&there, is_already_sent) {
             *brought = Some(BroughtDocuments { line, documents, refused: there.refused.clone(), at: Instant::now() });
@@ -150,14 +155,13 @@ impl BucketWatcher {
         self.refill.hear(link.settings.peer_origin.as_str(), &link.bucket, news).await;
         let there = news.own.as_ref().map_or(0, |own| own.loss);
         if let Err(e) = self.refill.follow(route, there).await {
-            tracing::debug!(bucket = link.bucket, error = %e, "The link hears of the loss of data later.");
+            tracing::debug!(bucket = link.bucket, error = %e, "Cannot start the link's resync after data loss; will retry.");
         }
         let has_compared = self.refill.compared(&consumer_name(&route.id)).there >= there;
         (!has_compared || news.is_refilled).then(|| {
             let (peer, at) = (&link.peer, utc(there));
-            let message = format!(
-                "{peer} lost data, noticed {at}; all keys are compared with it, and what it lacks is sent again"
-            );
+            let message =
+                format!("{peer} lost data (detected {at}); comparing all keys and resending the missing versions");
             condition(PEER_LOST_DATA, message, false)
         })
     }
@@ -186,7 +190,7 @@ fn judge(
     bucket: &str,
 ) -> Vec<ConditionReport> {
     let Some(there) = there else {
-        let message = format!("bucket {bucket} does not exist at {peer}; make it there, with versioning enabled");
+        let message = format!("bucket {bucket} does not exist at {peer}; create it there with versioning enabled");
         return vec![condition("BucketNotFound", message, true)];
     };
     let mut conditions = Vec::new();
@@ -197,7 +201,8 @@ fn judge(
     if carries_lock && own.object_lock != there.object_lock {
         let word = |on: bool| if on { "has" } else { "lacks" };
         let message = format!(
-            "bucket {} here {} object lock and bucket {bucket} at {peer} {} it; make them alike, or write replicate.objectLock: Disabled",
+            "local bucket {} {} Object Lock, but bucket {bucket} at {peer} {} it; use the same setting for both, or \
+             set replicate.objectLock: Disabled",
             own.name,
             word(own.object_lock),
             word(there.object_lock)

@@ -1,8 +1,7 @@
-//! Reads and hashes the bytes of versions: for a peer that compares contents, and for this site's own part of such a
-//! comparison.
+//! Reads and hashes object data for content comparisons, both for the local copy and on behalf of a peer.
 //!
-//! A hash is taken from what the drives return at that moment, never from a record. Nothing is kept or healed here.
-//! Called by `replicator/receive.rs` and `replicator/compare/verify/content.rs`.
+//! The hash is always computed from the data that the drives return, never taken from stored metadata. This module
+//! neither caches nor repairs anything.
 use crate::peer::frame::content::{Content, ContentAsk, Span};
 use crate::peer::frame::reconcile::Answer;
 use crate::rule::PeerDoc;
@@ -12,9 +11,12 @@ use futures::{StreamExt, TryStreamExt};
 use sha2::{Digest, Sha256};
 use storage_engine::version::Version;
 
-/// Answers `peer`, whose certificate has been verified. A version it may not write is reported to it as absent.
+/// Serves a content hash request from an authenticated peer. Versions that the peer may not write are reported as
+/// absent.
 pub async fn answer(store: &dyn Store, own_site: &str, peer: Option<PeerDoc>, ask: ContentAsk) -> Answer {
-    let Some(peer) = peer else { return Answer::Refused("there is no such Peer here any more".into()) };
+    let Some(peer) = peer else {
+        return Answer::Refused("the receiving site no longer has a Peer resource for the sender".into());
+    };
     if peer.suspend {
         return Answer::Unavailable(Refusal::Suspended.to_string());
     }
@@ -52,7 +54,7 @@ fn may_bring(peer: &PeerDoc, own_site: &str, bucket: &str, version: &Version) ->
 /// SHA-256 of a range of bytes of a version, as the store returns them.
 ///
 /// # Errors
-/// Those of the store; [`Error::Body`] if the bytes end early or cannot be read.
+/// Returns the store's errors; [`Error::Body`] if the bytes end early or cannot be read.
 pub async fn read(store: &dyn Store, bucket: &str, span: &Span) -> Result<[u8; 32], Error> {
     let Span { key, version_id, offset, bytes } = span;
     let mut body: Body = match store.pieces() {
@@ -68,7 +70,7 @@ pub async fn read(store: &dyn Store, bucket: &str, span: &Span) -> Result<[u8; 3
         tokio::task::yield_now().await;
     }
     if read != *bytes {
-        let why = format!("{read} of {bytes} bytes are there");
+        let why = format!("only {read} of {bytes} bytes could be read");
         return Err(Error::Body(std::io::Error::new(std::io::ErrorKind::UnexpectedEof, why)));
     }
     Ok(hash.finalize().into())

@@ -1,10 +1,9 @@
-//! Shares a ReplicationJob among the replicators of a site. The leader writes the request of a job into the journal.
-//! Each replicator does the part that belongs to the links it pushes (`carry`) and writes its progress beside the
-//! request. The leader combines this progress into one report. So a job runs no matter which process pushes a link,
-//! and continues under a new leader.
+//! Distributes a ReplicationJob across the replicators of a site. The leader writes the request to the journal. Each
+//! replicator runs the job for the links it owns (`carry`) and saves its progress there, and the leader merges the
+//! progress into one report. A job therefore survives a change of leader.
 //!
-//! The progress of a link is stored under the epoch of the claim it was made under; the highest epoch counts. This
-//! module decides nothing about versions and never reports on a link that another process owns.
+//! Progress is stored with the link's ownership epoch, and the highest epoch wins. A replicator never reports progress
+//! for a link that another process owns.
 mod carry;
 
 use crate::journal;
@@ -80,7 +79,8 @@ impl Jobs {
                 link.verdict = "unknown".into();
                 let seconds = QUIET_MAX_MS / 1000;
                 link.error = Some(format!(
-                    "no replicator of this site has worked at it for {seconds}s: is the link pushed by any? See isthmus status"
+                    "no replicator has reported progress on this job for {seconds}s; run isthmus status to check that \
+                     the link has an owner"
                 ));
             }
             link
@@ -105,11 +105,10 @@ impl Replicator {
         self.jobs.borrow().all().into_iter().filter(|(uid, request)| uid != job && !request.is_suspended).count()
     }
 
-    /// Asks the replicators of the site to carry out a job, or changes the request. An unchanged request is not
-    /// written again.
+    /// Submits or updates a job for the site's replicators. An unchanged request is not written again.
     ///
     /// # Errors
-    /// Those of the journal; the request did not change then. Calling again is safe.
+    /// Returns the journal's errors; the request did not change then. Calling again is safe.
     pub async fn ask_for_job(&self, job: &str, request: JobRequest) -> Result<(), journal::Error> {
         let now = self.shared.clock.now_millis();
         let current = self.job_request(job);
@@ -119,24 +118,25 @@ impl Replicator {
         if current.as_ref() == Some(&request) {
             return Ok(());
         }
-        let request = serde_json::to_string(&JobRequest { asked_at: now, ..request }).expect("it has string keys");
+        let request =
+            serde_json::to_string(&JobRequest { asked_at: now, ..request }).expect("the value serializes to JSON");
         self.write_job(&format!("{ROOT}{job}"), Some(request)).await
     }
 
-    /// What all replicators that work on a job have found so far. `None` if there is no request for it.
+    /// Merges the progress of all replicators on a job. Returns `None` if the job has not been submitted.
     ///
     /// # Errors
-    /// A sentence for people that says why there is nothing to compare.
+    /// Returns a message that says why there is nothing to compare.
     pub fn job_report(&self, job: &str) -> Option<Result<VerifyReport, String>> {
         let request = self.job_request(job)?;
         let now = self.shared.clock.now_millis();
         Some(self.job_links(&request).map(|links| self.jobs.borrow().report(job, &request, &links, now)))
     }
 
-    /// Ends every job for which `stays` is false and forgets its progress. What was repaired stays repaired.
+    /// Stops every job for which `stays` returns false and deletes its progress. Completed repairs remain.
     ///
     /// # Errors
-    /// Those of the journal; calling again is safe.
+    /// Returns the journal's errors; calling again is safe.
     pub async fn end_jobs(&self, stays: impl Fn(&str) -> bool) -> Result<(), journal::Error> {
         let jobs = self.jobs.borrow().clone();
         for job in jobs.uids().into_iter().filter(|job| !stays(job)) {
@@ -168,7 +168,7 @@ impl Replicator {
         }
         if links.is_empty() {
             let peer = request.peer.as_ref().map(|p| format!(" to Peer {p}")).unwrap_or_default();
-            return Err(format!("no link of rule {}{peer} runs here", request.rule));
+            return Err(format!("rule {} has no running link{peer} at this site", request.rule));
         }
         Ok(links)
     }

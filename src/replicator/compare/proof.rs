@@ -1,10 +1,9 @@
-//! Proves, slowly and without end, that the peer of one link holds everything it should: compares one page of keys
-//! after the other and repairs what differs.
+//! Background verification (anti-entropy) for one link: slowly and continuously compares pages of keys with the peer
+//! and repairs the differences.
 //!
-//! A difference that remains when a link has caught up is a bug, or a loss at the peer. It is counted, logged as an
-//! error, and sent again. A restart begins a new pass, and only complete passes count. One task per link, spawned by
-//! `replicator/links.rs`; it works while this process pushes the link and the link has caught up. It is safe to drop
-//! it at any point.
+//! A difference that remains after the link has caught up indicates a bug or data loss at the peer. It is counted,
+//! logged as an error and resent. A restart begins a new pass, and only complete passes are counted. One cancel-safe
+//! task runs per link, while this process owns the link and the link has caught up.
 use super::verify::{Comparison, Fate};
 use crate::link::reconcile::{Difference, Item};
 use crate::report::ProofReport;
@@ -15,16 +14,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How much load the proof puts on both sites.
+/// The rate limits of background verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
     /// Versions per page, approximately.
     pub page_items: usize,
     /// Shortest pause between two passes, and before a page that could not be compared is tried again.
     pub pause: Duration,
-    /// Shortest time from the end of a pass to the next one, where that is longer.
+    /// The minimum time between the end of one pass and the next, if it is longer than `pause`.
     pub after_pass: Duration,
-    /// After each page the proof rests for this many times as long as the page took, but for a minute at most.
+    /// The pause after each page, as a multiple of the time that the page took. It is capped at one minute.
     pub rest: u32,
 }
 
@@ -36,7 +35,7 @@ const REST_MAX: Duration = Duration::from_secs(60);
 const PAID_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Pace {
-    /// The same for a target that is paid by the request.
+    /// Returns slower limits for a target that charges per request.
     pub fn paid_by_request(self) -> Pace {
         Pace { after_pass: PAID_PAUSE, ..self }
     }
@@ -84,7 +83,7 @@ impl Tombstones {
     }
 }
 
-/// The task that proves one link.
+/// The background verification task of one link.
 pub struct Proof {
     pub labels: LinkLabels,
     pub pace: Pace,
@@ -93,7 +92,7 @@ pub struct Proof {
 }
 
 impl Proof {
-    /// Runs until it is dropped. `links` yields the settings of the comparison under the present rule.
+    /// Verifies the link until the future is dropped. `links` provides its current settings.
     pub async fn run(self, mut links: watch::Receiver<Arc<Comparison>>) {
         let mut pass: Option<Pass> = None;
         let mut pause = self.pace.pause;
@@ -137,7 +136,7 @@ impl Proof {
                 && self.show.borrow().as_ref().is_none_or(|shown| shown.last_error != trouble)
             {
                 let LinkLabels { rule, peer, .. } = &self.labels;
-                tracing::warn!(%rule, %peer, error, "The proof that the peer holds everything cannot go on; it is tried again.");
+                tracing::warn!(%rule, %peer, error, "Background verification of the peer failed; will retry.");
             }
             self.update(|shown| shown.last_error = trouble);
         }
@@ -176,7 +175,10 @@ impl Proof {
             Fate::Repaired(difference) => (difference, None),
             Fate::Stands(difference, reason) => (
                 difference,
-                Some(reason.unwrap_or_else(|| "this site lacks it, and fetches only after a loss of data".into())),
+                Some(reason.unwrap_or_else(|| {
+                    "the version is missing at this site, which fetches from peers only after it detects data loss"
+                        .into()
+                })),
             ),
         };
         let kind = match &difference {
@@ -186,7 +188,7 @@ impl Proof {
         };
         let (is_repaired, (key, version_id)) = (reason.is_none(), difference.place());
         let LinkLabels { rule, bucket, peer } = &self.labels;
-        tracing::error!(%rule, %peer, %bucket, key, %version_id, kind, is_repaired, reason, "The peer did not hold what it should.");
+        tracing::error!(%rule, %peer, %bucket, key, %version_id, kind, is_repaired, reason, "Background verification found a version that differs between this site and the peer.");
         self.metrics.differences.get_or_create(&self.labels).inc();
         self.update(|shown| {
             shown.differences += 1;

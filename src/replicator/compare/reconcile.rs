@@ -1,8 +1,8 @@
-//! Compares what the peer of a link holds with this site's store, one page of keys at a time: reads the pages, sends
-//! the questions of `link/reconcile.rs` over the line, and lists the differences.
+//! Compares the local store with a link's peer, one page of keys at a time. It reads the page, sends the requests
+//! produced by `link/reconcile.rs`, and lists the differences.
 //!
-//! It changes nothing, and it never takes what it could not read for absent: if a store or a peer does not answer,
-//! the comparison ends with an error. Called by `replicator/compare/verify.rs` and `replicator/compare/proof.rs`.
+//! A comparison is read-only. If the store or the peer does not respond, it fails rather than reporting versions as
+//! missing.
 pub mod lacking;
 pub mod walk;
 
@@ -38,52 +38,53 @@ const ANSWER_MAX: Duration = Duration::from_secs(120);
 /// Why a comparison did not finish.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("read own store: {0}")]
+    #[error("cannot read the local store: {0}")]
     Store(#[from] store::Error),
     #[error("the peer is down")]
     PeerDown,
-    /// Only the process that pushes a link knows what is under way on it.
-    #[error("the link is not pushed by this process; ask the one that does: {0}")]
+    /// This process does not own the link, so it cannot know which versions are in flight.
+    #[error("this process does not own the link; ask the replicator that does: {0}")]
     NotPushedHere(String),
     #[error("{0}")]
     Peer(#[from] client::Error),
-    #[error("the peer gives no answer: {0}")]
+    #[error("no usable response from the peer: {0}")]
     NoAnswer(String),
-    /// Outside the grant; a person must look.
-    #[error("the peer refuses: {0}")]
+    /// The peer rejected the request as outside its grant. This needs manual action.
+    #[error("the peer rejected the request: {0}")]
     Refused(String),
-    #[error("the S3 endpoint: {0}")]
+    #[error("S3 target error: {0}")]
     Foreign(#[from] foreign::Error),
     #[error(transparent)]
     Misfit(#[from] Misfit),
-    /// It may lack more than this site can tell.
+    /// The peer has lost data, so it may be missing more than this site can detect.
     #[error("{0}")]
     PeerLostData(String),
     #[error(
-        "the peer holds more than {SURPLUS_MAX} versions between two keys that this site lacks: did this site lose its data?"
+        "the peer has more than {SURPLUS_MAX} versions in one key range that this site lacks; check whether this site \
+         lost data"
     )]
     Surplus,
 }
 
-/// The two sides of a comparison and the line between them.
+/// The local and remote sides of a comparison, and the connection between them.
 pub struct Sides {
     pub store: Arc<dyn Store>,
-    /// Name of the bucket here.
+    /// The name of the local bucket.
     pub bucket: String,
     /// Name of the bucket at the peer.
     pub peer_bucket: String,
     pub projection: Arc<Projection>,
     pub line: Far,
-    /// The claim under which ids found at a foreign target are recorded. `None` if this process does not push the
-    /// link.
+    /// The lease under which version IDs found at an external S3 target are saved. `None` if this process does not own
+    /// the link.
     pub claim: Option<Arc<LinkClaim>>,
-    /// Bytes of questions and answers so far.
+    /// The total size of requests and responses so far, in bytes.
     pub wire_bytes: AtomicU64,
-    /// Questions so far.
+    /// The number of requests sent so far.
     pub questions: AtomicU64,
 }
 
-/// Everything this site holds in a range of keys, as the rule sees it.
+/// The local comparison items for one key range.
 pub struct Page {
     pub range: KeyRange,
     pub items: Vec<Item>,
@@ -112,7 +113,7 @@ impl Sides {
         })
     }
 
-    /// One page of about `items_max` items behind the key `after` (`None`: the first page).
+    /// Reads a page of about `items_max` items after the key `after`, or the first page with `None`.
     ///
     /// # Errors
     /// [`Error::Store`].
@@ -126,7 +127,7 @@ impl Sides {
         Reading { walk, after, carry: None, is_over: false, items_max }
     }
 
-    /// What this site holds in a range at present.
+    /// Reads the current local items of a key range.
     ///
     /// # Errors
     /// [`Error::Store`].
@@ -140,7 +141,7 @@ impl Sides {
         Ok(Page { range, items })
     }
 
-    /// The differences of one page.
+    /// Compares one page with the peer and returns the differences.
     ///
     /// # Errors
     /// Any [`Error`]; nothing is known about the page then.
@@ -161,7 +162,7 @@ impl Sides {
                     }
                     descent.items(items, is_last)?;
                 }
-                _ => return Err(Error::NoAnswer("it answers another question".into())),
+                _ => return Err(Error::NoAnswer("unexpected response type".into())),
             }
         }
         Ok(descent.differences())
@@ -170,7 +171,7 @@ impl Sides {
     /// The differences of one page from a foreign target, whose keys are listed.
     async fn list(&self, end: &End, mut page: Page) -> Result<Vec<Difference>, Error> {
         let Some(claim) = self.claim.clone() else {
-            return Err(Error::NotPushedHere("it has no claim on the link".into()));
+            return Err(Error::NotPushedHere("this process holds no lease on the link".into()));
         };
         self.questions.fetch_add(1, Ordering::Relaxed);
         page.items.sort();
@@ -227,7 +228,7 @@ impl Sides {
         };
         match self.ask_repeatedly(once).await? {
             Answer::Contents(contents) if contents.len() == ask.spans.len() => Ok(contents),
-            _ => Err(Error::NoAnswer("it answers another question".into())),
+            _ => Err(Error::NoAnswer("unexpected response type".into())),
         }
     }
 
@@ -249,7 +250,7 @@ impl Sides {
     ) -> Result<Answer, Error> {
         let answered = tokio::time::timeout(ANSWER_MAX, asking).await;
         let (answer, bytes) =
-            answered.map_err(|_| Error::NoAnswer(format!("none within {}s", ANSWER_MAX.as_secs())))??;
+            answered.map_err(|_| Error::NoAnswer(format!("timed out after {}s", ANSWER_MAX.as_secs())))??;
         self.wire_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.questions.fetch_add(1, Ordering::Relaxed);
         Ok(answer)

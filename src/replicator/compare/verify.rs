@@ -1,10 +1,9 @@
-//! Carries out `verify RULE [--repair]`: checks that the peers of a rule hold what this site should send them, lists
-//! what they lack, and sends it again if asked to.
+//! Implements `isthmus verify RULE [--repair]`: checks that a rule's peers have every version they should, lists the
+//! differences and optionally resends them.
 //!
-//! Each page that differs is compared twice, the second time after the link has caught up. Only a difference in the
-//! same state both times counts, and none that the link may still send. Nothing changes at this site. Repairs are
-//! sent under the link's own claim, a few versions at a time. Started by `replicator/compare.rs` and by jobs;
-//! `replicator/compare/proof.rs` does the same slowly and without end.
+//! A page that differs is compared again after the link has caught up. A difference counts only if it is unchanged and
+//! the link is not about to send it. Repairs are sent under the link's lease, a few versions at a time, and the local
+//! store is never modified. `replicator/compare/proof.rs` runs the same check continuously.
 mod content;
 mod excluded;
 
@@ -45,7 +44,7 @@ const STAMPED_BEFORE_MS: u64 = 10_000;
 pub struct Comparison {
     pub settings: Settings,
     pub peer: String,
-    /// Name of the bucket here.
+    /// The name of the local bucket.
     pub bucket: String,
     /// Name of the bucket at the peer.
     pub peer_bucket: String,
@@ -53,17 +52,17 @@ pub struct Comparison {
     pub watch: LinkWatch,
     pub clock: Arc<dyn Clock>,
     pub repair: bool,
-    /// Includes versions that the rule leaves where they are because they are older than it.
+    /// Whether to include versions that the rule skips because they are older than the rule.
     pub existing: bool,
-    /// Reads and compares the bytes as well, for versions whose records are equal.
+    /// Whether to also compare the object data of versions whose metadata is equal.
     pub content: bool,
-    /// Limits how many bytes it sends and reads; `None` if only the limits of the link apply.
+    /// The job's bandwidth limit for reading and sending, or `None` if only the link's limits apply.
     pub limit: Option<Arc<JobLimit>>,
-    /// While true, it waits between two pages or two versions. `None` if nobody can pause it.
+    /// Pauses the comparison between pages or versions while it is true. `None` if it cannot be paused.
     pub pause: Option<watch::Receiver<bool>>,
-    /// Whether the rule brings documents of the bucket (`replicator/compare/buckets.rs`).
+    /// Whether the rule replicates bucket configuration (`replicator/compare/buckets.rs`).
     pub documents: bool,
-    /// What is known of losses of data.
+    /// The site's data loss and resync state.
     pub refill: Arc<Refill>,
 }
 
@@ -76,13 +75,14 @@ pub(crate) fn begun(rule: &str, repair: bool, links: &[Comparison]) -> VerifyRep
 
 /// Result for one difference.
 pub(crate) enum Fate {
-    /// It remains; with the reason if a repair failed.
+    /// The difference remains, with the error if a repair failed.
     Stands(Difference, Option<String>),
-    /// The link may still send it, the brake holds it back, or the peer has yet to say whether it is one.
+    /// The difference is unconfirmed: the link may still send the version, the brake holds it, or the peer has not
+    /// responded yet.
     Pending(Difference),
     Repaired(Difference),
-    /// Not a difference after all: the version is gone here, the peer holds all of it, or another site sends what
-    /// overwrote it here.
+    /// No repair is needed: the version is gone locally, the peer has all of it, or another site will send the change
+    /// that replaced it.
     Covered,
 }
 
@@ -98,8 +98,7 @@ impl Fate {
 /// Changes the shown report of one link.
 type Update<'a> = dyn Fn(&mut dyn FnMut(&mut LinkVerify)) + Sync + 'a;
 
-/// Compares one link after the other and shows the progress. It may be cancelled at any point: what was sent again
-/// stays sent.
+/// Compares the links one at a time and publishes the progress. Cancel-safe: completed repairs remain.
 pub async fn run(links: Vec<Comparison>, show: watch::Sender<VerifyReport>) {
     for (at, link) in links.into_iter().enumerate() {
         let began = link.clock.now_millis();
@@ -143,7 +142,7 @@ pub async fn run(links: Vec<Comparison>, show: watch::Sender<VerifyReport>) {
                 differences = report.differences(),
                 repaired = report.repaired,
                 error = report.error,
-                "Compared what the peer holds."
+                "Finished comparing the bucket with the peer."
             );
         });
     }
@@ -310,7 +309,7 @@ impl Comparison {
             Ok(Some(Outcome::AlreadyPresent | Outcome::Superseded)) => Fate::Covered,
             // The peer may hold a newer state, from a third site. Only its answer would tell.
             Ok(None) if matches!(difference, Difference::Unlike { .. }) => Fate::Pending(difference),
-            Ok(None) => Fate::Stands(difference, Some("the peer went away".into())),
+            Ok(None) => Fate::Stands(difference, Some("the connection to the peer was lost".into())),
             Err(reason) => Fate::Stands(difference, Some(reason)),
         })
     }
@@ -323,18 +322,21 @@ impl Comparison {
         }
         let condition =
             self.watch.conditions.borrow().iter().find(|c| c.holds).map(|c| format!("{}: {}", c.reason, c.message));
-        let suspended =
-            "the link is suspended or ends; `isthmus status` says by what, `isthmus resume --rule RULE` lets it go on";
+        let suspended = "the link is suspended or stopping; run `isthmus status` to see why, and `isthmus resume --rule RULE` to resume it";
         Some(condition.unwrap_or_else(|| suspended.into()))
     }
 
     /// Sends one version again under the link's claim, unless the link itself may not send. `None`: the peer went away.
     async fn push(&self, key: &str, id: VersionId) -> Result<Option<Outcome>, String> {
         if let Some(why) = self.hold_reason() {
-            return Err(format!("not sent again: {why}"));
+            return Err(format!("not resent: {why}"));
         }
-        let route =
-            self.watch.route.borrow().clone().ok_or("the link is not pushed by this process; ask the one that does")?;
+        let route = self
+            .watch
+            .route
+            .borrow()
+            .clone()
+            .ok_or("this process does not own the link; ask the replicator that does")?;
         let Some(line) = self.watch.far_end.borrow().clone() else { return Ok(None) };
         let pushed = match route.current(key, id).await {
             Ok(version) if matches!(&line, FarEnd::Site(peer) if is_too_old_for(peer, &self.settings, &version)) => {
@@ -346,9 +348,11 @@ impl Comparison {
         match pushed {
             Pushed::Done(outcome) => Ok(Some(outcome)),
             Pushed::Failed(Failure::Retryable(why) | Failure::Refused(why) | Failure::Denied(why)) => Err(why.message),
-            Pushed::Failed(Failure::ClockAhead { .. }) => Err("stamped ahead of the peer's clock".into()),
+            Pushed::Failed(Failure::ClockAhead { .. }) => {
+                Err("the version's timestamp is ahead of the peer's clock".into())
+            }
             Pushed::Failed(Failure::PeerGone) => Ok(None),
-            Pushed::Fenced { .. } => Err("the link has another owner".into()),
+            Pushed::Fenced { .. } => Err("another replicator owns the link".into()),
         }
     }
 }

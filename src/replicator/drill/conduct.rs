@@ -1,11 +1,10 @@
-//! Carries out a drill: performs each step that `drill/machine.rs` orders, here and through the line to the peer, and
-//! returns the result to the machine. It does not decide which step comes next. One task per drill, spawned by
-//! [`Replicator`].
+//! Runs a drill: performs each step that the state machine in `drill/machine.rs` chooses, locally or at the peer, and
+//! feeds the result back. [`Replicator`] spawns one task per drill.
 //!
-//! If it is dropped halfway it lifts no fault; each site's own deadline does that (`canary.rs`).
+//! If the task is cancelled, each site removes the injected fault when its own deadline expires (`canary.rs`).
 use super::client::Client;
 use super::live::LivePart;
-use super::{DrillPrefix, DrilledLink, DrivenDrill, Replicator, ReportFolder};
+use super::{DrillPrefix, DrilledLink, DrivenDrill, Replicator, ReportDirectory};
 use crate::drill::cost::{Cost, OneWayCost};
 use crate::drill::ledger::ClientCounts;
 use crate::drill::machine::{Event, Found, Machine, Order, Step};
@@ -30,7 +29,7 @@ const BASELINE: Duration = Duration::from_secs(3);
 /// How long the canary's links may take to start.
 const LINKS_UP: Duration = Duration::from_secs(30);
 /// How long the peer may take to answer one step.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A fault that nobody lifts lasts longer than planned by this much.
 const FAULT_SPARE: Duration = Duration::from_secs(10);
 /// How long the direction that is not cut may take to send everything. Less than [`FAULT_SPARE`], so that the cut is
@@ -60,9 +59,9 @@ impl<'a> DrillPeer<'a> {
         loop {
             let failed = match self.ask_once(act.clone(), by).await {
                 Ok(Answer::Drill(state)) => return Ok(*state),
-                Ok(Answer::Refused(why)) => return Err(format!("the peer refuses: {why}")),
+                Ok(Answer::Refused(why)) => return Err(format!("the peer rejected the request: {why}")),
                 Ok(Answer::Unavailable(why)) => why,
-                Ok(_) => return Err("the peer's answer does not fit the question".into()),
+                Ok(_) => return Err("the peer sent an unexpected response".into()),
                 Err(Some(e)) if !e.is_peer_gone() => return Err(e.to_string()),
                 Err(Some(e)) => e.to_string(),
                 Err(None) => "the peer is down".into(),
@@ -90,10 +89,10 @@ impl<'a> DrillPeer<'a> {
 }
 
 impl Replicator {
-    /// From this call on the process drives drills and takes part in those of its peers. Reports are stored in
+    /// Enables this process to run drills and take part in those of its peers. Reports are stored in the directory
     /// `folder`.
     pub fn open_drills(self: &Arc<Self>, folder: PathBuf) {
-        if self.drills.host.set((Arc::downgrade(self), ReportFolder::new(folder))).is_ok() {
+        if self.drills.host.set((Arc::downgrade(self), ReportDirectory::new(folder))).is_ok() {
             let (host, stop) = (self.clone(), self.stopping.clone());
             self.tasks.spawn(async move {
                 // The last drill and its metrics are shown again after a restart.
@@ -126,7 +125,7 @@ impl Replicator {
         let now = self.shared.clock.now_millis();
         let running = self.driven_report().filter(|report| !report.is_over());
         let fits = match running {
-            Some(other) => Err(format!("drill {} is under way", other.plan.id)),
+            Some(other) => Err(format!("drill {} is already running", other.plan.id)),
             None => self.preflight(&plan).await?,
         };
         if let Err(why) = fits {
@@ -137,7 +136,7 @@ impl Replicator {
         {
             let mut driven = self.drills.driven();
             if let Some(other) = driven.as_ref().map(|d| d.shown.borrow().clone()).filter(|r| !r.is_over()) {
-                let why = format!("drill {} is under way", other.plan.id);
+                let why = format!("drill {} is already running", other.plan.id);
                 return Ok(Report::refused(plan, &self.site_id, now, why));
             }
             *driven = Some(DrivenDrill { shown: shown.clone(), abort: abort.clone() });
@@ -164,7 +163,7 @@ impl Replicator {
         }
     }
 
-    /// All drills that this site drove, newest first.
+    /// Lists the reports of the drills that this site ran, newest first.
     pub async fn drill_reports(&self) -> Vec<Report> {
         let mut all = match self.drills.host.get() {
             Some((_, folder)) => folder.list().await.unwrap_or_default(),
@@ -177,29 +176,31 @@ impl Replicator {
         all
     }
 
-    /// The token that ends this drill, if this process drives it.
+    /// The token that aborts this drill, if this process is running it.
     pub fn drill_stop(&self, id: &str) -> Option<CancellationToken> {
         let driven = self.drills.driven();
         driven.as_ref().filter(|d| d.shown.borrow().plan.id == id).map(|d| d.abort.clone())
     }
 
-    /// Ends the running drill. If none is running, removes what an earlier process left, here and at its peer.
+    /// Aborts the running drill. If none is running, cleans up an earlier process's drill at this site and its peer.
     ///
     /// # Errors
     /// [`Refused`]: there is no drill to end, or removing it failed.
     pub async fn abort_drill(self: &Arc<Self>) -> Result<String, Refused> {
         if let Some(driven) = self.drills.driven().as_ref().filter(|d| !d.shown.borrow().is_over()) {
             driven.abort.cancel();
-            return Ok(format!("drill {} ends now", driven.shown.borrow().plan.id));
+            return Ok(format!("aborting drill {}", driven.shown.borrow().plan.id));
         }
         let left = self.drills.parts().iter().map(|(id, part)| (id.clone(), part.peer.clone())).next();
-        let Some((id, peer)) = left else { return Err(Refused::Unknown("no drill is under way here".into())) };
+        let Some((id, peer)) = left else { return Err(Refused::Unknown("no drill is running at this site".into())) };
         self.remove_part(&id).await.map_err(|e| Refused::Unavailable(e.to_string()))?;
         let plan = Plan { peer, ..Plan::of_a_former_life(&id) };
         // If the drill belongs to the peer, it ends by itself once this site's part is gone.
-        let answer = DrillPeer::new(self, &plan).ask(Act::End, PATIENCE).await;
-        let there = answer.err().map_or(String::new(), |why| format!("; there it goes at its deadline: {why}"));
-        Ok(format!("what drill {id} left is gone here{there}"))
+        let answer = DrillPeer::new(self, &plan).ask(Act::End, PEER_TIMEOUT).await;
+        let there = answer
+            .err()
+            .map_or(String::new(), |why| format!("; the peer will clean up at the drill's deadline: {why}"));
+        Ok(format!("cleaned up drill {id} at this site{there}"))
     }
 
     fn driven_report(&self) -> Option<Report> {
@@ -223,7 +224,7 @@ pub(super) struct Conductor {
 impl Conductor {
     async fn run(mut self, abort: CancellationToken) {
         let deadline = Instant::now() + Duration::from_millis(self.plan.deadline_millis);
-        tracing::info!(drill = self.plan.id, peer = self.plan.peer, kind = self.plan.kind.name(), "A drill begins.");
+        tracing::info!(drill = self.plan.id, peer = self.plan.peer, kind = self.plan.kind.name(), "Drill started.");
         let mut order = self.machine.step(self.now(), Event::Begin);
         while let Order::Do(step) = order {
             let (machine, counted) = (self.machine.clone(), self.counted());
@@ -248,13 +249,13 @@ impl Conductor {
         if let Some((_, folder)) = self.host.drills.host.get()
             && let Err(e) = folder.keep(&report).await
         {
-            tracing::warn!(drill = self.plan.id, error = %e, "The report of a drill could not be kept; it is shown until the process ends.");
+            tracing::warn!(drill = self.plan.id, error = %e, "Cannot save the drill report; it is available only until this process exits.");
         }
         self.host.drilled(&report);
         let (verdict, reason) = (report.verdict.word(), report.reason.clone());
         match report.verdict {
-            Verdict::Pass => tracing::info!(drill = self.plan.id, verdict, "A drill ended."),
-            _ => tracing::warn!(drill = self.plan.id, verdict, reason, "A drill ended."),
+            Verdict::Pass => tracing::info!(drill = self.plan.id, verdict, "Drill finished."),
+            _ => tracing::warn!(drill = self.plan.id, verdict, reason, "Drill finished."),
         }
         self.show.send_replace(report);
     }
@@ -278,7 +279,7 @@ impl Conductor {
                 self.client = Some(Client::start(self.host.clone(), &self.plan));
                 sleep(BASELINE).await;
                 match self.counted() {
-                    counts if counts.puts == 0 => Err("no write of the workload was acked".into()),
+                    counts if counts.puts == 0 => Err("none of the drill's test writes succeeded".into()),
                     _ => {
                         let [here, there] = self.both().await;
                         self.before = Some([here.judged, there.judged]);
@@ -317,9 +318,9 @@ impl Conductor {
         let links: Vec<_> = own.iter().map(|own| own.live_link.clone()).collect();
         let places: Vec<_> =
             links.iter().map(|l| DrillPrefix { bucket: l.from.clone(), prefix: place(&l.prefix, id) }).collect();
-        let back = self.peer().ask(Act::Stage { ttl_millis, links }, PATIENCE).await?.links;
+        let back = self.peer().ask(Act::Stage { ttl_millis, links }, PEER_TIMEOUT).await?.links;
         let doc = self.host.state().in_force.peers.get(peer).cloned();
-        let doc = doc.ok_or_else(|| format!("Peer {peer} is not in force any more"))?;
+        let doc = doc.ok_or_else(|| format!("Peer {peer} is no longer active"))?;
         for link in &back {
             self.host.accepts(&doc, id, link).await?;
         }
@@ -332,18 +333,21 @@ impl Conductor {
     async fn prepare_canary(&self) -> Result<Found, String> {
         let (id, peer) = (&self.plan.id, &self.plan.peer);
         let ttl = Duration::from_millis(self.plan.deadline_millis);
-        self.host.make_canary(id, peer, ttl, true).await.map_err(|e| format!("make the canary here: {e}"))?;
+        self.host
+            .make_canary(id, peer, ttl, true)
+            .await
+            .map_err(|e| format!("cannot create the canary bucket at this site: {e}"))?;
         let ttl_millis = self.plan.deadline_millis;
-        self.peer().ask(Act::Prepare { ttl_millis }, PATIENCE).await?;
+        self.peer().ask(Act::Prepare { ttl_millis }, PEER_TIMEOUT).await?;
         let up = async {
             while self.shown().is_none_or(|all| all.iter().any(|s| s.state != "live" || s.lag_seconds.is_none()))
-                || self.peer().ask(Act::Look, PATIENCE).await?.backlog_versions.is_none()
+                || self.peer().ask(Act::Look, PEER_TIMEOUT).await?.backlog_versions.is_none()
             {
                 sleep(CHECK_EVERY).await;
             }
             Ok(())
         };
-        let late = |_| "the canary's links do not run within 30s".to_string();
+        let late = |_| "the links of the canary bucket did not start within 30s".to_string();
         timeout(LINKS_UP, up).await.map_err(late)?.map(|()| Found::Nothing)
     }
 
@@ -377,7 +381,7 @@ impl Conductor {
         let (at, shown_lag_millis) = (self.now(), self.shown_lag_millis());
         self.host.inject(&self.plan.id, cut, fence, ttl).await?;
         let ttl_millis = ttl.as_millis() as u64;
-        self.peer().ask(Act::Fault { cut: cut.mirrored(), is_fenced: false, ttl_millis }, PATIENCE).await?;
+        self.peer().ask(Act::Fault { cut: cut.mirrored(), is_fenced: false, ttl_millis }, PEER_TIMEOUT).await?;
         Ok(Found::Fault { at, shown_lag_millis })
     }
 
@@ -419,7 +423,7 @@ impl Conductor {
         loop {
             let here = self.host.look(&self.plan.id).await;
             let there = match both {
-                true => self.peer().ask(Act::Look, PATIENCE).await?.backlog_versions,
+                true => self.peer().ask(Act::Look, PEER_TIMEOUT).await?.backlog_versions,
                 false => Some(0),
             };
             if (here.backlog_versions, there) == (Some(0), Some(0)) {
@@ -435,7 +439,7 @@ impl Conductor {
             let passed = moment.elapsed();
             let state = match side {
                 Side::Here => self.host.look(&self.plan.id).await,
-                Side::There => self.peer().ask(Act::Look, PATIENCE).await?,
+                Side::There => self.peer().ask(Act::Look, PEER_TIMEOUT).await?,
             };
             // The measurement was made after the question, so nothing from before `moment` is still under way.
             if state.lag_millis.is_some_and(|lag| u128::from(lag) <= passed.as_millis()) {
@@ -465,7 +469,7 @@ impl Conductor {
             }
             sleep(CHECK_EVERY).await;
         }
-        unreachable!("the deadline ends it")
+        unreachable!("the drill deadline cancels this loop")
     }
 
     /// Probes the peer once; returns whether it served the request.
@@ -503,7 +507,9 @@ impl Conductor {
             Direction::Inbound => Side::Here,
         };
         let began = Instant::now();
-        let late = |_| format!("the {} cut stops the other way too", self.plan.direction.name());
+        let late = |_| {
+            format!("the {} partition also stopped replication in the opposite direction", self.plan.direction.name())
+        };
         timeout(OTHER_WAY, self.brought_since(began, side)).await.map_err(late)??;
         Ok(Some(began.elapsed().as_millis() as u64))
     }
@@ -511,7 +517,7 @@ impl Conductor {
     async fn fail_back(&self) -> Result<Found, String> {
         let began = self.now();
         let ttl_millis = self.plan.deadline_millis;
-        self.peer().ask(Act::Fault { cut: Cut::NONE, is_fenced: true, ttl_millis }, PATIENCE).await?;
+        self.peer().ask(Act::Fault { cut: Cut::NONE, is_fenced: true, ttl_millis }, PEER_TIMEOUT).await?;
         self.drained(true).await?;
         self.lift_here().await;
         self.host.probe(&self.plan.id, "probes/here").await?;
@@ -537,7 +543,7 @@ impl Conductor {
             tracing::warn!(
                 drill = self.plan.id,
                 why,
-                "The fault of a drill is not lifted; it ends by its own deadline."
+                "Cannot remove a drill's injected fault; it will expire at its deadline."
             );
         }
     }
@@ -546,25 +552,25 @@ impl Conductor {
     async fn lift(&self) -> Result<(), String> {
         self.lift_here().await;
         let act = Act::Fault { cut: Cut::NONE, is_fenced: false, ttl_millis: 0 };
-        self.peer().ask(act, PATIENCE).await.map(drop)
+        self.peer().ask(act, PEER_TIMEOUT).await.map(drop)
     }
 
     async fn verify(&self) -> Result<Found, String> {
         self.host.compare_drilled(&self.plan.id)?;
-        self.peer().ask(Act::Verify, PATIENCE).await?;
+        self.peer().ask(Act::Verify, PEER_TIMEOUT).await?;
         let (here, there) = loop {
             let here = self.host.look(&self.plan.id).await;
-            let there = self.peer().ask(Act::Look, PATIENCE).await?;
+            let there = self.peer().ask(Act::Look, PEER_TIMEOUT).await?;
             let runs = |state: &DrillState| state.verdict.as_deref() == Some("running");
             if !runs(&here) && !runs(&there) {
                 break (here, there);
             }
             sleep(CHECK_EVERY).await;
         };
-        for (state, whose) in [(&here, "from here"), (&there, "from there")] {
+        for (state, whose) in [(&here, "from this site"), (&there, "from the peer")] {
             if !matches!(state.verdict.as_deref(), Some("equal" | "different" | "behind")) {
                 let verdict = state.verdict.as_deref().unwrap_or("none");
-                return Err(format!("the comparison {whose} has no verdict: {verdict}"));
+                return Err(format!("the comparison {whose} was inconclusive: {verdict}"));
             }
         }
         let versions = here.versions + there.versions;
@@ -590,16 +596,21 @@ impl Conductor {
             if self.cost.is_none() {
                 self.count_cost().await;
             }
-            cleared = self.host.clear_places(&places).await.map_err(|e| format!("objects of the drill here: {e}"));
+            cleared = self
+                .host
+                .clear_places(&places)
+                .await
+                .map_err(|e| format!("cannot remove the drill's test objects at this site: {e}"));
         }
         let there = async {
-            while !self.peer().ask(Act::End, PATIENCE).await?.is_gone {
+            while !self.peer().ask(Act::End, PEER_TIMEOUT).await?.is_gone {
                 sleep(CHECK_EVERY).await;
             }
             Ok(())
         };
-        let there = timeout(GONE, there).await.unwrap_or_else(|_| Err("the peer has not removed it yet".to_string()));
-        let here = self.host.remove_part(&self.plan.id).await.map_err(|e| format!("here: {e}"));
+        let there =
+            timeout(GONE, there).await.unwrap_or_else(|_| Err("the peer has not finished cleaning up".to_string()));
+        let here = self.host.remove_part(&self.plan.id).await.map_err(|e| format!("cleanup failed at this site: {e}"));
         cleared.and(there).and(here)?;
         match places.is_empty() {
             true => Ok(Found::Nothing),

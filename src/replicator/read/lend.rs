@@ -1,6 +1,6 @@
-//! Lets a peer read versions of this site that have not reached it yet: those that a rule here sends to it, and those
-//! that it may write itself. A version that is deleted here is never lent. After a loss a peer gets back what it wrote,
-//! deletes included. Called by `replicator/receive.rs`.
+//! Serves a peer's proxied reads. A peer may read versions that a local rule replicates to it, and versions that it is
+//! allowed to write. Deleted versions are not served, except that a peer resyncing after data loss gets back everything
+//! it wrote, including deletes.
 use crate::link::part::own_part;
 use crate::link::{Settings, includes};
 use crate::peer::frame::read::{ReadAnswer, ReadRequest};
@@ -11,11 +11,10 @@ use bytes::BytesMut;
 use futures::StreamExt;
 use storage_engine::version::{Origin, Version, VersionKind};
 
-/// Answers `peer`, whose certificate has been verified. For a version it may not read, the answer is the same as if
-/// there were none.
+/// Serves a proxied read for an authenticated peer. A version that the peer may not read is reported as nonexistent.
 pub async fn lend(store: &dyn Store, reader: Option<PeerReader>, peer: &str, read: ReadRequest) -> ReadAnswer {
     let Some(reader) = reader.filter(|reader| reader.may_ask(&read.bucket, &read.key)) else {
-        return ReadAnswer::Refused(format!("{peer} may read nothing there of bucket {}", read.bucket));
+        return ReadAnswer::Refused(format!("{peer} is not allowed to read this key of bucket {}", read.bucket));
     };
     let found = match read.returns {
         true => reader.own_version(store, &read).await,
@@ -28,7 +27,7 @@ pub async fn lend(store: &dyn Store, reader: Option<PeerReader>, peer: &str, rea
     }
 }
 
-/// A peer that reads, and what this site sends to it.
+/// A peer's read permissions, derived from its grants and the rules that replicate to it.
 pub struct PeerReader {
     own_site: String,
     peer: PeerDoc,
@@ -37,7 +36,7 @@ pub struct PeerReader {
 }
 
 impl PeerReader {
-    /// `None` if this site does not know the peer or has suspended it.
+    /// Looks up a peer's read permissions. Returns `None` if the peer is unknown or suspended.
     pub fn of(own_site: &str, rules: &RuleSet, peer: &str) -> Option<PeerReader> {
         let peer = rules.peers.get(peer).filter(|p| !p.suspend)?;
         let site = rules.sites.values().find(|s| s.site_id == own_site)?;
@@ -108,7 +107,8 @@ async fn bytes(store: &dyn Store, read: &ReadRequest, version: Version) -> Resul
     let end = read.offset.saturating_add(read.bytes.into()).min(size);
     let mut bytes = BytesMut::new();
     if read.offset < end {
-        let ranges = store.pieces().ok_or_else(|| Error::Unavailable("this store reads no ranges".into()))?;
+        let ranges =
+            store.pieces().ok_or_else(|| Error::Unavailable("this store does not support range reads".into()))?;
         let mut body = ranges.read_range(&read.bucket, &read.key, version.id, read.offset..end).await?;
         while let Some(chunk) = body.next().await {
             bytes.extend_from_slice(&chunk.map_err(Error::Body)?);

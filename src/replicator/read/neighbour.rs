@@ -1,6 +1,6 @@
-//! Answers the store when it looks elsewhere for a version it does not have (trait [`Neighbour`]): asks the peers
-//! whose rules allow it, in the order of their destinations. Whether a version counts as deleted is decided by the
-//! store.
+//! Implements the [`Neighbour`] trait, through which the store proxies a read of a version that it does not have. Peers
+//! are tried in destination order, if their rule allows proxied reads. The store decides whether a version counts as
+//! deleted.
 use crate::peer::client::Connection;
 use crate::peer::frame::read::{READ_BYTES_MAX, ReadAnswer, ReadRequest};
 use crate::replicator::Replicator;
@@ -18,27 +18,27 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// How long one peer may take to answer. A client waits this long for each peer before it gets its 404.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Ranges of one body requested at once; each reader takes up to 2 MiB of memory for them.
 const READS_AT_ONCE: usize = 4;
 
 /// A peer that can be asked for versions of a bucket.
 pub(crate) struct Lender {
-    /// Its siteID.
+    /// The peer's siteID.
     pub site: String,
-    /// Name of the bucket there.
+    /// The name of the bucket at the peer.
     pub bucket: String,
     pub line: Arc<Connection>,
 }
 
-/// The neighbour of the store in this process; it answers once [`Neighbours::serve`] was called.
+/// Proxies reads to peers for the store in this process, once [`Neighbours::serve`] has been called.
 #[derive(Default)]
 pub struct Neighbours {
     replicator: watch::Sender<Option<Weak<Replicator>>>,
 }
 
 impl Neighbours {
-    /// Has this replicator asked as soon as it knows whether the store has lost data.
+    /// Starts proxying reads through `replicator`, as soon as it knows whether the store has lost data.
     pub async fn serve(&self, replicator: Arc<Replicator>) {
         replicator.refill.judged().await;
         self.replicator.send_replace(Some(Arc::downgrade(&replicator)));
@@ -58,13 +58,13 @@ impl Neighbours {
 impl Neighbour for Neighbours {
     async fn find(&self, bucket: &str, key: &str, version: Option<VersionId>) -> Result<Option<RemoteVersion>, Error> {
         // The first readers of a process may come before its replicator.
-        let _ = timeout(PATIENCE, self.replicator.subscribe().wait_for(Option::is_some)).await;
+        let _ = timeout(PEER_TIMEOUT, self.replicator.subscribe().wait_for(Option::is_some)).await;
         let Some(replicator) = self.replicator() else { return Ok(None) };
         let mut unasked = if replicator.is_incomplete() { replicator.holders(bucket, key) } else { BTreeSet::new() };
         for Lender { site, bucket, line } in replicator.lenders(bucket, key) {
             let (key, unknown) = (key.to_owned(), Fields::default());
             let read = ReadRequest { bucket, key, version_id: version, offset: 0, bytes: 0, returns: false, unknown };
-            match timeout(PATIENCE, line.read(read.clone())).await {
+            match timeout(PEER_TIMEOUT, line.read(read.clone())).await {
                 Ok(Ok(ReadAnswer::Version { version, .. })) => {
                     let read = ReadRequest { version_id: Some(version.id), ..read };
                     let read = Arc::new(move |range| body(&line, &read, range));
@@ -72,7 +72,11 @@ impl Neighbour for Neighbours {
                 }
                 Ok(Ok(ReadAnswer::Nothing)) => _ = unasked.remove(&site),
                 Ok(Ok(ReadAnswer::Refused(reason) | ReadAnswer::Unavailable(reason))) => {
-                    tracing::debug!(site, reason, "A peer does not lend a version that is not here.");
+                    tracing::debug!(
+                        site,
+                        reason,
+                        "A peer declined a proxied read of a version that has not replicated here yet."
+                    );
                 }
                 // The peer is gone, or is too slow.
                 _ => {}
@@ -96,7 +100,7 @@ pub(crate) fn body(line: &Arc<Connection>, read: &ReadRequest, range: Range<u64>
         async move {
             match line.read(read).await {
                 Ok(ReadAnswer::Version { bytes: found, .. }) if found.len() == bytes as usize => Ok(found),
-                Ok(_) => Err(io::Error::other("the peer does not have the version any more")),
+                Ok(_) => Err(io::Error::other("the peer no longer has the version")),
                 Err(e) => Err(io::Error::other(e)),
             }
         }

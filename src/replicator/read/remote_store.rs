@@ -1,6 +1,5 @@
-//! Does for a store in another process what `replicator/read/neighbour.rs` does for one in this process: fetches the
-//! questions of its readers, asks the peers, and returns the answers. It keeps no state, so each range looks for a
-//! peer anew. Started by `role/replication.rs`.
+//! Proxies reads for a store that runs in another process: long-polls the store for read requests, forwards them to
+//! peers and returns the results. It keeps no state, so it selects a peer again for each byte range.
 use super::neighbour::Neighbours;
 use crate::store::{Readers, RemoteAnswer, RemoteRead, Store};
 use futures::StreamExt;
@@ -18,8 +17,8 @@ const WAIT: Duration = Duration::from_secs(5);
 /// Pause while no rule allows reading from peers, and after an error.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Answers until it is dropped, which abandons the answers under way. Returns at once if the store's readers ask the
-/// peers directly.
+/// Proxies the reads of a store in another process until the future is dropped, which abandons reads in progress.
+/// Returns immediately if the store proxies its own reads.
 pub async fn answer(store: Arc<dyn Store>, neighbours: Arc<Neighbours>) {
     let Some(readers) = store.readers() else { return };
     let slots = Arc::new(Semaphore::new(AT_ONCE));
@@ -46,7 +45,7 @@ pub async fn answer(store: Arc<dyn Store>, neighbours: Arc<Neighbours>) {
             }
             Ok(None) => told_incomplete = is_incomplete,
             Err(e) => {
-                tracing::debug!(error = %e, "The store cannot say what its readers want.");
+                tracing::debug!(error = %e, "Cannot fetch pending proxied read requests from the store.");
                 sleep(PAUSE).await;
             }
         }
@@ -66,6 +65,6 @@ async fn answer_one(readers: &dyn Readers, neighbours: &Neighbours, question: Re
         (Ok(Some(found)), Some(range)) => (RemoteAnswer::Bytes, (found.read)(range)),
     };
     if let Err(e) = readers.lend(number, found, body).await {
-        tracing::debug!(bucket, error = %e, "A reader does not get what a peer lends.");
+        tracing::debug!(bucket, error = %e, "Cannot pass the result of a proxied read to the store.");
     }
 }

@@ -1,7 +1,5 @@
-//! Removes old pieces of large versions that never arrived completely. An interrupted transfer normally continues
-//! within minutes; one that stays interrupted for days is so rare that it may be sent again from the start.
-//!
-//! Spawned by `replicator.rs`. It is safe to drop it at any point.
+//! A cancel-safe background task that removes the chunks of abandoned large transfers. An interrupted transfer normally
+//! resumes within minutes; one that is interrupted for days starts again from the beginning.
 use crate::rule::watch_folder::Snapshot;
 use crate::store::Store;
 use std::collections::BTreeSet;
@@ -15,7 +13,7 @@ const AGE_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Time between two runs. The first run comes early enough for a process that is restarted every day.
 const EVERY: Duration = Duration::from_secs(3600);
 
-/// Checks, until it is dropped, every bucket that a peer may write.
+/// Periodically removes stale chunks from every bucket that a peer may write to, until the future is dropped.
 pub async fn forget(store: Arc<dyn Store>, rules: watch::Receiver<Snapshot>, clock: Arc<dyn Clock>) {
     loop {
         tokio::time::sleep(EVERY).await;
@@ -29,8 +27,10 @@ pub async fn forget(store: Arc<dyn Store>, rules: watch::Receiver<Snapshot>, clo
             let before = clock.now_millis().saturating_sub(AGE_MAX_MS);
             match pieces.forget_pieces(&bucket, before).await {
                 Ok(0) => {}
-                Ok(count) => tracing::info!(bucket, count, "Pieces of versions that never came were forgotten."),
-                Err(e) => tracing::warn!(bucket, error = %e, "Old pieces could not be looked for; another time."),
+                Ok(count) => tracing::info!(bucket, count, "Removed stale chunks of incomplete transfers."),
+                Err(e) => {
+                    tracing::warn!(bucket, error = %e, "Cannot remove stale chunks of incomplete transfers; will retry.")
+                }
             }
         }
     }

@@ -1,9 +1,8 @@
-//! Fetches what this site wrote itself from its peers, after its store has lost data. Links bring only what other sites
-//! wrote.
+//! After local data loss, fetches the versions that this site originally wrote from its peers. Links send only versions
+//! written at other sites.
 //!
-//! A peer is trusted no more than usual: a version is taken back only where the peer's `inbound` entry lets it write
-//! such a version. Run by `replicator.rs`; it is safe to drop it at any point, since nothing is fetched twice that is
-//! here already.
+//! The usual permissions apply: a version is accepted only if the Peer's `inbound` entry allows it. The task is
+//! cancel-safe, and skips versions that are already present.
 use super::Refill;
 use crate::drill::is_canary;
 use crate::link::part::own_part;
@@ -41,7 +40,7 @@ const PAGE_ITEMS: usize = 2_048;
 const BUCKETS_AT_ONCE: usize = 2;
 const VERSIONS_AT_ONCE: usize = 32;
 /// How long a peer may take to answer for one version.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PEER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A link over which own versions are to be fetched.
 type DueLink = (LinkName, LinkView, LinkWatch);
@@ -121,7 +120,9 @@ impl Replicator {
         let mut behind: Vec<_> = down.map(|line| format!("{} is down", line.doc.name)).collect();
         let links = self.refill.incoming_behind(loss).len();
         if links > 0 {
-            behind.push(format!("{links} links of peers still compare, are held, or run an older build"));
+            behind.push(format!(
+                "{links} incoming links are still comparing keys, are paused, or come from an older isthmus version"
+            ));
         }
         behind
     }
@@ -134,17 +135,18 @@ impl Replicator {
         let FarDoc::Site(peer) = &view.peer else { return Ok(()) };
         let (bucket, name) = (view.rule.bucket.clone(), &peer.name);
         if link.route.borrow().is_none() {
-            return Err(format!("bucket {bucket} is not fetched from {name} by this process"));
+            return Err(format!("this process does not own the link that resyncs bucket {bucket} from {name}"));
         }
         if !peer.inbound.iter().any(|grant| grant.bucket == bucket) {
             return Err(format!(
-                "Peer {name} may not bring bucket {bucket} back: add it to its inbound, at least until this is done"
+                "cannot resync bucket {bucket} from Peer {name}; add the bucket to that Peer's inbound list, at least \
+                 until the resync finishes"
             ));
         }
         let far_end = link.far_end.borrow().clone();
         let Some(FarEnd::Site(line)) = far_end else { return Err(format!("{name} is down")) };
         if !line.returns_versions() {
-            return Err(format!("the build of {name} returns no versions; upgrade it"));
+            return Err(format!("{name} does not support resync after data loss; upgrade it"));
         }
         let own = Origin::new(&self.site_id);
         let comparison = self.comparison(view, link, false);
@@ -159,7 +161,7 @@ impl Replicator {
             bucket,
             peer_bucket: view.destination.bucket.clone(),
         };
-        fetcher.all(&sides).await.map_err(|why| format!("bucket {} from {name}: {why}", fetcher.bucket))
+        fetcher.all(&sides).await.map_err(|why| format!("cannot resync bucket {} from {name}: {why}", fetcher.bucket))
     }
 }
 
@@ -201,7 +203,9 @@ impl Fetcher<'_> {
         let (bucket, unknown) = (self.peer_bucket.clone(), Fields::default());
         let read =
             ReadRequest { bucket, key, version_id: Some(id), offset: 0, bytes: READ_BYTES_MAX, returns: true, unknown };
-        let found = timeout(PATIENCE, self.line.read(read.clone())).await.map_err(|_| "no answer in time")?;
+        let found = timeout(PEER_TIMEOUT, self.line.read(read.clone()))
+            .await
+            .map_err(|_| "the peer did not respond in time")?;
         let (version, bytes) = match found.map_err(|e| e.to_string())? {
             ReadAnswer::Version { version, bytes } => (*version, bytes),
             // Deleted there in the meantime, or written in part only by others.
@@ -233,7 +237,7 @@ impl Fetcher<'_> {
                 None
             }
             Ok(Applied::AlreadyPresent | Applied::Superseded) => None,
-            Ok(Applied::NeedsBody) => Some(format!("{} came without its bytes", read.key)),
+            Ok(Applied::NeedsBody) => Some(format!("the peer returned {} without its object data", read.key)),
             Err(e) => Some(format!("{}: {e}", read.key)),
         })
     }

@@ -1,8 +1,8 @@
-//! Says what each occurrence means for the link. It never waits: anything that takes time is started here and becomes
-//! an occurrence of its own when it ends.
+//! Translates each input of a link's event loop into a state machine event. It never blocks: slow work is only started
+//! here, and its result arrives as a later input.
 use super::existing::{self, Surveyed};
 use super::feed::{FeedRead, FeedTrouble, PAUSE, SurveyError, changes};
-use super::next::Occurrence;
+use super::next::LinkInput;
 use super::perform::Landed;
 use super::{Command, Ended, RunningLink};
 use crate::journal;
@@ -16,43 +16,43 @@ use tokio::time::Instant;
 const COMPARE_PAUSE: Duration = Duration::from_secs(5);
 
 impl RunningLink<'_> {
-    /// Passes an occurrence on to the state machine.
+    /// Passes an input on to the state machine.
     ///
     /// # Errors
     /// The link ends at once, in this way.
-    pub(super) fn apply(&mut self, occurrence: Occurrence) -> Result<(), Ended> {
-        let event = match occurrence {
-            Occurrence::ClaimLost => {
-                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, "The claim on the link is over; its pushes stop.");
+    pub(super) fn apply(&mut self, input: LinkInput) -> Result<(), Ended> {
+        let event = match input {
+            LinkInput::ClaimLost => {
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, "Lost the lease on the link; this process stops sending.");
                 return Err(Ended::Lost);
             }
-            Occurrence::CalledBack => self.start_draining(Ended::CalledBack),
-            Occurrence::Landed(landed) => self.push_landed(landed)?,
-            Occurrence::Recorded { seq, result } => self.checkpoint_recorded(seq, result)?,
-            Occurrence::Reported => return Ok(()),
-            Occurrence::Read(read) => self.feed_read(read),
-            Occurrence::Surveyed(surveyed) => self.surveyed(surveyed),
-            Occurrence::Counted { versions } => Event::Counted { versions },
-            Occurrence::FarEnd { is_up } => {
+            LinkInput::CalledBack => self.start_draining(Ended::CalledBack),
+            LinkInput::Landed(landed) => self.push_landed(landed)?,
+            LinkInput::Recorded { seq, result } => self.checkpoint_recorded(seq, result)?,
+            LinkInput::Reported => return Ok(()),
+            LinkInput::Read(read) => self.feed_read(read),
+            LinkInput::Surveyed(surveyed) => self.surveyed(surveyed),
+            LinkInput::Counted { versions } => Event::Counted { versions },
+            LinkInput::FarEnd { is_up } => {
                 // Pushes over the old connection will never be answered.
                 self.under_way.flights = FuturesUnordered::new();
                 if is_up { Event::PeerUp } else { Event::PeerDown }
             }
-            Occurrence::FarEndGone => return Err(Ended::Drained),
-            Occurrence::Conditions => self.refresh_settings(),
-            Occurrence::Covered(scope) => self.covered(scope),
+            LinkInput::FarEndGone => return Err(Ended::Drained),
+            LinkInput::Conditions => self.refresh_settings(),
+            LinkInput::Covered(scope) => self.covered(scope),
             // What the far end lacks now lies anywhere in the feed: only a comparison finds it.
-            Occurrence::DataLost(head) => head.map_or(Event::Tick, |head| Event::Expired { head }),
-            Occurrence::Command(command) => self.command(command),
-            Occurrence::Woken => {
+            LinkInput::DataLost(head) => head.map_or(Event::Tick, |head| Event::Expired { head }),
+            LinkInput::Command(command) => self.command(command),
+            LinkInput::Woken => {
                 self.under_way.wake_at = None;
                 Event::Tick
             }
-            Occurrence::FiguresWanted => {
+            LinkInput::FiguresWanted => {
                 self.measures.next_at = Instant::now();
                 return Ok(());
             }
-            Occurrence::Measured(measurement) => {
+            LinkInput::Measured(measurement) => {
                 self.measured(measurement);
                 self.report_progress();
                 Event::Tick
@@ -81,7 +81,7 @@ impl RunningLink<'_> {
                 Ok(Event::PushFailed { id, failure })
             }
             Pushed::Fenced { highest } => {
-                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, highest, "The peer has seen a newer owner of this link.");
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, highest, "The peer reports a newer owner of this link; this process stops sending.");
                 Err(Ended::Fenced { highest })
             }
         }
@@ -104,7 +104,7 @@ impl RunningLink<'_> {
             }
             Err(journal::Error::Fenced { current, .. }) => Err(Ended::Fenced { highest: current }),
             Err(e) => {
-                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "The journal did not take a checkpoint; intake waits.");
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "Cannot write a checkpoint to the journal; reading of the change feed is paused.");
                 self.troubles.journal = Some(e.to_string());
                 Ok(Event::RecordFailed { seq })
             }
@@ -133,12 +133,12 @@ impl RunningLink<'_> {
                 Event::Tick
             }
             FeedTrouble::PlaceLost { head } => {
-                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, bucket = %self.route.bucket, "The own store does not know the link's place in its feed any more; everything is compared with the peer.");
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, bucket = %self.route.bucket, "The link's position in the change feed is no longer available; comparing all keys with the peer.");
                 self.place.pause = Duration::ZERO;
                 Event::Expired { head }
             }
             FeedTrouble::Error(e) => {
-                tracing::warn!(bucket = %self.route.bucket, error = %e, "The own store's feed stalls.");
+                tracing::warn!(bucket = %self.route.bucket, error = %e, "Cannot read the change feed of the local store; will retry.");
                 self.troubles.feed = Some((e.to_string(), Instant::now()));
                 Event::Tick
             }
@@ -159,7 +159,7 @@ impl RunningLink<'_> {
             }
             Err(SurveyError::Compare(e)) => {
                 let e = existing::Error::Compare(e);
-                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "A page of keys is compared again.");
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "Failed to compare a page of keys with the peer; will retry.");
                 self.troubles.survey = Some(e.to_string());
                 self.survey_again(COMPARE_PAUSE);
                 Event::Tick

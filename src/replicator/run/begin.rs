@@ -1,6 +1,5 @@
-//! Decides where a link begins or continues: at its checkpoint in the journal, or, if the journal does not know the
-//! link, at what the store knows about it. The position is durable before the first read, so that a restart neither
-//! goes back nor skips anything.
+//! Chooses a link's starting position: its checkpoint in the journal or, if there is none, the position saved in the
+//! store. The position is made durable before the first read, so a restart neither repeats nor skips changes.
 use super::owner::Blocked;
 use super::perform::consumer_name;
 use super::recreated;
@@ -12,10 +11,10 @@ use crate::store::Cursor;
 
 /// Where a link begins or continues.
 pub(super) struct Loaded {
-    /// `None`: at the beginning of the feed.
+    /// The checkpoint to start from, or `None` for the beginning of the change feed.
     pub checkpoint: Option<Checkpoint>,
     pub rows: Vec<Row>,
-    /// The journal did not know the link.
+    /// Whether the journal had no record of the link.
     pub is_new: bool,
 }
 
@@ -97,7 +96,7 @@ async fn begin_anew(
     let wants_existing = view.rule.replicate.existing_objects;
     let (cursor, reach, committed_through) = match floor {
         Some(floor) if wants_existing => {
-            tracing::warn!(bucket, rule = %view.rule.name, peer = view.peer.name(), "The journal does not know a link that its store knows; everything is compared with the peer.");
+            tracing::warn!(bucket, rule = %view.rule.name, peer = view.peer.name(), "The journal has no checkpoint for a link that ran before; comparing all keys with the peer.");
             let pass = ExistingPass { cursor: None, until: floor.clone(), except: None, compares: true };
             (floor, Reach { covered: Some(scope), since: None, existing: Some(pass) }, 0)
         }

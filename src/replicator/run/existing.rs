@@ -1,10 +1,9 @@
-//! One read of a link's pass over existing versions: a batch of the feed, or, if the feed no longer has the link's
-//! position, a page of keys compared with the peer. Called by the link's loop (`replicator/run/feed.rs`); it changes
-//! nothing.
+//! Reads one batch of a link's backfill. The batch comes from the change feed or, if the link's feed position has
+//! expired, from comparing a page of keys with the peer.
 use super::feed::{BATCH, changes};
 use crate::link::project::Projection;
 use crate::link::reconcile::Difference;
-use crate::link::{Change, Settings, Survey};
+use crate::link::{BackfillScan, Change, Settings};
 use crate::replicator::compare::reconcile::{self, Sides};
 use crate::replicator::send::far_end::Far;
 use crate::replicator::send::push::Route;
@@ -14,7 +13,7 @@ use std::sync::Arc;
 /// Items per page. All of them may differ, and then their records are taken in at once, without bytes.
 const PAGE_ITEMS: usize = 2048;
 
-/// The result of one read.
+/// One batch read by a backfill.
 pub struct Surveyed {
     pub changes: Vec<Change>,
     /// Where the next read continues: a position in the feed or a key, depending on the pass.
@@ -25,23 +24,23 @@ pub struct Surveyed {
 /// Why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("read own store: {0}")]
+    #[error("cannot read the local store: {0}")]
     Store(#[from] store::Error),
-    /// The position stays, and the same page is compared again.
-    #[error("compare with the peer: {0}")]
+    /// The comparison with the peer failed. The same page will be compared again.
+    #[error("cannot compare with the peer: {0}")]
     Compare(#[from] reconcile::Error),
 }
 
-/// Reads on from the position of the pass. It may be cancelled.
+/// Reads the next batch from the backfill's position. Cancel-safe.
 ///
 /// # Errors
-/// Any [`Error`]; read again.
+/// Any [`Error`]. The read can be retried.
 pub async fn read(
     route: Arc<Route>,
     settings: Arc<Settings>,
     far_end: Far,
     since: Option<u64>,
-    survey: Survey,
+    survey: BackfillScan,
 ) -> Result<Surveyed, Error> {
     if survey.compares {
         return compare(&route, &settings, far_end, since, survey).await;
@@ -56,7 +55,7 @@ async fn compare(
     settings: &Settings,
     far_end: Far,
     since: Option<u64>,
-    survey: Survey,
+    survey: BackfillScan,
 ) -> Result<Surveyed, Error> {
     let sides = Sides {
         store: route.store.clone(),

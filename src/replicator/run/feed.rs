@@ -1,8 +1,7 @@
-//! Reads the own store's feed for a running link, batch after batch from its cursor, and the pass over existing
-//! versions (`existing.rs`).
+//! Reads the local change feed in batches for a running link, and starts the reads of its backfill (`existing.rs`).
 use super::RunningLink;
 use super::existing::{self, Surveyed};
-use crate::link::{Change, Survey};
+use crate::link::{BackfillScan, Change};
 use crate::replicator::compare::reconcile;
 use crate::replicator::send::push::Route;
 use crate::store::{self, Cursor, FeedBatch};
@@ -10,7 +9,7 @@ use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Changes read from the feed at once.
+/// The maximum number of changes per read of the change feed.
 pub const BATCH: usize = 256;
 /// Pause after an error of the own store.
 pub(super) const PAUSE: Duration = Duration::from_millis(250);
@@ -21,11 +20,11 @@ pub(super) type FeedRead = Result<FeedBatch, FeedTrouble>;
 /// Why the feed returned no batch.
 #[derive(Debug)]
 pub(super) enum FeedTrouble {
-    /// The bucket is gone, or there is another one under its name.
+    /// The source bucket was deleted or recreated.
     BucketGone,
-    /// The store no longer knows the link's cursor. `head` is the present end of the feed.
+    /// The link's cursor has expired. `head` is the current end of the change feed.
     PlaceLost { head: Cursor },
-    /// The same read may succeed later.
+    /// A store error. The read can be retried.
     Error(store::Error),
 }
 
@@ -33,7 +32,7 @@ pub(super) enum FeedTrouble {
 #[derive(Debug)]
 pub(super) enum SurveyError {
     Feed(FeedTrouble),
-    /// The position stays, and the same page is compared again.
+    /// The comparison with the peer failed. The same page will be compared again.
     Compare(reconcile::Error),
 }
 
@@ -71,7 +70,11 @@ impl RunningLink<'_> {
     }
 
     /// Starts the next read of the pass over existing versions, after a pause.
-    pub(super) fn survey(&self, survey: Survey, after: Duration) -> BoxFuture<'static, Result<Surveyed, SurveyError>> {
+    pub(super) fn survey(
+        &self,
+        survey: BackfillScan,
+        after: Duration,
+    ) -> BoxFuture<'static, Result<Surveyed, SurveyError>> {
         let (route, settings, far_end) = (self.route.clone(), self.settings.clone(), self.far_end.clone());
         let since = self.link.shown(self.clock.now_millis()).copies_since;
         Box::pin(async move {

@@ -1,5 +1,5 @@
-//! Measures how far behind a link is: asks its store for the backlog, combines that with what the link knows, and
-//! shows it.
+//! Measures a link's lag and backlog by combining the store's count of unread changes with the link's own state, and
+//! publishes the result.
 use super::{RunningLink, recreated};
 use crate::link::Event;
 use crate::replicator::send::push::Route;
@@ -37,13 +37,13 @@ pub(super) struct Measures {
 }
 
 impl Measures {
-    /// The first measurement is due at once.
+    /// Creates a schedule whose first measurement is due immediately.
     pub fn new() -> Self {
         let (done, lateness) = (0, Lateness::default());
         Measures { next_at: Instant::now(), done, lateness, is_idle: false, until_counted: 0 }
     }
 
-    /// Measures an idle link soon, because something has happened.
+    /// Brings forward the next measurement of an idle link after activity.
     pub fn wake(&mut self) {
         if std::mem::take(&mut self.is_idle) {
             self.next_at = self.next_at.min(Instant::now() + EVERY_MIN);
@@ -81,7 +81,7 @@ pub(super) struct BacklogQuestion {
 }
 
 impl BacklogQuestion {
-    /// Asks the store how much waits.
+    /// Queries the store for the link's backlog.
     pub async fn answer(self) -> Measurement {
         let began = Instant::now();
         let is_bucket_gone =
@@ -98,7 +98,7 @@ impl BacklogQuestion {
         match self.route.store.backlog(&self.route.bucket, cursor, &self.interest).await {
             Ok(backlog) => Some(backlog),
             Err(e) => {
-                tracing::debug!(bucket = %self.route.bucket, error = %e, "The backlog cannot be counted now.");
+                tracing::debug!(bucket = %self.route.bucket, error = %e, "Cannot measure the replication backlog.");
                 None
             }
         }
@@ -150,7 +150,11 @@ impl RunningLink<'_> {
         let recreated_bucket = recreated::condition(&self.view.rule, self.link.remade(), figures.copies_since);
         let mut report = LinkReport::new(&self.labels, at, figures, behind, existing);
         report.conditions.extend(recreated_bucket);
-        let feed = self.troubles.feed.as_ref().map(|(why, _)| format!("the own store's feed stalls: {why}"));
+        let feed = self
+            .troubles
+            .feed
+            .as_ref()
+            .map(|(why, _)| format!("cannot read the change feed of the local store: {why}"));
         report.feed_stalls = behind.is_none() || feed.is_some();
         let trouble = self.troubles.journal.clone().or(self.troubles.survey.clone()).or(feed);
         report.last_error = trouble.or(report.last_error);

@@ -1,7 +1,8 @@
-//! Owns one link: claims it in the journal under a new epoch, loads its position and runs it.
+//! Manages the ownership of one link: acquires its lease in the journal with a new epoch, loads its checkpoint and runs
+//! it.
 //!
-//! While another process owns the link, this one stands by. If the claim is lost, the link stops at once. If the link
-//! is called back, it is drained and given back. `replicator/links.rs` runs [`own`] as one task for each link.
+//! While another process owns the link, this one is on standby. If the lease is lost, the link stops immediately. If
+//! links are rebalanced, the link drains and releases its lease. `replicator/links.rs` runs one [`own`] task per link.
 use super::begin::Loaded;
 use super::measure::Measures;
 use super::next::UnderWay;
@@ -33,20 +34,20 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub struct LinkPath {
     pub far_end: Far,
     pub limits: LinkLimits,
-    /// What does not fit between the link's two buckets.
+    /// Any incompatibilities between the source and destination buckets.
     pub conditions: watch::Receiver<Vec<ConditionReport>>,
-    /// When the own store last lost data.
+    /// When the local store last lost data.
     pub last_loss: Arc<AtomicU64>,
-    /// Knows after which losses of data each link has compared everything.
+    /// Tracks the data losses after which each link has completed a full comparison.
     pub refill: Arc<Refill>,
 }
 
 /// Why a link could not start. It is tried again until it starts or its rule changes.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Blocked {
-    #[error("bucket {0} does not exist at this site; make it, with versioning enabled")]
+    #[error("bucket {0} does not exist at this site; create it with versioning enabled")]
     MissingBucket(String),
-    #[error("bucket {0} is not versioned; enable versioning, an unversioned bucket is not replicated")]
+    #[error("bucket {0} is not versioned; enable versioning to replicate it")]
     Unversioned(String),
     #[error("store: {0}")]
     Store(#[from] store::Error),
@@ -164,20 +165,20 @@ async fn release(
         Ended::Removed => {
             removal::give_up_uploads(far_end, claim.epoch).await;
             if let Err(e) = removal::forget(shared, &labels.bucket, id, claim.epoch).await {
-                tracing::warn!(rule = %labels.rule, peer = %labels.peer, error = %e, "The place of a link that is gone stays behind.");
+                tracing::warn!(rule = %labels.rule, peer = %labels.peer, error = %e, "Cannot delete the saved position of a removed link.");
             }
             shared.claims.free(id, claim).await;
             return Next::Stop;
         }
         Ended::BucketGone => {
             shared.claims.free(id, claim).await;
-            tracing::warn!(rule = %labels.rule, peer = %labels.peer, bucket = %labels.bucket, "The bucket was deleted; the link begins anew should there be one of its name again.");
+            tracing::warn!(rule = %labels.rule, peer = %labels.peer, bucket = %labels.bucket, "The source bucket was deleted; the link will restart if the bucket is recreated.");
             return Next::Restart;
         }
         Ended::CalledBack => shared.claims.free(id, claim).await,
         Ended::Lost | Ended::Fenced { .. } => shared.claims.forget(id, claim.epoch),
     }
-    tracing::info!(rule = %labels.rule, peer = %labels.peer, ?ended, "The link is not pushed from here any more.");
+    tracing::info!(rule = %labels.rule, peer = %labels.peer, ?ended, "This process stopped running the link.");
     Next::StandBy
 }
 
@@ -185,12 +186,12 @@ async fn release(
 fn report_blocked(labels: &LinkLabels, now: u64, blocked: &Blocked, shown: &watch::Sender<LinkReport>) -> LinkReport {
     let reason = blocked.to_string();
     if shown.borrow().last_error.as_ref() != Some(&reason) {
-        tracing::warn!(rule = %labels.rule, peer = %labels.peer, reason, "The link cannot start.");
+        tracing::warn!(rule = %labels.rule, peer = %labels.peer, reason, "Cannot start the replication link.");
     }
     LinkReport::blocked(labels, now, reason, blocked.word())
 }
 
-/// The names of a link, for people and metrics.
+/// The labels that identify a link in status output and metrics.
 pub fn labels(view: &LinkView) -> LinkLabels {
     LinkLabels { rule: view.rule.name.clone(), bucket: view.rule.bucket.clone(), peer: view.peer.name().into() }
 }

@@ -1,5 +1,5 @@
-//! Carries out what the state machine orders: starts pushes, writes records to the journal, starts and stops reads.
-//! It decides nothing.
+//! Executes the actions of a link's state machine: starts transfers, writes checkpoints to the journal, and starts or
+//! stops reads of the change feed.
 use super::RunningLink;
 use super::feed::PAUSE;
 use crate::journal::{self, LinkId};
@@ -145,7 +145,7 @@ impl RunningLink<'_> {
                 match route.store.backlog(&route.bucket, None, &Interest::default()).await {
                     Ok(all) => return all.versions,
                     Err(e) => {
-                        tracing::warn!(bucket = %route.bucket, error = %e, "The bucket cannot be counted; deletes wait for it.");
+                        tracing::warn!(bucket = %route.bucket, error = %e, "Cannot count the bucket's versions for the mass-delete brake; deletes wait until the count succeeds.");
                         tokio::time::sleep(PAUSE).await;
                     }
                 }
@@ -154,12 +154,12 @@ impl RunningLink<'_> {
     }
 }
 
-/// The name under which a link is registered with its store.
+/// The name under which a link is registered as a change feed consumer.
 pub fn consumer_name(id: &LinkId) -> String {
     format!("{}/{}", link_name(id), id.peer)
 }
 
-/// The link that is registered under this name; `None`: it belongs to no link.
+/// Parses a change feed consumer name into its link. Returns `None` if the consumer is not a link.
 pub fn link_of_consumer(name: &str) -> Option<LinkId> {
     let mut parts = name.splitn(3, '/');
     let mut part = || parts.next().filter(|part| !part.is_empty()).map(str::to_owned);

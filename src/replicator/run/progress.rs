@@ -1,8 +1,8 @@
 //! Reports a link's progress to the local store, which derives `x-amz-replication-status` from it.
 //!
-//! The report travels with the commit that follows every checkpoint, so it costs no write of its own. It is sent alone,
-//! at most twice a second, if it changes without a checkpoint or the store did not take it. Only one report of a link is
-//! under way at a time, so that an older one cannot replace a newer one.
+//! The report is included in the commit that follows each checkpoint, so it needs no extra write. It is sent
+//! separately, at most twice a second, if it changed without a checkpoint or the store did not accept it. Each link has
+//! at most one report in flight, so an older report cannot overwrite a newer one.
 use super::{RunningLink, consumer_name};
 use crate::link::Link;
 use crate::replicator::destinations::{self, REFRESH_INTERVAL};
@@ -43,7 +43,7 @@ impl ProgressReports {
         ProgressReports { refill, start: None, last: Arc::default() }
     }
 
-    /// Notes where the link begins to send. Call it after every step, before the cursor can move on.
+    /// Records the position at which the link starts sending. Call it after every step, before the cursor can advance.
     pub fn observe(&mut self, link: &Link) {
         let since = link.copies_since();
         if since != self.start.as_ref().map(|start| start.millis) {
@@ -122,7 +122,7 @@ async fn send(
             Ok(()) => Outcome::Accepted(progress),
             Err(store::Error::Invalid(_)) => Outcome::Unsupported,
             Err(e) => {
-                tracing::debug!(bucket, error = %e, "The store did not accept the link's progress; it is sent again.");
+                tracing::debug!(bucket, error = %e, "The store did not accept the link's progress; will retry.");
                 Outcome::Failed
             }
         };
@@ -132,10 +132,10 @@ async fn send(
     if let Some((cursor, floor)) = place.filter(|_| is_unsupported)
         && let Err(e) = store.commit(bucket, &consumer, &cursor, &floor).await
     {
-        tracing::debug!(bucket, error = %e, "The store did not take the floor; it comes again.");
+        tracing::debug!(bucket, error = %e, "Cannot save the link's change feed position in the store; will retry.");
     }
 }
 
 fn lock(last: &Mutex<Option<LastReport>>) -> MutexGuard<'_, Option<LastReport>> {
-    last.lock().expect("no panic while held")
+    last.lock().expect("the lock is not poisoned")
 }

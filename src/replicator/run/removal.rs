@@ -1,8 +1,5 @@
-//! Removes what a link leaves behind when its rule no longer has it: uploads at an S3 endpoint, its position in the
-//! journal, and its consumer at the store. If the link is added again later, it begins anew.
-//!
-//! Called by `replicator/run/owner.rs`, `replicator/run/recreated.rs`, `replicator/consumers.rs` and, for drills,
-//! `replicator/drill/canary.rs`.
+//! Cleans up after a link is removed from its rule: incomplete uploads at an external S3 target, the checkpoint in the
+//! journal and the change feed consumer in the store. If the link is added again, it starts from scratch.
 use super::consumer_name;
 use crate::journal::{self, LinkId};
 use crate::replicator::resources::SiteResources;
@@ -27,7 +24,7 @@ pub(super) async fn give_up_uploads(far_end: &Far, epoch: u64) {
     if let Some(FarEnd::S3(end)) = far
         && let Err(e) = foreign::give_up(&end, epoch).await
     {
-        tracing::warn!(error = %e, "An upload of a removed link stays at the S3 endpoint; a lifecycle rule for incomplete uploads removes it.");
+        tracing::warn!(error = %e, "Cannot abort a removed link's multipart upload at the S3 target; use a lifecycle rule there to remove incomplete uploads.");
     }
 }
 
@@ -68,6 +65,6 @@ pub(super) async fn forget_stopped(shared: &SiteResources, view: &LinkView) {
         Ok::<_, Error>(())
     };
     if let Err(e) = forgotten.await {
-        tracing::warn!(rule = %view.rule.name, peer = view.peer.name(), error = %e, "The place of a link that is gone stays behind.");
+        tracing::warn!(rule = %view.rule.name, peer = view.peer.name(), error = %e, "Cannot delete the saved position of a removed link.");
     }
 }

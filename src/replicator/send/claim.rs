@@ -1,9 +1,9 @@
-//! Keeps the claims of this process on its links: takes them in the journal, renews all of them together, and knows
-//! of each whether it still holds. It pushes nothing and decides nothing about versions.
+//! Manages this process's leases (claims) on links: acquires them in the journal, renews them in one batch and tracks
+//! whether each is still valid.
 //!
-//! A claim holds as long as the journal has confirmed it less than one lease ago by this process's own monotonic
-//! clock. So a process that was paused knows before its next frame that it has lost a link, without asking anybody.
-//! If several processes share a journal, each takes its share of the links and gives back any surplus.
+//! A lease is valid if the journal confirmed it less than one lease duration ago, by this process's monotonic clock. A
+//! process that was paused therefore knows that it has lost a link before it sends another frame. Processes that share
+//! a journal balance the links by releasing any above their fair share.
 use crate::journal::{Claim, ClaimTerms, Error, Journal, LinkId};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,15 +12,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// How long claims last and how often they are renewed.
+/// The duration and renewal interval of link leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms {
-    /// A claim ends this long after its last renewal.
+    /// How long a lease lasts after its last renewal.
     pub lease: Duration,
     /// Time between renewals: a third of the lease, so that two of them may fail.
     pub renew: Duration,
-    /// How long a process that has its share already leaves a free link to others. Longer than their pause between
-    /// two attempts to claim it.
+    /// How long a process that already has its share of links leaves a free link to others. It must exceed their retry
+    /// interval.
     pub patience: Duration,
 }
 
@@ -32,7 +32,7 @@ impl Default for Terms {
     }
 }
 
-/// One claim on one link.
+/// This process's lease on one link.
 #[derive(Debug)]
 pub struct LinkClaim {
     pub epoch: u64,
@@ -52,7 +52,7 @@ impl LinkClaim {
         !self.lost.is_cancelled() && self.now() < self.held_until.load(Ordering::Acquire)
     }
 
-    /// Waits until the claim is lost, because another process has taken it or it was not renewed in time.
+    /// Waits until the lease is lost, because another process took it or it was not renewed in time.
     pub async fn lost(&self) {
         while self.is_held() {
             let until = self.began + Duration::from_millis(self.held_until.load(Ordering::Acquire));
@@ -60,7 +60,7 @@ impl LinkClaim {
         }
     }
 
-    /// Waits until the link is to be drained and given back.
+    /// Waits until the link must be drained and released for rebalancing.
     pub async fn called_back(&self) {
         self.called_back.cancelled().await;
     }
@@ -77,11 +77,11 @@ fn millis(duration: Duration) -> u64 {
 /// The result of claiming a link.
 pub enum Claimed {
     Owned(Arc<LinkClaim>),
-    /// Another process owns the link (with its name), or is given time to take it.
+    /// The named process owns the link, or (`None`) other processes are being given time to take it.
     Elsewhere(Option<String>),
 }
 
-/// All claims of this process.
+/// All link leases held by this process.
 pub struct Claims {
     journal: Arc<dyn Journal>,
     /// The name of this process in the journal; no other process ever has the same.
@@ -108,7 +108,7 @@ impl ClaimsState {
 }
 
 impl Claims {
-    /// A set of claims that is still empty.
+    /// Creates an empty set of leases for `holder`.
     pub fn new(journal: Arc<dyn Journal>, holder: String, terms: Terms) -> Self {
         Claims { journal, holder, terms, began: Instant::now(), state: Mutex::default() }
     }
@@ -119,11 +119,11 @@ impl Claims {
         WantedLink(self.clone())
     }
 
-    /// Claims a link under an epoch of at least `at_least`.
+    /// Tries to acquire a link's lease with an epoch of at least `at_least`.
     ///
     /// # Errors
-    /// Those of the journal. If the future is dropped, the link may be claimed without this process knowing; such a
-    /// claim ends by itself.
+    /// Returns the journal's errors. If the future is dropped, the lease may have been acquired unnoticed, and then
+    /// simply expires.
     pub async fn claim(&self, link: &LinkId, at_least: u64) -> Result<Claimed, Error> {
         if self.state().holders == 0 {
             self.renew().await?;
@@ -154,12 +154,12 @@ impl Claims {
         }
     }
 
-    /// Gives a link back; another process may take it at once.
+    /// Releases a link's lease, so that another process can acquire it immediately.
     pub async fn free(&self, link: &LinkId, lease: &LinkClaim) {
         lease.lost.cancel();
         self.forget(link, lease.epoch);
         if let Err(e) = self.journal.free(link, lease.epoch).await {
-            tracing::debug!(error = %e, "A claim could not be given back; it ends by itself.");
+            tracing::debug!(error = %e, "Cannot release the lease on a link; it will expire on its own.");
         }
     }
 
@@ -171,8 +171,8 @@ impl Claims {
         }
     }
 
-    /// Renews the claims until `stop`, then tells the journal that this process leaves. If the future is dropped, all
-    /// claims end by themselves.
+    /// Renews the leases until `stop`, then deregisters this process from the journal. If the future is dropped, the
+    /// leases expire.
     pub async fn keep(&self, stop: CancellationToken) {
         let mut tick = tokio::time::interval(self.terms.renew);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -181,12 +181,14 @@ impl Claims {
             let renewed = tokio::time::timeout(self.terms.renew, self.renew()).await;
             match renewed {
                 Ok(Ok(())) => self.call_back(),
-                Ok(Err(e)) => tracing::warn!(error = %e, "The claims on the links were not renewed; trying again."),
-                Err(_) => tracing::warn!("The journal does not answer; the claims on the links were not renewed."),
+                Ok(Err(e)) => {
+                    tracing::warn!(error = %e, "Cannot renew the leases on this process's links; will retry.")
+                }
+                Err(_) => tracing::warn!("Timed out renewing the leases on this process's links in the journal."),
             }
         }
         if let Err(e) = self.journal.renew(&self.holder, 0, &[], self.terms.lease).await {
-            tracing::debug!(error = %e, "The journal was not told that this process leaves.");
+            tracing::debug!(error = %e, "Cannot deregister this process from the journal.");
         }
     }
 
@@ -220,11 +222,11 @@ impl Claims {
     }
 
     fn state(&self) -> MutexGuard<'_, ClaimsState> {
-        self.state.lock().expect("nothing panics while it holds the lock")
+        self.state.lock().expect("the lock is not poisoned")
     }
 }
 
-/// Counts a link that this process could run.
+/// A guard that counts one link as runnable by this process, for balancing links across processes.
 pub struct WantedLink(Arc<Claims>);
 
 impl Drop for WantedLink {

@@ -1,5 +1,5 @@
-//! What a link sends to, while it can be reached: the replicator of another site, or a bucket at a bare S3 endpoint.
-//! The loop of a link uses both in the same way.
+//! A common interface to a link's reachable destination, which is either another site's replicator or a bucket at an
+//! external S3 target.
 use super::foreign::{self, End};
 use super::push::{Pushed, Route};
 use crate::link::{Outcome, Settings, includes};
@@ -8,14 +8,14 @@ use std::sync::Arc;
 use storage_engine::version::Version;
 use tokio::sync::watch;
 
-/// A far end that answers.
+/// A reachable destination of a link: a peer site or an external S3 target.
 #[derive(Clone)]
 pub enum FarEnd {
     Site(Arc<Connection>),
     S3(Arc<End>),
 }
 
-/// The far end of a link, while it can be reached.
+/// A watch channel that holds a link's destination while it is reachable.
 pub type Far = watch::Receiver<Option<FarEnd>>;
 
 impl FarEnd {

@@ -1,10 +1,10 @@
-//! Sends versions to a bucket at a bare S3 endpoint: finds out what is there, sends what is missing, oldest first,
-//! and records in the journal which version there is which of ours (the "map").
+//! Replicates to a bucket at an external S3 target. It sends missing versions oldest first, and records the mapping
+//! from local to target version IDs (the "map") in the journal.
 //!
-//! Such a target orders the versions of a key by their arrival, and most targets assign version ids of their own. So
-//! nothing may be sent twice. A version that is not in the map is first looked for at the target, where every object
-//! we sent carries the id of its version in its metadata. This also settles requests whose outcome is unknown. Only
-//! one version of a key is in flight at a time (`link/window.rs`).
+//! Such a target orders a key's versions by arrival and usually assigns its own version IDs, so a resend would create a
+//! duplicate. An unmapped version is therefore first looked up at the target, using the source version ID stored in
+//! each object's metadata. This also resolves requests with an unknown outcome. Only one version per key is in flight
+//! at a time (`link/window.rs`).
 pub mod align;
 pub mod compare;
 pub mod gate;
@@ -33,13 +33,13 @@ use tokio::sync::Notify;
 /// What the head of a version counts in bandwidth limits, in bytes: deletes are not free.
 const HEAD_BYTES: u64 = 256;
 
-/// A bucket at an S3 endpoint that one link may use.
+/// A bucket at an external S3 target that has passed one link's health checks.
 pub struct End {
     pub target: Target,
     pub link: LinkId,
     pub journal: Arc<dyn Journal>,
     pub clock: Arc<dyn Clock>,
-    /// Asks for an immediate probe, because a request failed as if the whole target had.
+    /// Triggers an immediate health check after a request fails in a way that suggests the target is down.
     pub suspect: Notify,
     /// What a request found out about the whole target that a probe cannot see.
     found: Mutex<Option<s3::Error>>,
@@ -56,10 +56,10 @@ enum Failed {
     S3(#[from] s3::Error),
     #[error(transparent)]
     Journal(#[from] journal::Error),
-    #[error("read own store: {0}")]
+    #[error("cannot read the local store: {0}")]
     Store(#[from] store::Error),
     /// The claim on the link has ended.
-    #[error("the link is not pushed by this process any more")]
+    #[error("this process no longer owns the link")]
     NotOwned,
 }
 
@@ -74,24 +74,24 @@ impl End {
     /// Has the target probed at once, since a request failed for this reason.
     fn suspect(&self, error: &s3::Error) {
         if matches!(error, s3::Error::Unfit { .. } | s3::Error::Denied(_)) {
-            *self.found.lock().expect("no panic while held") = Some(error.clone());
+            *self.found.lock().expect("the lock is not poisoned") = Some(error.clone());
         }
         self.suspect.notify_one();
     }
 
     /// What requests found out since the last call.
     fn take_found(&self) -> Option<s3::Error> {
-        self.found.lock().expect("no panic while held").take()
+        self.found.lock().expect("the lock is not poisoned").take()
     }
 }
 
-/// Brings the present state of a version to the target.
+/// Replicates the current state of a version to the external S3 target.
 pub async fn push(end: &End, route: &Route, settings: &Settings, version: &Version) -> Pushed {
     let _flight = route.limits.take_off().await;
     match send_or_update(end, route, settings, version).await {
         Ok(outcome) => Pushed::Done(outcome),
         Err(Failed::S3(e)) if e.is_of_target() => {
-            tracing::debug!(key = version.key, error = %e, "The S3 endpoint failed during a push; it is probed.");
+            tracing::debug!(key = version.key, error = %e, "A request to the S3 target failed; checking whether the target is available.");
             end.suspect(&e);
             match e {
                 // Perhaps only the answer for this version gets lost, every time. So it counts as an attempt.
@@ -178,7 +178,7 @@ async fn in_order(
     known: &mut Known<'_>,
     version: &Version,
 ) -> Result<(), Failed> {
-    let birth = version.birth.as_ref().expect("a live version was born");
+    let birth = version.birth.as_ref().expect("a live version has a creation record");
     let follows = birth.base.as_ref().is_none_or(|base| known.of(base.version_id).is_some());
     // If the rule leaves existing objects where they are, they must not be sent as predecessors either.
     if follows && known.is_newest(birth.order.hlc.bits()) || !settings.existing_objects {
@@ -218,7 +218,7 @@ async fn update(
     version: &Version,
     part: &Version,
 ) -> Result<Outcome, Failed> {
-    let row = known.of(version.id).cloned().expect("the caller found it");
+    let row = known.of(version.id).cloned().expect("the caller checked that the version is mapped");
     let state = state(settings, version);
     let mut outcome = Outcome::AlreadyPresent;
     let sent = Version { tags: version.tags.clone().filter(|_| settings.object_tags), ..version.clone() };

@@ -1,7 +1,6 @@
-//! The limits that links share when they send: bandwidth per rule, per peer and for the site, and the number of
-//! versions in flight for the site. A push waits here for its turn. Bodies are charged piece by piece as they are
-//! read, so that a large one does not hold up others for long. Called by `replicator/send/push.rs` and
-//! `replicator/send/foreign.rs`; `replicator/links.rs` sets the limits from the documents.
+//! Enforces the limits that links share: bandwidth per rule, per peer and per site, and the site's number of versions
+//! in flight. A body is charged in small chunks as it is read, so a large object does not block other transfers for
+//! long. `replicator/links.rs` sets the limits from the resources.
 use crate::link::token_bucket::{Class, TokenBucket};
 use crate::rule::RuleSet;
 use futures::StreamExt;
@@ -42,7 +41,7 @@ impl Drop for InteractiveWait<'_> {
 
 impl Limit {
     fn bucket(&self) -> MutexGuard<'_, TokenBucket> {
-        self.bucket.lock().expect("no panic while held")
+        self.bucket.lock().expect("the lock is not poisoned")
     }
 
     /// Waits until this many bytes may be sent. If the future is dropped while waiting, nothing was charged.
@@ -130,16 +129,16 @@ pub struct LinkLimits {
 }
 
 impl SiteLimits {
-    /// Takes over the limits of the documents and removes those of rules and peers that are gone.
+    /// Updates the limits from the resources, and removes those of deleted rules and peers.
     pub fn set(&self, set: &RuleSet, site: &str) {
-        let mut rules = self.rules.lock().expect("no panic while held");
+        let mut rules = self.rules.lock().expect("the lock is not poisoned");
         rules.retain(|uid, _| set.rules.values().any(|rule| rule.uid == *uid));
         for rule in set.rules.values() {
             let limits = rules.entry(rule.uid.clone()).or_default();
             limits.limit.bucket().set(rule.bandwidth);
             limits.is_bulk.store(rule.is_bulk, Ordering::Relaxed);
         }
-        let mut peers = self.peers.lock().expect("no panic while held");
+        let mut peers = self.peers.lock().expect("the lock is not poisoned");
         peers.retain(|name, _| set.far(name).is_some());
         let sites = set.peers.iter().map(|(name, peer)| (name, peer.bandwidth));
         for (name, bandwidth) in sites.chain(set.foreign.iter().map(|(name, target)| (name, target.bandwidth))) {
@@ -148,7 +147,7 @@ impl SiteLimits {
         let Some(own) = set.sites.get(site) else { return };
         self.site.bucket().set(own.bandwidth);
         let most = own.transfers_max.unwrap_or(Semaphore::MAX_PERMITS).clamp(1, Semaphore::MAX_PERMITS);
-        let mut permits = self.flights.permits.lock().expect("no panic while held");
+        let mut permits = self.flights.permits.lock().expect("the lock is not poisoned");
         if permits.0 != most {
             // Versions in flight under the former number finish beside the new ones, once.
             *permits = (most, Arc::new(Semaphore::new(most)));
@@ -157,8 +156,8 @@ impl SiteLimits {
 
     /// The limits that apply to the link of a rule to a peer.
     pub fn of(&self, rule: &str, peer: &str) -> LinkLimits {
-        let rule = self.rules.lock().expect("no panic while held").entry(rule.into()).or_default().clone();
-        let peer = self.peers.lock().expect("no panic while held").entry(peer.into()).or_default().clone();
+        let rule = self.rules.lock().expect("the lock is not poisoned").entry(rule.into()).or_default().clone();
+        let peer = self.peers.lock().expect("the lock is not poisoned").entry(peer.into()).or_default().clone();
         LinkLimits { rule, peer, site: self.site.clone(), flights: self.flights.clone(), waited: Arc::default() }
     }
 }
@@ -190,7 +189,7 @@ impl LinkLimits {
         if self.rule.is_bulk.load(Ordering::Relaxed) { Class::Bulk } else { Class::Interactive }
     }
 
-    /// Seconds that versions have waited at each of [`LIMITS`] since the last call, summed up.
+    /// The total seconds that versions have waited for each of [`LIMITS`] since the last call.
     pub fn waited_seconds(&self) -> [f64; 4] {
         self.waited.each_ref().map(|at| Duration::from_micros(at.swap(0, Ordering::Relaxed)).as_secs_f64())
     }
@@ -200,12 +199,12 @@ impl LinkLimits {
         self.waited[limit].fetch_add(micros, Ordering::Relaxed);
     }
 
-    /// Waits until one more version may be in flight; it is while the permit is held.
+    /// Waits for a transfer slot. The version counts as in flight while the permit is held.
     pub async fn take_off(&self) -> OwnedSemaphorePermit {
         let began = Instant::now();
         let _turn = self.flights.lanes[usize::from(self.class() == Class::Bulk)].lock().await;
-        let permits = self.flights.permits.lock().expect("no panic while held").1.clone();
-        let permit = permits.acquire_owned().await.expect("it is never closed");
+        let permits = self.flights.permits.lock().expect("the lock is not poisoned").1.clone();
+        let permit = permits.acquire_owned().await.expect("the semaphore is never closed");
         self.add_waited(TRANSFERS, began.elapsed());
         permit
     }
@@ -218,8 +217,8 @@ impl LinkLimits {
         }
     }
 
-    /// The same body, with each piece charged before it is passed on. Under a limit the pieces are so small that of many bodies
-    /// each goes on every few seconds: servers close connections that stand still.
+    /// Wraps a body so that each chunk is charged against the bandwidth limits. Chunks are small enough for every body
+    /// to make progress every few seconds, because servers close idle connections.
     pub fn pace(&self, body: Body) -> Body {
         let paced =
             futures::stream::unfold((self.clone(), body, bytes::Bytes::new()), async |(limits, mut body, mut rest)| {

@@ -1,6 +1,6 @@
-//! Keeps the connection to one peer: dials until it succeeds, and again when the connection ends, and tells the links
-//! about both. It never gives up; a peer that is away costs one attempt every few seconds. The certificate files are
-//! read again while connected, so that the next attempt uses the newest. Run by `replicator/lines.rs`.
+//! Maintains the connection to one peer: connects, reconnects indefinitely, and notifies the links of each change. An
+//! unreachable peer is retried every few seconds. Certificate files are reloaded while connected, so the next attempt
+//! uses the newest ones.
 use super::far_end::FarEnd;
 use crate::peer::client::{Dial, Target};
 use crate::rule::refs::unusable;
@@ -19,7 +19,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// Publishes the connection while there is one.
-pub type Standing = watch::Sender<Option<FarEnd>>;
+pub type ConnectionState = watch::Sender<Option<FarEnd>>;
+/// The former name of [`ConnectionState`].
+#[deprecated(note = "use `ConnectionState`")]
+pub type Standing = ConnectionState;
 
 /// Everything needed to keep the connection to one peer.
 pub struct Line {
@@ -30,7 +33,7 @@ pub struct Line {
     pub files: IdentityFiles,
     /// Tracks the tasks of the connection.
     pub tasks: TaskTracker,
-    pub standing: Arc<Standing>,
+    pub standing: Arc<ConnectionState>,
     /// Why there is no connection.
     pub trouble: watch::Sender<Option<String>>,
     /// When the last connection ended.
@@ -57,7 +60,7 @@ async fn load(line: &Line) -> Identity {
             Err(e) => {
                 let why = format!("{}: {e}", unusable(&line.files, &e));
                 if line.trouble.borrow().as_deref() != Some(&why) {
-                    tracing::error!(peer = line.peer, error = %e, "The certificates for a peer cannot be used; put them right.");
+                    tracing::error!(peer = line.peer, error = %e, "Cannot load the certificates for a peer; fix the certificate files.");
                 }
                 line.trouble.send_replace(Some(why));
                 tokio::time::sleep(PAUSE_MAX).await;
@@ -87,12 +90,12 @@ async fn dial(line: &Line, identity: &Identity, stop: &CancellationToken) {
                 };
                 standing.send_replace(None);
                 ended_at.send_replace(Some(Instant::now()));
-                tracing::warn!(peer, endpoint = target.endpoint, reason = %ended, "The connection ended; dialling again.");
+                tracing::warn!(peer, endpoint = target.endpoint, reason = %ended, "The connection to the peer closed; reconnecting.");
                 trouble.send_replace(Some(ended.to_string()));
             }
             Err(e) => {
                 if trouble.borrow().as_deref() != Some(&e.to_string()) {
-                    tracing::warn!(peer, error = %e, "The peer cannot be reached; its changes wait in the feed.");
+                    tracing::warn!(peer, error = %e, "Cannot reach the peer; changes are queued in the change feed.");
                 }
                 trouble.send_replace(Some(e.to_string()));
             }

@@ -1,5 +1,5 @@
-//! Sends one version to a peer: reads it from the own store, sends it over the peer's line, and translates the answer
-//! for the link. It decides nothing. Called by the link's loop and by repairs, through `replicator/send/far_end.rs`.
+//! Sends one version to a peer site: reads it from the local store, sends it over the peer connection, and converts the
+//! response into a result for the link. Normal replication and repairs both use it.
 mod pieces;
 
 use super::claim::LinkClaim;
@@ -19,34 +19,34 @@ use tokio::sync::{Notify, watch};
 /// A read of the feed that waits this long has reached the store, and the link has time for one more question.
 const CHECK_BUCKET_AFTER: Duration = Duration::from_millis(100);
 
-/// What all pushes of a link have in common.
+/// The context shared by all transfers of a link.
 pub struct Route {
-    /// The link; the receiver keeps its epochs under this id.
+    /// The link's ID, under which the receiver tracks its epoch.
     pub id: LinkId,
-    /// This process's claim on the link. Nothing is sent once it has ended.
+    /// This process's lease on the link. Nothing is sent after it ends.
     pub claim: Arc<LinkClaim>,
-    /// Name of the bucket here.
+    /// The name of the local bucket.
     pub bucket: String,
     /// Name of the bucket at the peer.
     pub peer_bucket: String,
     pub store: Arc<dyn Store>,
-    /// The limits it shares with other links.
+    /// The rate limits that this link shares with others.
     pub limits: LinkLimits,
-    /// What the link's loop holds back at the moment. Everybody else who sends under its claim must hold it back too.
+    /// The changes that the link is currently holding back. Repairs that use its lease must hold them back too.
     pub held: watch::Sender<Holdback>,
-    /// Asks for a measurement at once, since an idle link is measured rarely.
+    /// Requests an immediate backlog measurement, because an idle link is rarely measured.
     pub measure: Notify,
-    /// The scope that a comparison without regard to age found, or made, complete at the peer.
+    /// The scope that a full comparison has confirmed to be complete at the peer.
     pub covered: watch::Sender<Option<Scope>>,
-    /// Losses of data at both ends.
+    /// The data losses at both ends of the link.
     pub losses: LinkLosses,
 }
 
 impl Route {
-    /// The changes behind `cursor` in the feed of the link's bucket, at most `limit`.
+    /// Reads up to `limit` changes after `cursor` from the source bucket's change feed.
     ///
     /// # Errors
-    /// Those of the store; [`store::Error::NoSuchBucket`] also if there is another bucket under the name.
+    /// Returns the store's errors, including [`store::Error::NoSuchBucket`] if the bucket was recreated.
     pub async fn changes(&self, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, store::Error> {
         // If the bucket was made again between two reads, this one waits at the new bucket and would not tell before
         // something is written there.
@@ -66,7 +66,7 @@ impl Route {
     /// Checks that the link's bucket still exists.
     ///
     /// # Errors
-    /// Those of [`Route::changes`].
+    /// Returns the errors of [`Route::changes`].
     pub async fn check_bucket(&self) -> Result<(), store::Error> {
         let bucket = self.store.bucket(&self.bucket).await?;
         if bucket.id == self.id.bucket { Ok(()) } else { Err(self.bucket_gone()) }
@@ -101,8 +101,8 @@ impl Route {
         }
     }
 
-    /// Sends a version with its bytes, if it has any: delete markers and versions that are purged or not born yet
-    /// have none.
+    /// Sends a version to a peer site, with its object data if it has any. Delete markers, permanently deleted versions
+    /// and records without a creation part have none.
     pub async fn push(
         &self,
         line: &Connection,
@@ -118,7 +118,8 @@ impl Route {
         }
         let is_encrypted = version.birth.as_ref().is_some_and(|birth| birth.encryption.is_some());
         if is_encrypted && !line.encrypts() {
-            let message = "it must be encrypted, and the peer's version of isthmus cannot encrypt; upgrade the peer";
+            let message =
+                "the version must be encrypted, but the peer's isthmus release cannot encrypt; upgrade the peer";
             return Pushed::Failed(Failure::Retryable(Why::new(Reason::Unavailable, message)));
         }
         let has_bytes = version.is_live()
@@ -190,7 +191,7 @@ pub(crate) fn is_too_old_for(line: &Connection, settings: &Settings, version: &V
 fn push_error(e: Error) -> Pushed {
     match e {
         e if e.is_peer_gone() => {
-            tracing::debug!(error = %e, "The peer went away during a push.");
+            tracing::debug!(error = %e, "Lost the connection to the peer while sending a version.");
             Pushed::Failed(Failure::PeerGone)
         }
         // The link's loop ends with the claim, so nobody counts this as an attempt.
@@ -209,13 +210,13 @@ pub fn link_name(id: &LinkId) -> String {
 /// deletion leaves at least a tombstone. After a few attempts the version is parked: a store that was restored from a
 /// backup will not find it again by itself.
 fn not_found() -> Pushed {
-    let message = "the own store does not hold the version it announced: was it restored?";
+    let message = "the version is in the change feed but missing from the local store; check whether the store was restored from a backup";
     Pushed::Failed(Failure::Refused(Why::new(Reason::OwnStore, message)))
 }
 
 /// The own store does not answer at the moment.
 fn own_store_error(e: &store::Error) -> Why {
-    Why::new(Reason::OwnStore, format!("read own store: {e}"))
+    Why::new(Reason::OwnStore, format!("cannot read the local store: {e}"))
 }
 
 /// The peer reports that something it was sent is missing.
@@ -228,8 +229,8 @@ fn push_result(ack: Ack) -> Pushed {
         Ack::Applied => Pushed::Done(Outcome::Applied),
         Ack::AlreadyPresent => Pushed::Done(Outcome::AlreadyPresent),
         Ack::Superseded => Pushed::Done(Outcome::Superseded),
-        Ack::NeedsBody => lacks("the peer needs the bytes"),
-        Ack::NeedsPieces { .. } => lacks("the peer lacks pieces"),
+        Ack::NeedsBody => lacks("the peer does not have the object data yet"),
+        Ack::NeedsPieces { .. } => lacks("the peer is missing chunks of the object"),
         Ack::Refused(why) => Pushed::Failed(Failure::Refused(why)),
         Ack::Retry { why, .. } => Pushed::Failed(Failure::Retryable(why)),
         Ack::ClockAhead { after_ms } => Pushed::Failed(Failure::ClockAhead { after_ms }),

@@ -1,5 +1,4 @@
-//! Turns a FailoverDrill into a plan for the drill engine (`drill.rs`) and checks it against the rules in force. Pure.
-//! Called by `leader/drill.rs` and `rule/check.rs`.
+//! Converts a FailoverDrill resource into a drill plan (`drill.rs`) and checks it against the active rules.
 use super::Obstacle;
 use crate::drill::{self, Load, Objectives, Plan, Type};
 use crate::rule::resource::drill::{Direction, DrillScope, DrillType, FailoverDrillSpec, Workload};
@@ -13,20 +12,21 @@ const SERVES_MILLIS: u64 = 10_000;
 /// The load of a drill without a workload: just enough writes to measure the time without service.
 const PROBE: Load = Load { writes_per_second: 10, object_bytes: 1, delete_percent: 0 };
 
-/// The spec of a drill; `None`: this version cannot read what the API server has.
+/// Parses the spec of a FailoverDrill, or returns `None` if this release cannot read it.
 pub fn read_spec(object: &Object) -> Option<FailoverDrillSpec> {
     serde_json::from_value(object.spec.clone()).ok()
 }
 
-/// Id of the drill, which also names its canary bucket. It is made from the uid, so every process finds the same one.
+/// The drill's ID, which is also part of its canary bucket's name. It is derived from the UID, so all processes agree
+/// on it.
 pub fn id(object: &Object) -> String {
     object.uid.chars().filter(char::is_ascii_alphanumeric).map(|c| c.to_ascii_lowercase()).take(32).collect()
 }
 
-/// The plan for the drill engine.
+/// Converts a FailoverDrill spec into a drill plan.
 ///
 /// # Errors
-/// [`Obstacle::Refused`] names the field that this version cannot carry out.
+/// [`Obstacle::Refused`] names the invalid or unsupported field.
 pub fn plan(object: &Object, spec: &FailoverDrillSpec) -> Result<Plan, Obstacle> {
     let refused = |reason, why: String| Err(Obstacle::Refused(reason, why));
     let rules = match spec.scope {
@@ -41,7 +41,10 @@ pub fn plan(object: &Object, spec: &FailoverDrillSpec) -> Result<Plan, Obstacle>
     };
     let millis = |field: &str, duration: &Duration| {
         let wrong = || {
-            Obstacle::Refused("InvalidSpec", format!("{field}: {} is no duration; write for example 30s", duration.0))
+            Obstacle::Refused(
+                "InvalidSpec",
+                format!("{field}: {} is not a valid duration; use a value such as 30s", duration.0),
+            )
         };
         accept::parse_duration(duration).ok_or_else(wrong)
     };
@@ -77,7 +80,7 @@ pub fn plan(object: &Object, spec: &FailoverDrillSpec) -> Result<Plan, Obstacle>
     plan.check().map(|()| plan).map_err(|why| Obstacle::Refused("InvalidSpec", why))
 }
 
-/// The first rule of the drill that is not in force, or that does not send to the drill's peer.
+/// Reports the first of the drill's rules that is not active or does not replicate to the drill's peer.
 pub fn find_obstacle(spec: &FailoverDrillSpec, rules: &RuleSet) -> Option<Obstacle> {
     let peer = &spec.peer_ref.name;
     if rules.foreign.contains_key(peer) {
@@ -88,11 +91,11 @@ pub fn find_obstacle(spec: &FailoverDrillSpec, rules: &RuleSet) -> Option<Obstac
     for (place, rule) in spec.rule_refs.iter().enumerate() {
         let name = &rule.name;
         let Some(rule) = rules.rules.get(name) else {
-            let why = format!("spec.ruleRefs[{place}]: no ReplicationRule {name} is in force");
+            let why = format!("spec.ruleRefs[{place}]: ReplicationRule {name} does not exist or was not accepted");
             return Some(Obstacle::Waiting("RuleNotFound", why));
         };
         if !rule.destinations.iter().any(|d| d.peer == *peer) {
-            let why = format!("spec.ruleRefs[{place}]: ReplicationRule {name} sends nothing to Peer {peer}");
+            let why = format!("spec.ruleRefs[{place}]: ReplicationRule {name} does not replicate to Peer {peer}");
             return Some(Obstacle::Refused("PeerNotOfRule", why));
         }
     }

@@ -1,8 +1,7 @@
-//! The connection to an API server: how a process finds it, whether the definitions and rights are there that a
-//! controller needs, and whether it answers.
+//! The Kubernetes API client: loads the kubeconfig or service account, checks that the CRDs and RBAC permissions are
+//! present, and tracks whether the API server is reachable.
 //!
-//! `role/watching.rs` connects and checks at the start; the watch, `leader/lease.rs` and `leader/status.rs` use the
-//! client.
+//! The watcher, the leader election and the status writer share this client.
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec};
 use kube::api::{Api, DynamicObject, ListParams, PostParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -14,22 +13,22 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Name of the Lease where none is given.
+/// The default name of the leader Lease.
 pub const LEASE: &str = "isthmus-controller";
 
-/// How to reach an API server, and what is there.
+/// The settings for connecting to a Kubernetes API server and finding the site's resources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Namespace of the documents; `None`: that of the kubeconfig or of the pod.
+    /// The namespace to watch, or `None` for that of the kubeconfig or pod.
     pub namespace: Option<String>,
-    /// `None`: the service account of the pod.
+    /// The kubeconfig file, or `None` to use the pod's service account.
     pub kubeconfig: Option<PathBuf>,
     /// Name of the Lease.
     pub lease: String,
-    /// Whether the Secrets and ConfigMaps that documents name are read from the API server and written to refs_dir;
+    /// Whether the Secrets and ConfigMaps that resources name are read from the API server and written to refs_dir;
     /// else they are mounted there.
     pub watches_secrets: bool,
-    /// File with a Site that is applied at the start, where it is there.
+    /// A file with a Site resource that is applied at startup, if the file exists.
     pub site_file: Option<PathBuf>,
 }
 
@@ -46,7 +45,7 @@ impl Settings {
     }
 }
 
-/// Kinds of the group, in the order of the definitions.
+/// The resource kinds that must be installed, in the order of their CRDs.
 pub const KINDS: [&str; 5] = ["Site", "Peer", "ReplicationRule", "ReplicationJob", "FailoverDrill"];
 /// A kind that is watched if its definition and the right to read it were there at the start. Clusters that were set up for
 /// an earlier release have neither.
@@ -54,7 +53,7 @@ const USERS: &str = "StoreUser";
 /// The group, as rights name it.
 const GROUP: &str = "replication.isthmus.dev";
 /// How long a request may take, except a watch. A server that does not answer within this time is away.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for an answer when checking whether a server is back. Short, because events wait meanwhile.
 const ASK: Duration = Duration::from_secs(1);
 /// Longest silence on a connection. Every watch ends after 30 s, so a connection silent for longer is dead.
@@ -63,18 +62,18 @@ const SILENCE: Duration = Duration::from_secs(45);
 /// Why a controller does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The configuration does not lead to an API server.
+    /// The Kubernetes settings are invalid.
     #[error("{0}")]
     Unusable(String),
-    /// Definitions or rights are missing, one a line. A person must add them.
+    /// CRDs or RBAC permissions are missing, with one message for each. An operator must add them.
     #[error("{}", .0.join("; "))]
     Lacking(Vec<String>),
-    /// The server does not answer now.
-    #[error("the API server does not answer: {0}")]
+    /// The API server is temporarily unreachable.
+    #[error("the Kubernetes API server is unavailable: {0}")]
     Away(String),
 }
 
-/// An API server and the namespace of the documents.
+/// A Kubernetes client and the namespace that it watches.
 #[derive(Clone)]
 pub struct Cluster {
     pub client: Client,
@@ -110,18 +109,19 @@ impl Cluster {
                 Config::from_custom_kubeconfig(kubeconfig, &options).await.map_err(|e| wrong(&e))?
             }
             None => {
-                let wrong = unusable("no kubeconfig is named, and this process runs in no pod".into());
+                let wrong = unusable("no kubeconfig is configured, and this process is not running in a pod".into());
                 Config::incluster().map_err(|e| wrong(&e))?
             }
         };
-        config.connect_timeout = Some(PATIENCE);
+        config.connect_timeout = Some(REQUEST_TIMEOUT);
         config.read_timeout = Some(SILENCE);
         let namespace = settings.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
-        let client = Client::try_from(config).map_err(|e| unusable("the API server's address".into())(&e))?;
+        let client =
+            Client::try_from(config).map_err(|e| unusable("cannot create a client for the API server".into())(&e))?;
         Ok(Cluster::new(client, &namespace))
     }
 
-    /// Objects of one of our kinds.
+    /// Returns the API handle for one isthmus resource kind.
     pub fn api(&self, kind: &str) -> Api<DynamicObject> {
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(GROUP, "v1alpha1", kind));
         Api::namespaced_with(self.client.clone(), &self.namespace, &resource)
@@ -129,7 +129,7 @@ impl Cluster {
 
     /// The kinds to watch.
     pub fn kinds(&self) -> Vec<&'static str> {
-        self.kinds.lock().expect("no panic while held").clone()
+        self.kinds.lock().expect("the lock is not poisoned").clone()
     }
 
     /// Also watches users if the server has their kind and lets them be read.
@@ -140,12 +140,13 @@ impl Cluster {
         for right in &reads {
             is_there = is_there && self.lacks(right).await?.is_none();
         }
-        let mut kinds = self.kinds.lock().expect("no panic while held");
+        let mut kinds = self.kinds.lock().expect("the lock is not poisoned");
         kinds.retain(|kind| *kind != USERS);
         match is_there {
             true => kinds.push(USERS),
             false => tracing::info!(
-                "StoreUser objects are not read: apply anew what `isthmus install` prints, or crds/ and manifests/base/role.yaml."
+                "StoreUser resources are ignored because their CRD or RBAC permissions are missing; reapply the \
+                 output of `isthmus install`, or crds/ and manifests/base/role.yaml."
             ),
         }
         Ok(())
@@ -153,7 +154,7 @@ impl Cluster {
 
     /// Notes whether the watch of a kind works: `failed` is its last error, or `None` after an event.
     pub fn heard(&self, kind: &'static str, failed: Option<&dyn StdError>) {
-        let mut failing = self.failing.lock().expect("no panic while held");
+        let mut failing = self.failing.lock().expect("the lock is not poisoned");
         let was_up = failing.is_empty();
         match failed {
             Some(e) => drop(failing.insert(kind, chain(e))),
@@ -161,9 +162,13 @@ impl Cluster {
         }
         match (was_up, failed) {
             (true, Some(e)) => {
-                tracing::warn!(kind, error = chain(e), "The API server cannot be watched; links run on as they are.");
+                tracing::warn!(
+                    kind,
+                    error = chain(e),
+                    "Cannot watch the Kubernetes API server; replication continues with the current rules."
+                );
             }
-            (false, None) if failing.is_empty() => tracing::info!("The API server is watched again."),
+            (false, None) if failing.is_empty() => tracing::info!("Resumed watching the Kubernetes API server."),
             _ => {}
         }
     }
@@ -171,7 +176,8 @@ impl Cluster {
     /// Lists the kinds whose watch failed, to find out whether the server is back. The watch itself would not tell:
     /// once resumed it is silent until an object changes.
     pub async fn ask_again(&self) {
-        let failing: Vec<&'static str> = self.failing.lock().expect("no panic while held").keys().copied().collect();
+        let failing: Vec<&'static str> =
+            self.failing.lock().expect("the lock is not poisoned").keys().copied().collect();
         let ask = |kind| async move {
             let listed = tokio::time::timeout(ASK, self.api(kind).list(&ListParams::default().limit(1))).await;
             if matches!(listed, Ok(Ok(_))) {
@@ -183,10 +189,10 @@ impl Cluster {
 
     /// Whether every kind is watched.
     pub fn is_up(&self) -> bool {
-        self.failing.lock().expect("no panic while held").is_empty()
+        self.failing.lock().expect("the lock is not poisoned").is_empty()
     }
 
-    /// Checks that the definitions and rights are there.
+    /// Checks that the CRDs are installed and that this process has the given RBAC permissions.
     ///
     /// # Errors
     /// [`Error::Lacking`]: everything that is missing, with what to do. [`Error::Away`]: the server did not answer.
@@ -196,12 +202,13 @@ impl Cluster {
             let listed = self.within(self.api(kind).list(&ListParams::default().limit(1))).await?;
             match listed.map(drop) {
                 Err(kube::Error::Api(status)) if status.code == 404 => lacking.push(format!(
-                    "kind {kind} of {GROUP}/v1alpha1 is not installed: isthmus crds && kubectl apply --server-side -f crds/"
+                    "the CRD for {kind} ({GROUP}/v1alpha1) is not installed; run: isthmus crds && kubectl apply \
+                     --server-side -f crds/"
                 )),
                 // The missing right is found with the others below.
                 Err(kube::Error::Api(status)) if status.code == 403 => {}
                 Err(kube::Error::Api(status)) if status.code == 401 => {
-                    return Err(Error::Lacking(vec![format!("the API server does not know who asks: {status}")]));
+                    return Err(Error::Lacking(vec![format!("authentication to the API server failed: {status}")]));
                 }
                 Err(e) => return Err(Error::Away(chain(&e))),
                 Ok(()) => {}
@@ -243,31 +250,32 @@ impl Cluster {
         Ok((!answer.status.is_some_and(|s| s.allowed)).then(|| {
             let of = if group.is_empty() { String::new() } else { format!(".{group}") };
             format!(
-                "no right to {verb} {resource}{of}{sub}{named} in namespace {}: apply anew what `isthmus install` prints, or manifests/base/role.yaml",
+                "missing RBAC permission to {verb} {resource}{of}{sub}{named} in namespace {}; reapply the output of \
+                 `isthmus install`, or manifests/base/role.yaml",
                 self.namespace
             )
         }))
     }
 
     async fn within<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Result<kube::Result<T>, Error> {
-        let late = |_| Error::Away(format!("no answer within {}s", PATIENCE.as_secs()));
-        tokio::time::timeout(PATIENCE, request).await.map_err(late)
+        let late = |_| Error::Away(format!("no response within {}s", REQUEST_TIMEOUT.as_secs()));
+        tokio::time::timeout(REQUEST_TIMEOUT, request).await.map_err(late)
     }
 }
 
-/// One thing a controller must be allowed to do.
+/// One RBAC permission that the controller needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Right {
     pub group: &'static str,
-    /// With its subresource, such as `sites/status`.
+    /// The resource, with its subresource if any, such as `sites/status`.
     pub resource: &'static str,
     pub verb: &'static str,
-    /// The only object it is needed for; `None`: all objects.
+    /// The single object to which the permission applies, or `None` for all objects.
     pub name: Option<String>,
 }
 
-/// The rights that a controller with this Lease needs. The right to read Secrets is not included, because only the
-/// documents say which Secrets are read.
+/// The RBAC permissions that a controller with this Lease needs. Reading Secrets is not included, because the resources
+/// determine which Secrets are needed.
 pub fn rights(lease: &str) -> Vec<Right> {
     let kinds = ["sites", "peers", "replicationrules", "replicationjobs", "failoverdrills"];
     let status =
@@ -288,7 +296,7 @@ pub fn rights(lease: &str) -> Vec<Right> {
     all
 }
 
-/// An error followed by its sources.
+/// Formats an error followed by its chain of sources.
 pub fn chain(error: &dyn StdError) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

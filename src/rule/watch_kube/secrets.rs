@@ -1,8 +1,8 @@
-//! Watches the Secrets and ConfigMaps that documents name, and writes them to the folder of references as if they were
-//! mounted there. Code that reads certificates then works the same with and without an API server.
+//! Watches the Secrets and ConfigMaps that resources refer to, and writes them to `refs_dir` as if they were mounted.
+//! Certificate loading then works the same with and without Kubernetes.
 //!
-//! Each is watched by its name, so the process needs no right to read others. If a Secret is deleted, its files stay:
-//! running links need them, and it may only be about to be replaced. Used by `rule/watch_kube.rs`.
+//! Each object is watched by name, so the process needs no permission to read others. The files of a deleted Secret are
+//! kept, because running links need them and the Secret may be about to be replaced.
 use super::cluster::Cluster;
 use super::pauses;
 use super::written::PEER_CAS;
@@ -39,12 +39,12 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// Watches nothing yet. Files will be written below `refs`.
+    /// Creates a watcher with nothing to watch yet. Files will be written under `refs`.
     pub fn new(refs: Refs, are_mounted: bool) -> Secrets {
         Secrets { refs, are_mounted, watched: BTreeMap::new(), streams: SelectAll::new(), writing: None }
     }
 
-    /// Watches exactly what the documents of `set` name.
+    /// Watches exactly the Secrets and ConfigMaps that the resources in `set` refer to.
     pub fn want(&mut self, cluster: &Cluster, set: &RuleSet) {
         let mut wanted = refs::named(set);
         wanted.retain(|id| !self.are_mounted || *id == (false, PEER_CAS.into()));
@@ -59,7 +59,7 @@ impl Secrets {
         }
     }
 
-    /// Waits until one has changed and has been written. Cancel-safe.
+    /// Waits until a watched Secret or ConfigMap has changed and its files are written. Cancel-safe.
     pub async fn next(&mut self) {
         if self.writing.is_none() {
             self.begin().await;
@@ -77,15 +77,19 @@ impl Secrets {
         let (is_secret, name) = id;
         let kind = if is_secret { "Secret" } else { "ConfigMap" };
         let Some(data) = data else {
-            tracing::warn!(kind, name, "A document refers to it and it is not there; files of it that are here stay.");
+            tracing::warn!(
+                kind,
+                name,
+                "A referenced Secret or ConfigMap does not exist; keeping any files already loaded from it."
+            );
             return;
         };
         let Ok(folder) = self.refs.folder(is_secret, &name) else { return };
         self.writing = Some(tokio::task::spawn_blocking(move || match write(&folder, &data) {
-            Ok(true) => tracing::info!(kind, name, "Read it from the API server."),
+            Ok(true) => tracing::info!(kind, name, "Loaded a Secret or ConfigMap from the API server."),
             Ok(false) => {}
             Err(e) => {
-                tracing::error!(kind, name, error = %e, "It cannot be written below refs_dir; make room or give the right.")
+                tracing::error!(kind, name, error = %e, "Cannot write a Secret or ConfigMap to refs_dir; check free space and permissions.")
             }
         }));
     }
@@ -95,7 +99,7 @@ impl Secrets {
 fn stream(cluster: &Cluster, id: RefId) -> BoxStream<'static, (RefId, Data)> {
     let (is_secret, name) = id.clone();
     let report = move |e: kube::runtime::watcher::Error| {
-        tracing::debug!(error = %e, "A Secret or ConfigMap cannot be watched now.");
+        tracing::debug!(error = %e, "Cannot watch a Secret or ConfigMap; will retry.");
     };
     let (client, namespace) = (cluster.client.clone(), &cluster.namespace);
     if is_secret {
@@ -127,7 +131,7 @@ pub(super) fn write(folder: &Path, data: &BTreeMap<String, Vec<u8>>) -> std::io:
     if std::fs::read_dir(folder).is_ok_and(|files| files.count() == data.len()) && data.iter().all(is_same) {
         return Ok(false);
     }
-    let parent = folder.parent().ok_or_else(|| std::io::Error::other("the folder has no parent"))?;
+    let parent = folder.parent().ok_or_else(|| std::io::Error::other("the directory has no parent"))?;
     let name = folder.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
     let version = format!(".{name}.{}", storage_engine::entropy::id().as_simple());

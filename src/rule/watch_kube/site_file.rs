@@ -1,5 +1,5 @@
-//! The Site of a cluster that is installed in one go. `kubectl apply` cannot send it together with the definition of its kind,
-//! so the replicator makes it of a file beside its configuration. Called by `role/watching.rs`.
+//! Creates the Site resource at startup from a file next to the configuration. This allows installation with a single
+//! `kubectl apply`, which cannot create a custom resource together with its CRD.
 use super::cluster::{Cluster, Error, chain};
 use crate::document;
 use kube::api::{Patch, PatchParams};
@@ -8,10 +8,11 @@ use std::path::Path;
 /// Owner of the fields that come from the file.
 const MANAGER: &str = "isthmus-site-file";
 
-/// Applies the Site in a file, if the file is there. What a person has changed in the object stays.
+/// Applies the Site resource in `file`, if the file exists. Manual changes to the object are preserved.
 ///
 /// # Errors
-/// [`Error::Away`]: the server does not answer now. [`Error::Unusable`]: the file, or what the server refuses in it.
+/// [`Error::Away`]: the API server is unreachable. [`Error::Unusable`]: the file is invalid or the API server rejects
+/// it.
 pub async fn apply(cluster: &Cluster, file: &Path) -> Result<(), Error> {
     let wrong = |why: String| Error::Unusable(format!("{}: {why}", file.display()));
     let text = match std::fs::read_to_string(file) {
@@ -20,14 +21,18 @@ pub async fn apply(cluster: &Cluster, file: &Path) -> Result<(), Error> {
     };
     let documents = document::parse(&text).map_err(|e| wrong(format!("line {}: {}", e.line, e.message)))?;
     let site = documents.iter().find(|document| document.text("kind") == Some("Site"));
-    let site = site.ok_or_else(|| wrong("it has no Site".into()))?;
+    let site = site.ok_or_else(|| wrong("the file contains no Site resource".into()))?;
     let name = site.get("metadata").and_then(|metadata| metadata.text("name"));
-    let name = name.ok_or_else(|| wrong("its Site has no name".into()))?;
+    let name = name.ok_or_else(|| wrong("the Site resource has no metadata.name".into()))?;
     let sent = cluster.api("Site").patch(name, &PatchParams::apply(MANAGER), &Patch::Apply(site.to_json())).await;
     match sent {
         Ok(_) => Ok(()),
         Err(kube::Error::Api(status)) if status.code == 409 => {
-            tracing::info!(name, why = status.message, "The Site was changed by others and stays as it is.");
+            tracing::info!(
+                name,
+                why = status.message,
+                "The Site resource was modified by another client; leaving it unchanged."
+            );
             Ok(())
         }
         Err(kube::Error::Api(status)) if status.code < 500 => Err(wrong(status.message)),

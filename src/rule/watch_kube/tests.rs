@@ -1,10 +1,10 @@
-//! Tests of the watch against a mock: what is sent, when, and what happens while the server is away.
+//! Tests the Kubernetes watcher against a mock API server, including outages.
 use super::cluster::{Error, rights};
 use super::mock::{Mock, specs};
 use super::*;
 use tokio::sync::watch;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn object(kind: &'static str, name: &str, generation: u64, spec: Json) -> (ObjectId, Arc<Object>) {
     let uid = format!("uid-{name}");
@@ -88,12 +88,12 @@ impl Watched {
     }
 
     async fn until(&mut self, holds: impl Fn(&Snapshot) -> bool) -> Snapshot {
-        let shown = tokio::time::timeout(PATIENCE, self.rules.wait_for(|s| holds(s))).await;
+        let shown = tokio::time::timeout(TIMEOUT, self.rules.wait_for(|s| holds(s))).await;
         shown.expect("in time").expect("it watches").clone()
     }
 
     async fn until_up(&self, up: bool) {
-        let by = tokio::time::Instant::now() + PATIENCE;
+        let by = tokio::time::Instant::now() + TIMEOUT;
         while self.cluster.is_up() != up {
             assert!(tokio::time::Instant::now() < by, "is_up stays {}", !up);
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -167,7 +167,7 @@ async fn a_server_without_definitions_or_rights_is_told_apart_from_one_that_is_a
     mock.deny("update", "leases");
     let Err(Error::Lacking(lacking)) = cluster.check(&rights).await else { panic!("it lacks three things") };
     assert_eq!(lacking.len(), 3, "{lacking:#?}");
-    assert!(lacking[0].contains("kind Peer") && lacking[0].contains("kubectl apply"), "{lacking:#?}");
+    assert!(lacking[0].contains("CRD for Peer") && lacking[0].contains("kubectl apply"), "{lacking:#?}");
     assert!(lacking[1].contains("patch replicationrules.replication.isthmus.dev/status"), "{lacking:#?}");
     assert!(lacking[2].contains("update leases.coordination.k8s.io named isthmus-controller"), "{lacking:#?}");
 

@@ -1,7 +1,7 @@
-//! Carries out the parts of jobs that belong to links this process pushes, and reports their progress.
+//! Runs ReplicationJobs for the links that this process owns, and saves their progress.
 //!
-//! If a link moves to another process, that process starts the part from the beginning, unless it was finished. Run
-//! by `replicator.rs`; dropping it ends the running parts, and what was repaired stays repaired.
+//! If a link moves to another process, that process restarts the unfinished work for the link. Cancelling this task
+//! stops the work, and completed repairs remain.
 use super::{LinkProgress, ROOT};
 use crate::journal;
 use crate::replicator::Replicator;
@@ -63,7 +63,7 @@ impl Replicator {
             if let Err(e) = &reported
                 && !has_failed
             {
-                tracing::warn!(error = %e, "How far a job is cannot be told; it goes on, and is told later.");
+                tracing::warn!(error = %e, "Cannot save job progress in the journal; the job continues and saving will be retried.");
             }
             has_failed = reported.is_err();
             // The sender lives as long as the replicator, so this ends only by a change or the timeout.
@@ -128,7 +128,7 @@ impl Replicator {
         for ((uid, name), part) in parts {
             let Some(link) = part.due_report().filter(|_| part.claim.is_held()) else { continue };
             let progress = LinkProgress { at: self.shared.clock.now_millis(), link };
-            let state = serde_json::to_string(&progress).expect("it has string keys");
+            let state = serde_json::to_string(&progress).expect("the value serializes to JSON");
             let subject = format!("{ROOT}{uid}/{}/{}", name.peer, part.claim.epoch);
             self.write_job(&subject, Some(state)).await?;
             part.reported = Some((Instant::now(), progress.link));

@@ -1,5 +1,5 @@
-//! Finds what the peer holds and this site lacks, in portions of limited size: after a loss that may be a whole
-//! bucket. Called by `replicator/refill/own_versions.rs`.
+//! Lists the versions that the peer has and this site lacks, for a resync. Results come in bounded batches, because an
+//! entire bucket may be missing.
 use super::{Error, Page, Sides};
 use crate::link::reconcile::{Difference, Digest, Item, RangeQuestion, between};
 use crate::peer::frame::reconcile::Answer;
@@ -8,39 +8,39 @@ use storage_engine::version::VersionId;
 /// Key and id of a version.
 pub type VersionPlace = (String, VersionId);
 
-/// Some of the versions that this site lacks.
+/// A batch of versions that the peer has and this site lacks.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Lacking {
     pub versions: Vec<VersionPlace>,
-    /// Where the next portion of the page begins; `None`: this was the last.
+    /// Where the page's next batch starts, or `None` if this is the last one.
     pub behind: Option<VersionPlace>,
 }
 
 impl Sides {
-    /// Whether both sides hold the same in the range of a page.
+    /// Whether both sides have the same items in the page's key range.
     ///
     /// # Errors
     /// Any [`Error`]; nothing is known about the page then.
     pub async fn is_alike(&self, page: &Page) -> Result<bool, Error> {
         match self.ask(&RangeQuestion::Digests(vec![page.range.clone()])).await? {
             Answer::Digests(digests) => Ok(digests == [Digest::of(&page.items)]),
-            _ => Err(Error::NoAnswer("it answers another question".into())),
+            _ => Err(Error::NoAnswer("unexpected response type".into())),
         }
     }
 
-    /// The versions of a page that the peer holds and this site lacks, in whole or in part, from `behind` on.
+    /// Lists the versions in a page's range, after `behind`, that the peer has and this site lacks fully or partly.
     ///
     /// # Errors
     /// As [`Sides::is_alike`].
     pub async fn lacking(&self, page: &Page, behind: Option<VersionPlace>) -> Result<Lacking, Error> {
         let ask = RangeQuestion::Items { range: page.range.clone(), behind };
         let Answer::Items { items, is_last } = self.ask(&ask).await? else {
-            return Err(Error::NoAnswer("it answers another question".into()));
+            return Err(Error::NoAnswer("unexpected response type".into()));
         };
         let place = |item: &Item| (item.key.clone(), item.version_id);
         let behind = items.last().map(place).filter(|_| !is_last);
         if behind.is_none() && !is_last {
-            return Err(Error::NoAnswer("an empty answer that is not the last".into()));
+            return Err(Error::NoAnswer("received an empty page that is not the last".into()));
         }
         // Seen from the peer: what only it holds, or holds more of.
         let lacks = between(&items, &page.items).into_iter().filter_map(|difference| match difference {

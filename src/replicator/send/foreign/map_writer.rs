@@ -1,9 +1,10 @@
-//! Writes rows of a link's map to the journal. Rows that wait together share one transaction, and so one sync.
+//! Writes a link's version ID mappings to the journal with group commit: concurrent writes share one transaction and
+//! one sync.
 use crate::journal::{Error, Journal, LinkId, Mapped};
 use std::sync::Mutex;
 use tokio::sync::oneshot;
 
-/// The rows of one link on their way to the journal.
+/// Batches one link's version ID mappings into journal transactions.
 #[derive(Default)]
 pub struct MapWriter {
     waiting: Mutex<Vec<WaitingRow>>,
@@ -21,9 +22,9 @@ impl MapWriter {
     /// Writes a row under `epoch`; on return it is durable.
     ///
     /// # Errors
-    /// Those of [`Journal::remap`].
+    /// Returns the errors of [`Journal::remap`].
     pub async fn write(&self, journal: &dyn Journal, link: &LinkId, epoch: u64, row: &Mapped) -> Result<(), Error> {
-        let waiting = || self.waiting.lock().expect("no panic while held");
+        let waiting = || self.waiting.lock().expect("the lock is not poisoned");
         let (written, mut was_written) = oneshot::channel();
         waiting().push(WaitingRow { epoch, row: row.clone(), written });
         let _turn = self.turn.lock().await;

@@ -1,6 +1,6 @@
-//! Sends one version as S3 requests: a delete marker, an object in one request, or an upload in the parts its writer
-//! used. An upload is recorded in the journal from beginning to end, so that after an interruption only the missing
-//! parts are sent. Uploads of ours that nobody will finish are aborted; those of others are never touched.
+//! Sends one version to an external S3 target as a delete marker, a single PUT, or a multipart upload with the original
+//! part sizes. Multipart uploads are recorded in the journal, so an interrupted one resumes with the missing parts.
+//! Abandoned uploads are aborted only if this replicator started them.
 use super::known::Known;
 use super::{End, Failed, state, update};
 use crate::journal::{Mapped, Upload};
@@ -22,10 +22,10 @@ pub(crate) async fn version(
     known: &mut Known<'_>,
     version: &Version,
 ) -> Result<(), Failed> {
-    let birth = version.birth.as_ref().expect("only what was born is sent");
+    let birth = version.birth.as_ref().expect("only versions with a creation record are sent");
     known.allow()?;
     if birth.encryption.is_some() && !birth.is_sealed_by_store() {
-        let why = "only its client has the key (SSE-C), and no other store may get it; exclude it from the rule";
+        let why = "objects encrypted with a customer-provided key (SSE-C) cannot be sent to an external S3 target; exclude this object from the rule";
         return Err(s3::Error::Refused(why.into()).into());
     }
     if version.id.is_null() && end.target.dialect().keeps_ids() {
@@ -68,8 +68,8 @@ pub(crate) async fn version(
 async fn check_overwrites_nothing(end: &End, key: &str, birth: &Birth) -> Result<(), s3::Error> {
     match end.target.head(key, NULL).await? {
         Some(own) if own.identity.is_none() && own.etag != birth.etag => Err(s3::Error::Refused(
-            "it would overwrite the target's own null version of this key; copy that one elsewhere, delete it there by the \
-             version ID null, and run `isthmus retry`"
+            "replicating this version would overwrite the target's own null version of this key; copy that version \
+             elsewhere, delete it at the target with version ID null, and run `isthmus retry`"
                 .into(),
         )),
         _ => Ok(()),
@@ -168,7 +168,7 @@ pub(crate) async fn reap(end: &End, route: &Route) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Aborts all uploads of a link that is gone for good, since nobody would finish them.
+/// Aborts all incomplete multipart uploads of a removed link.
 pub async fn give_up(end: &End, epoch: u64) -> Result<(), s3::Error> {
     let uploads = end.journal.uploads(&end.link).await.unwrap_or_default();
     for Upload { key, version_id, upload_id } in uploads {

@@ -1,8 +1,8 @@
-//! Keeps one line for each peer in the documents in force: starts it, replaces it when the document changes, and ends
-//! it when the peer is gone. `send/line.rs` runs a single line.
+//! Keeps one connection task per active Peer resource: starts it, replaces it when the resource changes, and stops it
+//! when the resource is removed. `send/line.rs` runs a single connection.
 use super::Replicator;
 use super::send::far_end::{Far, FarEnd};
-use super::send::line::{self, Line, Standing};
+use super::send::line::{self, ConnectionState, Line};
 use crate::peer::client::{Connection, Target};
 use crate::report::PeerReport;
 use crate::rule::{PeerDoc, RuleSet};
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 /// The line to one peer.
 pub(super) struct PeerLine {
     pub doc: PeerDoc,
-    standing: Arc<Standing>,
+    standing: Arc<ConnectionState>,
     /// Why there is no connection.
     pub trouble: watch::Receiver<Option<String>>,
     /// When its last connection ended.
@@ -32,12 +32,12 @@ impl PeerLine {
         }
     }
 
-    /// The same, to wait for changes.
+    /// Returns a watch channel for the connection.
     pub fn watch(&self) -> Far {
         self.standing.subscribe()
     }
 
-    /// Closes the connection and stops dialling.
+    /// Closes the connection and stops reconnecting.
     pub fn stop(&self) {
         self.stop.cancel();
     }
@@ -90,7 +90,7 @@ impl Replicator {
         });
     }
 
-    fn start_line(&self, set: &RuleSet, peer: &PeerDoc, standing: Arc<Standing>) -> PeerLine {
+    fn start_line(&self, set: &RuleSet, peer: &PeerDoc, standing: Arc<ConnectionState>) -> PeerLine {
         let (trouble, trouble_watch) = watch::channel(None);
         let (ended, end_watch) = watch::channel(None);
         let stop = CancellationToken::new();
@@ -104,7 +104,7 @@ impl Replicator {
         let files = match self.files_towards(set, peer) {
             Ok(files) => files,
             Err(e) => {
-                tracing::error!(peer = %peer.name, error = %e, "The peer's certificates are named wrongly; put its document right.");
+                tracing::error!(peer = %peer.name, error = %e, "Invalid certificate reference for a peer; fix the Peer resource.");
                 trouble.send_replace(Some(e));
                 return peer_line;
             }
@@ -126,13 +126,13 @@ impl Replicator {
     async fn trust(&self, set: &RuleSet) {
         let bundles = set.peers.values().filter_map(|peer| self.refs.bundle(peer).ok()).collect();
         if let Err(e) = self.listener.trust(bundles).await {
-            tracing::warn!(error = %e, "The peer listener keeps the CAs it had; they are read again within a minute.");
+            tracing::warn!(error = %e, "Cannot reload the CAs of peers; the peer listener keeps the previous ones and retries within a minute.");
         }
     }
 
     /// The certificate this site shows to one peer, and the CA that the peer's certificate must chain to.
     fn files_towards(&self, set: &RuleSet, peer: &PeerDoc) -> Result<IdentityFiles, String> {
-        let site = set.sites.get(&self.site).ok_or("the Site document is gone")?;
+        let site = set.sites.get(&self.site).ok_or("the Site resource no longer exists")?;
         self.refs.towards(site, peer).map_err(|e| e.to_string())
     }
 }

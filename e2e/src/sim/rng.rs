@@ -1,14 +1,14 @@
-//! The simulation's only source of random numbers: SplitMix64, so that a seed decides everything.
+//! The simulation's only random number generator (SplitMix64), so that a seed determines the whole run.
 use storage_engine::version::VersionId;
 
 /// A stream of numbers that depends on nothing but its seed.
 #[derive(Clone, Debug)]
-pub struct Dice(u64);
+pub struct Rng(u64);
 
-impl Dice {
+impl Rng {
     /// The stream of a seed.
     pub fn new(seed: u64) -> Self {
-        Dice(seed)
+        Rng(seed)
     }
     /// Any 64 bits.
     pub fn bits(&mut self) -> u64 {

@@ -1,32 +1,32 @@
-//! What a link knows about one version, for a person who asks where it is. It only reads.
+//! Reports the status of one version on a link, for `isthmus explain` and `isthmus backlog`.
 //!
-//! Called by the shell for `isthmus explain` and `isthmus backlog`. If the link knows nothing of a version, it is at
-//! the peer or not read yet: only the peer and the store can tell which.
+//! If the link has no record of a version, the version is either already replicated or not yet read from the change
+//! feed. Only the peer and the store can tell which.
 use super::machine::Load;
 use super::scope::why_not;
 use super::{Link, Millis, Row};
 use storage_engine::version::Version;
 
-/// How far one version has come on one link.
+/// The replication status of one version on one link.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Standing {
-    /// The link does not send it, and why.
+pub enum VersionStatus {
+    /// The link does not replicate the version, for the given reason.
     OutOfScope(&'static str),
-    /// In flight: sent, no answer yet.
+    /// The version was sent and is awaiting acknowledgement.
     Flying,
     /// Waiting in the queue; the change was committed at this time.
     Queued { pending_since: Millis },
-    /// It failed, and has a row.
+    /// The version failed to replicate and has this retry row.
     Row(Row),
-    /// The link holds nothing of it.
+    /// The link has no record of the version: it is already replicated or not yet read.
     NotHeld,
 }
 
 impl Link {
-    /// Where `version`, as this site's store holds it now, is on this link.
-    pub fn standing(&self, version: &Version) -> Standing {
+    /// Returns the replication status of `version`, given its current local record.
+    pub fn standing(&self, version: &Version) -> VersionStatus {
         if let Some(why) = why_not(&self.settings, version) {
-            return Standing::OutOfScope(why);
+            return VersionStatus::OutOfScope(why);
         }
         let id = (version.key.clone(), version.id);
         let is_same_version = |load: &Load| match load {
@@ -34,18 +34,18 @@ impl Link {
             Load::Row(row) => *row == id,
         };
         if self.flights.values().any(|flight| is_same_version(&flight.load)) {
-            return Standing::Flying;
+            return VersionStatus::Flying;
         }
         if let Some(item) = self.queue.of_key(&version.key).find(|item| item.is_of(&id)) {
-            return Standing::Queued { pending_since: item.change.pending_since };
+            return VersionStatus::Queued { pending_since: item.change.pending_since };
         }
         match self.rows.get(&id) {
-            Some(row) => Standing::Row(row.clone()),
-            None => Standing::NotHeld,
+            Some(row) => VersionStatus::Row(row.clone()),
+            None => VersionStatus::NotHeld,
         }
     }
 
-    /// Versions that failed while the peer answered, parked ones first, at most `limit`.
+    /// Lists up to `limit` failed versions, parked ones first.
     pub fn rows(&self, limit: usize) -> Vec<Row> {
         self.rows.all(limit)
     }
