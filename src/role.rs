@@ -1,5 +1,6 @@
 //! The roles a process can have, one file each, and what they share: exit codes, listeners, and the file of bound
 //! ports. Started by `main.rs`. Each role opens, binds, runs and stops in one flat function.
+mod admin_listener;
 mod audit_webhook;
 mod event_receivers;
 mod issuer_keys;

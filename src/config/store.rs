@@ -172,6 +172,9 @@ struct LimitsFile {
     connections_per_address_max: Option<u32>,
     /// Wrong signatures a minute for one access key from one address, before both wait (30).
     failed_logins_per_minute_max: Option<u32>,
+    /// Memory budget for S3 connections, request bodies and responses, such as `1Gi`; at least `64Mi`. Default: a quarter of
+    /// the cgroup's memory limit, or 384 MiB without one.
+    memory_bytes: Option<Bytes>,
 }
 
 /// Somebody who may sign S3 requests.
@@ -393,7 +396,7 @@ impl StoreFile {
                 OwnershipFile::BucketOwnerPreferred => Ownership::Preferred,
                 OwnershipFile::ObjectWriter => Ownership::Writer,
             },
-            limits: limits.resolve(),
+            limits: limits.resolve(problems),
         };
         add_contradictions(&settings, problems);
         settings
@@ -453,9 +456,14 @@ fn millis(text: &str, user: usize, problems: &mut Problems<'_>) -> Option<u64> {
 }
 
 impl LimitsFile {
-    fn resolve(self) -> engine::Limits {
+    fn resolve(self, problems: &mut Problems<'_>) -> engine::Limits {
         let default = engine::Limits::default();
+        let memory_bytes = self.memory_bytes.map(|stated| parse_bytes(&stated)).transpose().unwrap_or_else(|message| {
+            problems.add("store.limits.memory_bytes", message);
+            None
+        });
         engine::Limits {
+            memory_bytes,
             connections_max: self.connections_max.unwrap_or(default.connections_max),
             connections_per_address_max: self
                 .connections_per_address_max

@@ -19,16 +19,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use storage_engine::clock::Clock;
 use storage_engine::identity::{self, CaBundle, Identity};
+use storage_engine::listen::{ACCEPT_PAUSE, Activity, ConnectionSlots, OpenFileLimit, SlotLimits};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadHalf};
 use tokio::net::TcpListener;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Pause after a failed accept: the process is out of file descriptors, and trying again at once only wastes CPU.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How long a connection must have stayed unauthenticated before a new one may replace it at the connection limit.
+const STALL: Duration = Duration::from_secs(2);
 
 /// Limits of the listener; the defaults suit one peer on a long, fast connection.
 #[derive(Clone, Copy, Debug)]
@@ -225,21 +225,32 @@ fn comes_for<S: AsyncRead + AsyncWrite + Unpin>(started: &StartHandshake<S>, wha
 impl Server {
     /// Accepts connections until `stop`, then returns; open connections say Goodbye and finish on `tasks`.
     pub async fn run(self: Arc<Self>, mut listener: impl Listen, tasks: TaskTracker, stop: CancellationToken) {
-        let places = Arc::new(Semaphore::new(self.settings.connections_max));
+        let slots = ConnectionSlots::new(SlotLimits {
+            connections_max: OpenFileLimit::of_process().for_replication(self.settings.connections_max),
+            per_address_max: usize::MAX,
+            stall: STALL,
+            waits_when_full: false,
+        });
         while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
-            match accepted {
-                Ok((stream, from)) => match places.clone().try_acquire_owned() {
-                    Ok(place) => {
-                        let serve = self.clone().serve(stream, from, place, tasks.clone(), stop.clone());
-                        tasks.spawn(serve);
-                    }
-                    Err(_) => self.counters.refuse(Refusal::ConnectionLimit),
-                },
-                Err(err) => {
-                    tracing::warn!(error = %err, "The peer listener cannot accept.");
+            let (stream, from) = match accepted {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::warn!(listener = "peer", %error, "Failed to accept a connection.");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
                 }
-            }
+            };
+            let Some(slot) = slots.take(from.ip()).await else {
+                self.counters.refuse(Refusal::ConnectionLimit);
+                continue;
+            };
+            let connection = Box::pin(self.clone().serve(stream, from, slot.activity(), tasks.clone(), stop.clone()));
+            let counters = self.counters.clone();
+            tasks.spawn(async move {
+                if slot.run(connection).await.is_none() {
+                    counters.refuse(Refusal::Handshake);
+                }
+            });
         }
     }
 
@@ -247,7 +258,7 @@ impl Server {
         self: Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         from: SocketAddr,
-        _place: OwnedSemaphorePermit,
+        activity: Arc<Activity>,
         tasks: TaskTracker,
         stop: CancellationToken,
     ) {
@@ -258,6 +269,10 @@ impl Server {
                 Err(RefusedCaller { why: Refusal::Handshake, from: from.to_string(), detail: "took too long".into() })
             }),
         };
+        // An authenticated peer is never replaced by a new connection.
+        if matches!(opened, Ok(Opened::Session(..) | Opened::Visitor(_, Some(_)))) {
+            activity.clear_stall();
+        }
         match opened {
             Ok(Opened::Session(session, reader)) => self.run_session(session, reader, stop).await,
             Ok(Opened::Visitor(line, peer)) => {

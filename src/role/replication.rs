@@ -344,17 +344,12 @@ async fn serve_admin(
 ) {
     let history = Arc::new(History::default());
     let page = |door| admin::page::routes(replicator.clone(), history.clone(), door);
-    let probes = axum::serve(public, admin::public(replicator.clone()).merge(page(door)));
+    let probes = super::admin_listener::serve_port(public, admin::public(replicator.clone()).merge(page(door)), &stop);
     let accounts = accounts.map(admin::accounts::routes).unwrap_or_default();
     let verbs = admin::local(replicator.clone()).merge(accounts).merge(page(Door::Local));
-    let verbs = axum::serve(local, verbs.merge(joining::requests::routes(joining)));
+    let verbs = super::admin_listener::serve_socket(local, verbs.merge(joining::requests::routes(joining)), &stop);
     tokio::select! {
-        () = stop.cancelled() => {}
         () = history.remember(&replicator) => {}
-        ended = async { tokio::try_join!(probes.into_future(), verbs.into_future()) } => {
-            if let Err(e) = ended {
-                tracing::error!(error = %e, "The admin listeners ended; restart the process.");
-            }
-        }
+        _ = async { tokio::join!(probes, verbs) } => {}
     }
 }

@@ -92,14 +92,7 @@ async fn serve_admin(listener: TcpListener, admin: Arc<AdminState>, stop: Cancel
         .route("/readyz", get(readyz))
         .route("/metrics", get(scrape))
         .with_state(admin);
-    tokio::select! {
-        () = stop.cancelled() => {}
-        ended = axum::serve(listener, router).into_future() => {
-            if let Err(e) = ended {
-                tracing::error!(error = %e, "The admin listener ended; restart the process.");
-            }
-        }
-    }
+    super::admin_listener::serve_port(listener, router, &stop).await;
 }
 
 async fn readyz(State(admin): State<Arc<AdminState>>) -> impl IntoResponse {

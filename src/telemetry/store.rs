@@ -7,6 +7,7 @@ use prometheus_client::metrics::exemplar::HistogramWithExemplars;
 use prometheus_client::metrics::family::Family;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use storage_engine::drive::{Drive, DriveStatus, HealingStage};
 use storage_engine::identity::{Identity, ServerCertificate};
 use storage_engine::metrics::{Distribution, Metrics, Times};
@@ -123,6 +124,7 @@ impl Collector for StoreMetrics {
             refuses.encode_family(&[("receiver", receiver.as_str())])?.encode_gauge(&i64::from(counts.refuses))?;
         }
         self.encode_filters(&mut to)?;
+        self.encode_memory(&mut to)?;
         self.encode_certificates(&mut to)?;
         let mut refused = counter(&mut to, "store_callers_refused", "Callers the private API refused")?;
         for (reason, count) in &snapshot.callers_refused {
@@ -133,6 +135,28 @@ impl Collector for StoreMetrics {
 }
 
 impl StoreMetrics {
+    /// The memory budget of the S3 listener.
+    fn encode_memory(&self, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let memory = &self.metrics.memory;
+        let read = |value: &AtomicU64| value.load(Ordering::Relaxed);
+        let set = |mut gauge: MetricEncoder<'_>, value: &AtomicU64| gauge.encode_gauge(&read(value).cast_signed());
+        let help = "Memory budget of the S3 listener";
+        set(to.encode_descriptor("store_memory_budget_bytes", help, None, MetricType::Gauge)?, &memory.budget_bytes)?;
+        let help = "Part of the budget that transfers can reserve";
+        let reservable = to.encode_descriptor("store_memory_reservable_bytes", help, None, MetricType::Gauge)?;
+        set(reservable, &memory.reservable_bytes)?;
+        let help = "Memory that transfers have reserved";
+        let reserved = to.encode_descriptor("store_memory_reserved_bytes", help, None, MetricType::Gauge)?;
+        set(reserved, &memory.reserved_bytes)?;
+        let help = "S3 requests that wait for memory";
+        let waiting = to.encode_descriptor("store_memory_waiting_requests", help, None, MetricType::Gauge)?;
+        set(waiting, &memory.waiting_requests)?;
+        let help = "S3 requests that got 503 SlowDown for lack of memory";
+        add(&mut counter(to, "store_memory_refusals", help)?, &[], read(&memory.refused_requests))?;
+        let help = "Stalled S3 connections that were closed to serve another client";
+        add(&mut counter(to, "store_stalled_connections_closed", help)?, &[], read(&memory.stalled_connections_closed))
+    }
+
     /// The request metrics that buckets ask for.
     fn encode_filters(&self, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let filters = self.metrics.filters.read();

@@ -100,8 +100,7 @@ pub struct AuditBucket {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
-    /// Connections at the same time. Each holds at most two stripes and a small body, so this bounds memory. Clients
-    /// beyond it wait in the listen queue.
+    /// Connections at the same time. A client beyond it replaces a stalled connection, or waits in the listen queue.
     pub connections_max: u32,
     /// Connections at the same time from one IPv4 address or IPv6 /64; further ones are answered 503 `SlowDown`. All
     /// clients behind one proxy count as one.
@@ -109,11 +108,21 @@ pub struct Limits {
     /// Wrong signatures per minute with one access key from one address; further requests are refused until the minute
     /// is over.
     pub failed_logins_per_minute_max: u32,
+    /// The memory budget for connections, request bodies and responses. If absent, it is derived from the cgroup's limit.
+    pub memory_bytes: Option<u64>,
 }
+
+/// The smallest memory budget. It leaves room for one upload to 16 drives.
+pub const MEMORY_BYTES_MIN: u64 = 64 << 20;
 
 impl Default for Limits {
     fn default() -> Self {
-        Limits { connections_max: 1024, connections_per_address_max: 512, failed_logins_per_minute_max: 30 }
+        Limits {
+            connections_max: 1024,
+            connections_per_address_max: 512,
+            failed_logins_per_minute_max: 30,
+            memory_bytes: None,
+        }
     }
 }
 
@@ -383,7 +392,11 @@ impl Settings {
         for key in self.keys().map(|key| &key.access_key) {
             problems.extend(check_access_key(key).err());
         }
-        let Limits { connections_max, connections_per_address_max, failed_logins_per_minute_max } = self.limits;
+        let Limits { connections_max, connections_per_address_max, failed_logins_per_minute_max, memory_bytes } =
+            self.limits;
+        if let Some(bytes) = memory_bytes.filter(|bytes| *bytes < MEMORY_BYTES_MIN) {
+            problems.push(format!("limits.memory_bytes is {bytes}, which is too small; set at least 64Mi"));
+        }
         for (name, value) in [
             ("connections_max", connections_max),
             ("connections_per_address_max", connections_per_address_max),

@@ -1,18 +1,31 @@
-//! What the listeners of a store have in common: the S3 front door and the private API each accept connections, wait
-//! for a TLS handshake and end a task per connection.
+//! What all listeners share: the accept loop, connection limits, timeouts, and each listener's share of the open files.
+mod acceptor;
+mod activity;
+mod descriptors;
+mod slots;
+mod timeouts;
+
+pub use acceptor::{Accepted, Acceptor, ListeningSocket};
+pub use activity::Activity;
+pub use descriptors::OpenFileLimit;
+pub use slots::{ConnectionSlot, ConnectionSlots, SlotLimits};
+pub use timeouts::TimeoutStream;
+
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioTimer;
 use std::io;
 use std::net::SocketAddr;
-use std::panic::resume_unwind;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::task::JoinError;
 
-/// Longest TLS handshake: a connection that has not proven itself yet takes up a place.
+/// The longest TLS handshake. A connection takes a slot before it has authenticated.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-/// Pause after a failed accept: it fails when file handles run out, and trying again at once would only spin.
+/// The pause after a failed accept. It fails when file descriptors run out, and an immediate retry would only spin.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Time that requests in progress have to end after a connection is asked to close.
+/// How long requests in progress may take after their connection is asked to close.
 pub const DRAIN_MAX: Duration = Duration::from_secs(10);
+/// The largest request line and headers that are buffered; more is answered with 431.
+const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Binds a listener; `what` names it in the error.
 pub(crate) async fn bind(what: &str, address: SocketAddr) -> io::Result<TcpListener> {
@@ -20,10 +33,10 @@ pub(crate) async fn bind(what: &str, address: SocketAddr) -> io::Result<TcpListe
     TcpListener::bind(address).await.map_err(named)
 }
 
-/// Lets the panic of a connection's task end the process: starting again from the drives is the tested way out. A task
-/// that was cancelled is no error.
-pub(crate) fn propagate_panic(ended: Result<(), JoinError>) {
-    if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
-        resume_unwind(panic);
-    }
+/// Returns the HTTP/1.1 settings for a connection that is wrapped in a [`TimeoutStream`].
+pub fn http1_server() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    // hyper's own timeout cannot tell a late request head from an idle connection.
+    builder.timer(TokioTimer::new()).header_read_timeout(None).max_header_size(HEAD_BYTES_MAX);
+    builder
 }

@@ -1,6 +1,7 @@
 //! The counters of a store, as plain numbers. The process that reads them decides on their text format.
 pub mod filters;
 pub mod kept;
+pub mod memory;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -60,6 +61,8 @@ pub trait Times: Send + Sync + std::fmt::Debug {
 pub struct Metrics {
     /// Dead shards that have to stay.
     pub kept: kept::KeptShards,
+    /// The memory budget of the S3 listener.
+    pub memory: memory::MemoryMetrics,
     /// By operation and status. Bounded: the operations of S3 and of the private API, each with a few dozen statuses.
     requests: Mutex<BTreeMap<String, BTreeMap<u16, u64>>>,
     times: OnceLock<Box<dyn Times>>,
@@ -156,6 +159,7 @@ impl Default for Metrics {
     fn default() -> Self {
         Metrics {
             kept: kept::KeptShards::default(),
+            memory: memory::MemoryMetrics::default(),
             requests: Mutex::default(),
             times: OnceLock::new(),
             reads_without_quorum: AtomicU64::new(0),

@@ -1,6 +1,8 @@
-//! The store node: opens the drives, binds the S3 listener and, where configured, the private API, runs both and stops
-//! them in order.
+//! The store node: opens the drives, binds the S3 listener and the optional private API, runs them together with the
+//! background workers, and stops them in order.
 mod buckets;
+mod cgroup;
+mod limits;
 
 use crate::account::{Accounts, Declaration, ReadAgain, SecretError};
 use crate::api::serve as api;
@@ -312,7 +314,8 @@ impl StoreNode {
             if let Some(listener) = listener {
                 let (gate, certificate, metrics) = (self.gate.clone(), self.certificate.clone(), self.metrics());
                 let s3 = Arc::new(s3::S3Listener { gate, certificate, metrics });
-                tokio::join!(self.reload_certificate(&stop), s3.run(listener, &self.limits, &stop));
+                let limits = limits::for_this_process(&self.limits, self.drives.len());
+                tokio::join!(self.reload_certificate(&stop), s3.run(listener, &limits, &stop));
             }
         };
         let heal = OptionFuture::from(self.healer.as_ref().map(|healer| healer.run(&stop)));

@@ -10,6 +10,7 @@ mod audit;
 mod auth;
 mod body;
 mod bucket;
+mod budget;
 mod checksum;
 mod cors;
 mod detour;
@@ -52,6 +53,7 @@ mod write;
 mod malformed;
 
 pub use audit::{AuditKeeper, AuditLog, AuditReceiver, AuditSender};
+pub(crate) use budget::BudgetShares;
 pub use error::STORAGE_FULL;
 pub use form::check_document;
 pub use gate::RequestGate;

@@ -32,7 +32,7 @@ fn merged(mut base: Json, change: Json) -> Json {
 }
 
 /// Reads a YAML file in the directory of a site.
-fn read(site: &Site, file: &str) -> Json {
+pub fn read(site: &Site, file: &str) -> Json {
     serde_saphyr::from_str(&fs::read_to_string(site.dir.join(file)).expect("read a file")).expect("it is YAML")
 }
 
@@ -44,7 +44,7 @@ fn write(site: &Site, file: &str, text: &str) {
 }
 
 /// Merges `change` into a YAML file of a site.
-fn patch(site: &Site, file: &str, change: Json) {
+pub fn patch(site: &Site, file: &str, change: Json) {
     write(site, file, &merged(read(site, file), change).to_string());
 }
 

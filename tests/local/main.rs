@@ -14,6 +14,7 @@ mod drill_live;
 mod drives;
 mod events;
 mod fields;
+mod flood;
 mod full_disk;
 mod journal;
 mod large;

@@ -1,10 +1,8 @@
-//! The listener of the private API: authenticates callers and answers their requests about this store, many at the
-//! same time.
+//! The listener of the private API: authenticates callers and serves their requests concurrently.
 //!
-//! It speaks HTTP/2 over mutual TLS. Each call is an HTTP request of its own, so that a caller can transfer many
-//! versions side by side on one connection, each with its own flow control window. Their writes share the syncs of the
-//! drives, as S3 requests do. Only the identities in the settings are allowed. `node.rs` runs it; `object` and
-//! `api/drill.rs` do the work.
+//! It speaks HTTP/2 over mutual TLS. Each call is its own HTTP request with its own flow control window, so a caller can
+//! transfer many versions in parallel on one connection. Their writes share the drives' group commits, as S3 requests do. Only
+//! the configured identities are allowed. `node.rs` runs it; `object` and `api/drill.rs` do the work.
 mod answer;
 
 use super::framing::{self, MessageReader};
@@ -14,7 +12,7 @@ use super::{DrillReply, PieceRequest, ShownCertificate, StoreHealth};
 use crate::account::Accounts;
 use crate::clock::Clock;
 use crate::identity::{self, Identity, ServerCertificate};
-use crate::listen::{ACCEPT_PAUSE, DRAIN_MAX, HANDSHAKE_MAX, propagate_panic};
+use crate::listen::{Accepted, Acceptor, Activity, DRAIN_MAX, HANDSHAKE_MAX, OpenFileLimit, SlotLimits};
 use crate::metrics::Metrics;
 use crate::object::{Applied, Body, Error, Objects};
 use crate::s3::provision::Provisioner;
@@ -32,14 +30,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
 /// Most connections; a replicator holds one, and two while it replaces it.
 const CONNECTIONS_MAX: usize = 64;
+/// How long a TLS handshake must have taken before a new connection may replace it at that limit.
+const STALL: Duration = Duration::from_millis(500);
 /// Most requests in progress per connection; more wait at the caller.
 pub const REQUESTS_MAX: u32 = 2048;
 /// Flow control window of one request; with a round trip of 1 ms it allows 500 MB/s.
@@ -144,43 +142,39 @@ impl ApiServer {
         &self.identity
     }
 
-    /// Serves until `stop`, then lets the requests in progress end.
+    /// Serves until `stop`, then lets the requests in progress finish.
     pub async fn run(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        let mut connections = JoinSet::new();
+        let connections_max = OpenFileLimit::of_process().for_control(CONNECTIONS_MAX);
+        let limits = SlotLimits { connections_max, per_address_max: usize::MAX, stall: STALL, waits_when_full: true };
+        let mut acceptor = Acceptor::new("private API", listener, limits);
         let fresh = self.identity.clone().keep_fresh(stop.clone());
         let accept = async {
-            loop {
-                let next = async {
-                    let place = places.clone().acquire_owned().await.expect("the semaphore is never closed");
-                    (listener.accept().await, place)
-                };
-                tokio::select! {
-                    () = stop.cancelled() => return,
-                    Some(ended) = connections.join_next() => propagate_panic(ended),
-                    (accepted, place) = next => match accepted {
-                        Ok((tcp, _)) => { connections.spawn(self.clone().serve(tcp, place, stop.clone())); }
-                        Err(error) => {
-                            tracing::warn!(err = %error, "Accepting a connection of the private API failed.");
-                            tokio::time::sleep(ACCEPT_PAUSE).await;
-                        }
-                    },
-                }
+            while let Some(Accepted { stream, client, slot }) = acceptor.accept(&stop).await {
+                let Some(slot) = slot else { continue };
+                let connection = self.clone().serve(stream, client, slot.activity(), stop.clone());
+                let metrics = self.metrics.clone();
+                acceptor.spawn(async move {
+                    if slot.run(connection).await.is_none() {
+                        metrics.caller_refused("handshake");
+                    }
+                });
             }
         };
         tokio::join!(fresh, accept);
-        drop(listener);
-        // Each connection ends by itself within [`DRAIN_MAX`].
-        while let Some(ended) = connections.join_next().await {
-            propagate_panic(ended);
-        }
+        acceptor.drain().await;
     }
 
-    /// Serves one connection until the caller leaves, it is too old, or `stop`.
-    async fn serve(self: Arc<Self>, tcp: TcpStream, _place: OwnedSemaphorePermit, stop: CancellationToken) {
-        let from = tcp.peer_addr().map_or_else(|_| "?".to_owned(), |a| a.to_string());
+    /// Serves one connection until the caller closes it, it is too old, or `stop`.
+    async fn serve(
+        self: Arc<Self>,
+        tcp: TcpStream,
+        from: SocketAddr,
+        activity: Arc<Activity>,
+        stop: CancellationToken,
+    ) {
+        let from = from.to_string();
         let proven = tokio::time::timeout(HANDSHAKE_MAX, self.prove(tcp)).await;
-        let (line, named) = match proven.unwrap_or_else(|_| Err(("handshake", "took too long".into()))) {
+        let (line, named) = match proven.unwrap_or_else(|_| Err(("handshake", "the TLS handshake timed out".into()))) {
             Ok(proven) => proven,
             Err((reason, detail)) => {
                 self.metrics.caller_refused(reason);
@@ -188,6 +182,8 @@ impl ApiServer {
                 return;
             }
         };
+        // An authenticated connection is never replaced; HTTP/2 pings detect a dead one.
+        activity.clear_stall();
         tracing::info!(from, client = named.uri, "A replicator connected.");
         let expires_in = Duration::from_millis(named.not_after_millis.saturating_sub(self.clock.now_millis()));
         let leaving = stop.child_token();
@@ -222,7 +218,6 @@ impl ApiServer {
         &self,
         tcp: TcpStream,
     ) -> Result<(TlsStream<TcpStream>, identity::CertificateSubject), (&'static str, String)> {
-        tcp.set_nodelay(true).map_err(|err| ("handshake", err.to_string()))?;
         let acceptor = TlsAcceptor::from(self.identity.configs().server);
         let line = acceptor.accept(tcp).await.map_err(|err| ("certificate", err.to_string()))?;
         let named = identity::subject_of(line.get_ref().1.peer_certificates());

@@ -15,3 +15,8 @@ pub(super) fn of_one_cache() -> usize {
     // With 16 drives, half of the limit.
     (limit / 64).clamp(24, 1_024) as usize
 }
+
+/// Returns how many files this many drives keep open at most.
+pub(crate) fn of_drives(drives: usize) -> usize {
+    2 * drives * of_one_cache()
+}

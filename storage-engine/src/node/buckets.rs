@@ -1,4 +1,4 @@
-//! The buckets of the configuration: made at start, their quotas set again while the store runs.
+//! Creates the configured buckets at startup, and applies changes to their quotas while the store runs.
 use super::{StartError, StoreNode};
 use crate::account::ReadAgain;
 use crate::config::{self, Settings};

@@ -1,8 +1,8 @@
-//! Blobs: how a body is stored as shards on the drives and read again.
+//! Blobs: how a body is stored as erasure-coded shards on the drives, and read back.
 //!
-//! `write` hashes and encodes a body and spreads it over the drives; `read` returns it, every block verified; `rebuild`
-//! gives a drive the shard that it lacks; `sealed` opens encrypted blobs; `digest` computes the checksums; `unread` decides
-//! what the kernel caches. A blob means nothing until a record names it: this room commits nothing.
+//! `write` hashes and encodes a body and spreads it over the drives. `read` returns it with every block verified. `rebuild`
+//! recreates a drive's missing shard, `sealed` decrypts blobs, `digest` computes checksums, and `unread` decides what goes
+//! through the page cache. This module commits nothing: a blob is garbage until a record refers to it.
 mod digest;
 mod read;
 mod rebuild;

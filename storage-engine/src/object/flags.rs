@@ -3,9 +3,9 @@
 //! A read right after a write finds the record without its flag. It would count the holders on all drives and send the flag
 //! a second time. Here it learns what the flag will say.
 use crate::quorum::participant::KeyView;
-use crate::record::Coded;
+use crate::record::{BucketId, Coded};
 use crate::version::Ballot;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The records by ballot, as a process never uses one twice; cheap to clone.
@@ -27,6 +27,11 @@ impl PendingFlags {
     pub(super) fn add(&self, record: &Coded) -> PendingFlag {
         self.lock().insert(record.ballot, record.clone());
         PendingFlag { all: self.clone(), ballot: record.ballot }
+    }
+
+    /// Returns the ballots of a bucket's committed records that have not reached all drives yet.
+    pub(super) fn ballots_in(&self, bucket: BucketId) -> BTreeSet<Ballot> {
+        self.lock().values().filter(|record| record.bucket == bucket).map(|record| record.ballot).collect()
     }
 
     /// Flags the records of a view as its drive is about to.

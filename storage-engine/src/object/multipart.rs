@@ -1,28 +1,29 @@
-//! Multipart uploads: an upload and its parts are documents, and completing one copies no data.
+//! Multipart uploads. An upload and its parts are system objects, and completing an upload copies no data.
 //!
-//! The one rule about an upload is that it has one outcome. It is decided by compare-and-set on the document of the
-//! upload, which has these states:
+//! An upload has exactly one outcome, decided by compare-and-set on its system object, which has these states:
 //!
 //! ```text
-//! open ──> completing ──> completed      aborted, failed and completed are ends
+//! open ──> completing ──> completed      aborted, failed and completed are final
 //!   │           └───────> failed
 //!   └─> aborted
 //! ```
 //!
-//! `completing` contains the whole object: id, order, parts, blobs and conditions. Whoever finds an upload in this
-//! state (a repeated Complete, an Abort) finishes it. Id and order are fixed, so finishing it twice makes one version.
-//! A crash therefore leaves either an open upload, or one whose object can only be that one. After an acked Abort,
-//! which only an open upload takes, nothing appears.
+//! `completing` describes the entire object: ID, order, parts, blobs and conditions. Any request that finds an upload in this
+//! state, such as a repeated Complete or an Abort, finishes it. The ID and order are fixed, so finishing is idempotent. A crash
+//! therefore leaves either an open upload or one whose object is decided. Only an open upload can be aborted, and no object
+//! appears after an acknowledged Abort.
 //!
-//! The documents of the parts are deleted soon after the upload has ended; the object names their blobs.
+//! The parts' system objects are deleted soon after the upload has ended; the new version refers to their blobs.
 mod assemble;
 mod clean;
+mod size;
 mod state;
 #[cfg(test)]
 mod tests;
 
 use super::ballot::{NewId, RecordDraft};
 use super::blob::{Owner, Sealing};
+use super::bucket::quota::QuotaWrite;
 use super::collect::Leftover;
 use super::condition::conditions_hold;
 use super::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
@@ -120,8 +121,8 @@ impl Objects {
     /// Stores a part; it replaces an earlier one with the same number.
     ///
     /// # Errors
-    /// [`Error::NoSuchUpload`] unless the upload is open; [`Error::BadDigest`], [`Error::Body`]: nothing
-    /// was written.
+    /// [`Error::NoSuchUpload`] unless the upload is open; [`Error::BadDigest`], [`Error::Body`],
+    /// [`Error::QuotaReached`]: nothing was written.
     pub async fn upload_part(
         &self,
         bucket: &str,
@@ -139,7 +140,9 @@ impl Objects {
         if open.state != UploadState::Open {
             return Err(Error::NoSuchUpload);
         }
-        self.0.check_room(&bucket, expect.size_bytes.unwrap_or(0))?;
+        let document = part_key(upload, number);
+        let write = |size_bytes| QuotaWrite::Part { document: &document, size_bytes };
+        self.0.check_quota(&bucket, write(expect.size_bytes.unwrap_or(0))).await?;
         if let Some(checksum) = &open.upload.checksum {
             expect.checksums.entry(checksum.algorithm.clone()).or_insert(None);
         }
@@ -167,8 +170,11 @@ impl Objects {
             data: stored.data,
             ..DocumentContent::default()
         };
-        let document = part_key(upload, number);
-        let order = self.0.put_document(&document, &part).await?;
+        let order = {
+            let _permit = self.0.quota_permit(&bucket, write(part.size_bytes)).await?;
+            let _change = self.0.quotas.changing_upload(bucket.id, key, upload);
+            self.0.put_document(&document, &part).await?
+        };
         if self.0.upload(bucket.id, key, upload).await?.1.state != UploadState::Open {
             // It ended while the bytes came, and its parts may be deleted already.
             let content = DocumentContent::default();
@@ -204,9 +210,16 @@ impl Objects {
     ) -> Result<WrittenVersion, Error> {
         let bucket = self.0.bucket_by_name(bucket).await?;
         for _ in 0..RACES_MAX {
+            // The upload is read afterwards, so that a repeated request is not refused for the object that it created.
+            let permit = self.0.quota_permit(&bucket, QuotaWrite::Completion { key }).await;
             let (order, found) = self.0.upload(bucket.id, key, upload).await?;
+            let _change = self.0.quotas.changing_upload(bucket.id, key, upload);
             let (order, document) = match &found.state {
                 UploadState::Open => {
+                    #[allow(clippy::question_mark)] // `?` would move the permit and release it before the commit
+                    if let Err(refusal) = permit {
+                        return Err(refusal);
+                    }
                     match self.0.begin_completing(&bucket, &order, &found, &parts, &stated, &conditions).await {
                         Err(err) if is_race(&err) => continue,
                         begun => begun?,
@@ -217,7 +230,7 @@ impl Objects {
             let version = self.0.finish_completing(&bucket, &order, &document).await?;
             return Ok(WrittenVersion { version, versioned: bucket.versioning != Versioning::Unversioned });
         }
-        Err(Error::Unavailable("the upload is changed all the time".into()))
+        Err(Error::Unavailable("the upload is being modified concurrently; retry the request".into()))
     }
 
     /// Aborts an open upload; nothing of it appears afterwards.
@@ -229,6 +242,7 @@ impl Objects {
         let document_key = upload_key(bucket.id, key, upload);
         for _ in 0..RACES_MAX {
             let (order, found) = self.0.upload(bucket.id, key, upload).await?;
+            let _change = self.0.quotas.changing_upload(bucket.id, key, upload);
             match found.state {
                 UploadState::Open => {
                     let aborted = UploadDocument { state: UploadState::Aborted, ..found };
@@ -250,7 +264,7 @@ impl Objects {
                 }
             }
         }
-        Err(Error::Unavailable("the upload is changed all the time".into()))
+        Err(Error::Unavailable("the upload is being modified concurrently; retry the request".into()))
     }
 
     /// An open upload and its parts, by number.
@@ -323,7 +337,6 @@ impl Inner {
         let upload = &open.upload;
         let stored = self.part_documents(&upload.id).await?;
         let content = assemble::assemble(parts, &stored, upload.checksum.as_ref(), stated)?;
-        self.check_room(bucket, content.size_bytes)?;
         let records = self.read_key(bucket.id, &upload.key).await?;
         conditions_hold(&records, conditions)?;
         // Above everything that is there, whatever the clocks of its writers said.

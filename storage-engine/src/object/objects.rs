@@ -2,6 +2,7 @@
 use super::backpressure::Backpressure;
 use super::blob::UnreadBytes;
 use super::bucket::BucketCache;
+use super::bucket::quota::QuotaLedgers;
 use super::collect::Leftover;
 use super::delivery::DeliveryCache;
 use super::flags::PendingFlags;
@@ -68,6 +69,8 @@ pub(crate) struct Inner {
     pub(super) turns: Turns,
     /// Buckets already read.
     pub(crate) buckets: BucketCache,
+    /// What counts towards their quotas beyond the counts of the drives.
+    pub(super) quotas: QuotaLedgers,
     /// Their lifecycles, for what clients are told.
     pub(super) lifecycles: KnownLifecycles,
     /// Where buckets are replicated to, and how far that has come.
@@ -127,6 +130,7 @@ impl Objects {
             leftovers: Mutex::default(),
             turns: Turns::default(),
             buckets: BucketCache::default(),
+            quotas: QuotaLedgers::default(),
             lifecycles: KnownLifecycles::default(),
             deliveries: DeliveryCache::default(),
             keys: Keyring::default(),

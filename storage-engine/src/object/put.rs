@@ -4,6 +4,7 @@
 //! quorum holds it. Called by the S3 front door.
 use super::ballot::{NewId, RecordDraft, Test};
 use super::blob::{Owner, Sealing, StoredBody};
+use super::bucket::quota::QuotaWrite;
 use super::condition::conditions_hold;
 use super::{Body, BodyClaims, Conditions, Error, Inner, Objects, Protection, Versioning};
 use crate::entropy;
@@ -81,10 +82,11 @@ impl Objects {
             None => inner.sealing(encryption.as_ref(), Owner::Key(bucket.id, key)).await?,
         };
         bucket.permits(&protection, inner.clock.now_millis())?;
-        inner.check_room(&bucket, expect.size_bytes.unwrap_or(0))?;
+        inner.check_quota(&bucket, QuotaWrite::Object { key, size_bytes: expect.size_bytes.unwrap_or(0) }).await?;
+        let body = if expect.size_bytes.is_some() { body } else { self.within_quota(&bucket, key, body) };
         let StoredBody { data, size_bytes, etag, crc64nvme, checksums, seal } =
             inner.store_body(body, expect, sealing).await?;
-        inner.check_room(&bucket, size_bytes)?;
+        let _permit = inner.quota_permit(&bucket, QuotaWrite::Object { key, size_bytes }).await?;
         let part = Part {
             number: 1,
             size_bytes,

@@ -1,5 +1,6 @@
-//! Bodies of requests and responses. Request bodies are only accepted after a clean end; small response bodies are
-//! sent in one piece.
+//! Object bodies in requests and responses. A request body is accepted only after a clean end, and a small response body is
+//! sent in one write.
+use super::budget::{self, Need, NoMemory, SMALL_BYTES};
 use super::{error, pace};
 use crate::object::{Body, Error, OpenedVersion};
 use bytes::{Bytes, BytesMut};
@@ -73,7 +74,7 @@ impl IncomingBody {
         let Some(announced) = &self.announced else { return Ok(()) };
         let there = |name: &String| announced.handle.read(|h| h.contains_key(name.as_str())) == Some(true);
         match announced.names.iter().find(|name| !there(name)) {
-            Some(missing) => Err(invalid(&format!("the trailer {missing} was announced and did not come"))),
+            Some(missing) => Err(invalid(&format!("the trailer {missing} is listed in x-amz-trailer but is missing"))),
             None => Ok(()),
         }
     }
@@ -90,11 +91,13 @@ impl IncomingBody {
     }
 }
 
-/// The errors of the codec are private types; only their text tells them apart.
+/// Classifies an error of a request body. The error types of s3s are private, so only their text tells them apart.
 pub fn classify(source: &(dyn std::error::Error + Send + Sync)) -> io::Error {
     let text = source.to_string();
     let kind = if text.contains(pace::TOO_SLOW) {
         io::ErrorKind::TimedOut
+    } else if text.contains(&NoMemory.to_string()) {
+        io::ErrorKind::OutOfMemory
     } else if text.contains("SignatureMismatch") {
         io::ErrorKind::PermissionDenied
     } else if text.contains("Sha256Mismatch") {
@@ -117,6 +120,10 @@ pub async fn outgoing(opened: &OpenedVersion, range: Range<u64>) -> S3Result<Str
     let size = range.end - range.start;
     if size == 0 {
         return Ok(StreamingBlob::from(s3s::Body::empty()));
+    }
+    if size > SMALL_BYTES {
+        let is_local = opened.cold.is_none() && opened.elsewhere.is_none();
+        budget::reserve(Need::download(size, !is_local || opened.encryption().is_some())).await?;
     }
     let mut body = opened.read(range);
     let first = body.try_next().await.map_err(unreadable)?.ok_or_else(|| short(size))?;

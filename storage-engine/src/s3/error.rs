@@ -150,6 +150,7 @@ pub fn from_body(source: io::Error) -> S3Error {
             "The body does not match x-amz-content-sha256.",
         ),
         io::ErrorKind::TimedOut => too_slow(),
+        io::ErrorKind::OutOfMemory => super::budget::NoMemory.into(),
         io::ErrorKind::InvalidInput => S3Error::with_message(S3ErrorCode::InvalidRequest, source.to_string()),
         _ => s3_error!(source, IncompleteBody, "The body ended before the length that was announced."),
     }

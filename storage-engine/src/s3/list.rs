@@ -69,6 +69,7 @@ async fn page(door: &FrontDoor, bucket: &str, list: ListQuery) -> S3Result<ListP
         door.objects.bucket(bucket).await.map_err(|e| door.unread(e))?;
         return Ok(ListPage::default());
     }
+    super::budget::reserve(super::budget::Need::LISTING).await?;
     door.objects.list(bucket, list).await.map_err(|e| door.unread(e))
 }
 

@@ -1,104 +1,92 @@
-//! The S3 listener: accepts connections within their limits, speaks TLS where it has a certificate, and hands each
-//! request to the [`RequestGate`]. `node.rs` runs it.
+//! The S3 listener: accepts connections within their limits and the memory budget, terminates TLS if it has a certificate,
+//! and passes each request to the [`RequestGate`]. `node.rs` runs it.
 //!
-//! An error of a connection ends that connection only; a panic ends the process.
-mod patience;
-mod slots;
+//! An error on a connection closes only that connection; a panic ends the process.
+mod exchange;
+mod stream;
 mod tls;
 
 use super::RequestGate;
 use super::access::Connection;
+use super::budget::{Account, BudgetShares, MemoryPool};
 use crate::config::Limits;
 use crate::identity::ServerCertificate;
-use crate::listen::{ACCEPT_PAUSE, DRAIN_MAX, HANDSHAKE_MAX, propagate_panic};
+use crate::listen::{Accepted, Acceptor, ConnectionSlot, HANDSHAKE_MAX, SlotLimits, TimeoutStream, http1_server};
 use crate::metrics::Metrics;
-use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use patience::{BusyFlag, PatientStream};
-use slots::{ConnectionSlot, ConnectionSlots};
+use hyper_util::rt::TokioIo;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use stream::BudgetedStream;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+
+/// How long a connection must have stalled before it is closed for another client. It allows for a few retransmissions.
+const STALL: Duration = Duration::from_secs(2);
 
 /// What all connections of the listener share.
 pub struct S3Listener {
     pub gate: RequestGate,
-    /// Without one it speaks plain HTTP.
+    /// Without a certificate, the listener speaks plain HTTP.
     pub certificate: Option<Arc<ServerCertificate>>,
     pub metrics: Arc<Metrics>,
 }
 
+/// What one connection uses of the listener.
+struct Session {
+    listener: Arc<S3Listener>,
+    account: Arc<Account>,
+    large_buffers: Arc<Semaphore>,
+    client: IpAddr,
+    stop: CancellationToken,
+}
+
 impl S3Listener {
-    /// Serves connections until `stop`, then lets the requests under way end.
+    /// Serves connections until `stop`, then lets the requests in progress finish.
     pub async fn run(self: Arc<Self>, listener: TcpListener, limits: &Limits, stop: &CancellationToken) {
-        let mut connections = JoinSet::new();
-        self.accept(&listener, limits, &mut connections, stop).await;
-        drop(listener); // the port is free before the drain: a successor may bind it
-        drain(connections).await;
-    }
-
-    async fn accept(
-        self: Arc<Self>,
-        listener: &TcpListener,
-        limits: &Limits,
-        connections: &mut JoinSet<()>,
-        stop: &CancellationToken,
-    ) {
-        let slots = ConnectionSlots::new(limits.connections_max, limits.connections_per_address_max);
-        loop {
-            let next = async {
-                let free = slots.free().await;
-                (listener.accept().await, free)
-            };
-            tokio::select! {
-                () = stop.cancelled() => return,
-                Some(ended) = connections.join_next() => propagate_panic(ended),
-                (accepted, free) = next => match accepted {
-                    Ok((stream, client)) => match slots.take(free, client.ip()) {
-                        Some(slot) => {
-                            connections.spawn(self.clone().serve(stream, client.ip(), slot, stop.clone()));
-                        }
-                        None => self.refuse(&stream, client),
-                    },
-                    Err(error) => {
-                        tracing::warn!(err = %error, "Accepting an S3 connection failed.");
-                        tokio::time::sleep(ACCEPT_PAUSE).await;
-                    }
-                },
+        let shares = BudgetShares::of(limits);
+        self.metrics.memory.budget_bytes.store(shares.total_bytes, Relaxed);
+        self.metrics.memory.reservable_bytes.store(shares.pool_bytes, Relaxed);
+        let pool = MemoryPool::new(shares.pool_bytes, self.gate.objects.drives().len(), STALL, self.metrics.clone());
+        let large_buffers = Arc::new(Semaphore::new(shares.large_buffers));
+        let slots = SlotLimits {
+            connections_max: shares.connections_max as usize,
+            per_address_max: limits.connections_per_address_max as usize,
+            stall: STALL,
+            waits_when_full: true,
+        };
+        let serve = async {
+            let mut acceptor = Acceptor::new("s3", listener, slots);
+            while let Some(Accepted { stream, client, slot }) = acceptor.accept(stop).await {
+                let Some(slot) = slot else {
+                    self.refuse(&stream, client);
+                    continue;
+                };
+                let session = Session {
+                    listener: self.clone(),
+                    account: Account::new(pool.clone(), slot.client(), slot.activity()),
+                    large_buffers: large_buffers.clone(),
+                    client: client.ip(),
+                    stop: stop.clone(),
+                };
+                acceptor.spawn(session.run(stream, slot));
             }
+            acceptor.drain().await;
+        };
+        tokio::select! {
+            () = serve => {}
+            () = pool.reclaim() => {}
         }
     }
 
-    /// One connection, until the client leaves or `stop` lets it finish its request.
-    async fn serve(self: Arc<Self>, stream: TcpStream, client: IpAddr, slot: ConnectionSlot, stop: CancellationToken) {
-        // Without it small answers wait for the client's delayed acknowledgement. It fails only on a closing socket.
-        let _ = stream.set_nodelay(true);
-        let gate = self.gate.clone();
-        match &self.certificate {
-            None => converse(gate, stream, Connection { client, is_encrypted: false }, stop).await,
-            Some(certificate) => {
-                let handshake = tls::handshake(stream, certificate.config(), HANDSHAKE_MAX);
-                match stop.run_until_cancelled(handshake).await {
-                    Some(Ok(stream)) => converse(gate, stream, Connection { client, is_encrypted: true }, stop).await,
-                    Some(Err(error)) => {
-                        self.metrics.handshake_failed();
-                        tracing::debug!(%client, err = %error, "An S3 client did not get through TLS.");
-                    }
-                    None => {}
-                }
-            }
-        }
-        drop(slot);
-    }
-
-    /// Tells a client with too many connections so, as far as its socket takes the answer at once, and closes. Over
-    /// TLS it only closes: an answer would need the very handshake that the limit is there to save.
+    /// Sends 503 to a client with too many connections, if its socket takes the response at once. Over TLS the connection is
+    /// only closed, because a response would need the handshake that the limit is meant to save.
     fn refuse(&self, stream: &TcpStream, client: SocketAddr) {
-        tracing::debug!(%client, "An S3 client holds too many connections.");
+        tracing::debug!(%client, "Refused an S3 connection: the address has reached connections_per_address_max.");
         if self.certificate.is_some() {
             return;
         }
@@ -109,51 +97,52 @@ impl S3Listener {
              connection: close\r\n\r\n{body}",
             body.len()
         );
-        let _ = stream.try_write(answer.as_bytes()); // a socket that takes nothing gets nothing
+        let _ = stream.try_write(answer.as_bytes()); // the connection is closed either way
     }
 }
 
-/// Requests and answers of one connection.
-async fn converse<T>(gate: RequestGate, stream: T, from: Connection, stop: CancellationToken)
-where
-    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let busy = BusyFlag::default();
-    let stream = PatientStream::new(stream, patience::LIMITS, busy.clone());
-    let service = service_fn(move |request| {
-        let (gate, under_way) = (gate.clone(), busy.request());
-        async move {
-            let answer = gate.answer(request, from).await;
-            drop(under_way);
-            answer
+impl Session {
+    async fn run(self, stream: TcpStream, slot: ConnectionSlot) {
+        // Boxed, because each future that wraps another one would otherwise hold a copy of its state.
+        if slot.run(self.account.clone().scope(Box::pin(self.serve(stream)))).await.is_none() {
+            self.listener.metrics.memory.stalled_connections_closed.fetch_add(1, Relaxed);
+            tracing::debug!(client = %self.client, "Closed a stalled S3 connection to serve another client.");
         }
-    });
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(None) // `PatientStream` does it: it can tell a late head from an idle connection
-        .serve_connection(TokioIo::new(stream), service);
-    let mut connection = std::pin::pin!(connection);
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
-        () = stop.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
-        }
-    };
-    if let Err(error) = ended {
-        tracing::debug!(err = %error, "An S3 connection broke.");
     }
-}
 
-/// Waits for the requests under way, and cuts them off at the deadline.
-async fn drain(mut connections: JoinSet<()>) {
-    let all = async {
-        while let Some(ended) = connections.join_next().await {
-            propagate_panic(ended);
+    /// Serves the connection until the client closes it, or until its current request has finished after `stop`.
+    async fn serve(&self, stream: TcpStream) {
+        let Some(certificate) = &self.listener.certificate else { return self.serve_http(stream, false).await };
+        let handshake = tls::handshake(stream, certificate.config(), HANDSHAKE_MAX);
+        match self.stop.run_until_cancelled(handshake).await {
+            Some(Ok(stream)) => self.serve_http(stream, true).await,
+            Some(Err(error)) => {
+                self.listener.metrics.handshake_failed();
+                tracing::debug!(client = %self.client, %error, "TLS handshake with an S3 client failed.");
+            }
+            None => {}
         }
-    };
-    if tokio::time::timeout(DRAIN_MAX, all).await.is_err() {
-        tracing::warn!(connections = connections.len(), "Requests were cut at the deadline of the stop.");
-        connections.shutdown().await;
+    }
+
+    async fn serve_http<T>(&self, stream: T, is_encrypted: bool)
+    where
+        T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let from = Connection { client: self.client, is_encrypted };
+        let stream = TimeoutStream::new(stream, self.account.activity.clone());
+        let stream = BudgetedStream::new(stream, self.account.clone(), self.large_buffers.clone());
+        let (gate, account) = (self.listener.gate.clone(), self.account.clone());
+        let service = service_fn(move |request| exchange::answer(gate.clone(), account.clone(), request, from));
+        let mut connection = std::pin::pin!(http1_server().serve_connection(TokioIo::new(stream), service));
+        let ended = tokio::select! {
+            ended = connection.as_mut() => ended,
+            () = self.stop.cancelled() => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        };
+        if let Err(error) = ended {
+            tracing::debug!(client = %self.client, %error, "S3 connection failed.");
+        }
     }
 }

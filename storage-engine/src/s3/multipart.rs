@@ -265,6 +265,7 @@ pub async fn parts(door: &FrontDoor, request: S3Request<ListPartsInput>) -> S3Re
     let input = request.input;
     let most = limit(input.max_parts, "max-parts")?;
     let after = input.part_number_marker.unwrap_or(0);
+    super::budget::reserve(super::budget::Need::LISTING).await?;
     let held = door.objects.parts(&input.bucket, &input.key, &input.upload_id).await;
     let (upload, mut held) = held.map_err(|e| door.unread(e))?;
     held.sort_by_key(|p| p.number);
@@ -318,6 +319,7 @@ pub async fn uploads(
     let most = limit(input.max_uploads, "max-uploads")?;
     let prefix = input.prefix.clone().unwrap_or_default();
     let delimiter = input.delimiter.clone().filter(|d| !d.is_empty());
+    super::budget::reserve(super::budget::Need::LISTING).await?;
     let all = door.objects.uploads(&input.bucket, &prefix).await.map_err(|e| door.unread(e))?;
     let after = (
         input.key_marker.clone().unwrap_or_default(),

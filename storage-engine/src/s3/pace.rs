@@ -1,8 +1,16 @@
-//! Limits how slowly a request body may arrive: a slow client holds a connection and two stripes of memory.
+//! [`PacedBody`]: the limits on every request body, between the connection and s3s.
 //!
-//! It is between the connection and the codec, so that it sees bytes as they arrive and not chunks as they are
-//! verified. Only time spent waiting for the client counts; slow drives are not its fault.
+//! This file limits how slowly a body may arrive. Only time spent waiting for the client counts, not time spent on the drives
+//! or waiting for memory. `coalesce` joins tiny frames, `chunks` splits large aws-chunked chunks, and `budgeted` reserves
+//! memory for the body.
+mod budgeted;
+mod chunks;
+mod coalesce;
+
+use super::budget::Account;
+use budgeted::BudgetedBody;
 use bytes::Bytes;
+use coalesce::CoalescedBody;
 use hyper::body::{Body, Frame, SizeHint};
 use std::io;
 use std::pin::Pin;
@@ -36,7 +44,7 @@ struct PaceSoFar {
 
 impl PaceSoFar {
     /// How long the next byte may take.
-    fn patience(&self, floor: &PaceLimit) -> Duration {
+    fn timeout(&self, floor: &PaceLimit) -> Duration {
         let earned = Duration::from_secs(self.received / floor.bytes_per_second.max(1));
         (floor.grace + earned).saturating_sub(self.waited).min(floor.silence_max)
     }
@@ -51,9 +59,41 @@ impl BodyEnd {
     }
 }
 
-/// A body that fails when it arrives too slowly.
-pub struct PacedBody<B> {
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// A request body that fails when it arrives too slowly, and that stays within the memory budget.
+pub struct PacedBody<B>(BudgetedBody<CoalescedBody<TimedBody<B>>>);
+
+impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> PacedBody<B> {
+    /// Wraps a body. Call it in the task of the body's connection, whose account it uses.
+    pub fn new(body: B, floor: PaceLimit) -> (Self, BodyEnd) {
+        let end = Arc::new(AtomicBool::new(body.is_end_stream()));
+        let account = if body.is_end_stream() { None } else { Account::current() };
+        let (pace, seen) = (PaceSoFar::default(), BodyEnd(end.clone()));
+        let timed = TimedBody { body, account: account.clone(), floor, pace, waiting: None, alarm: None, end };
+        (PacedBody(BudgetedBody::new(CoalescedBody::new(timed), account.as_ref())), seen)
+    }
+}
+
+impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for PacedBody<B> {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        Pin::new(&mut self.get_mut().0).poll_frame(context)
+    }
+    fn is_end_stream(&self) -> bool {
+        self.0.is_end_stream()
+    }
+    fn size_hint(&self) -> SizeHint {
+        self.0.size_hint()
+    }
+}
+
+/// A body that fails when it arrives too slowly, and reports its waits to its connection.
+struct TimedBody<B> {
     body: B,
+    account: Option<Arc<Account>>,
     floor: PaceLimit,
     pace: PaceSoFar,
     /// When the current wait began.
@@ -63,25 +103,26 @@ pub struct PacedBody<B> {
     end: Arc<AtomicBool>,
 }
 
-impl<B: Body> PacedBody<B> {
-    pub fn new(body: B, floor: PaceLimit) -> (Self, BodyEnd) {
-        let end = Arc::new(AtomicBool::new(body.is_end_stream()));
-        let paced = PacedBody { body, floor, pace: PaceSoFar::default(), waiting: None, alarm: None, end: end.clone() };
-        (paced, BodyEnd(end))
-    }
-
+impl<B> TimedBody<B> {
     fn arrived(&mut self, bytes: usize) {
         if let Some(since) = self.waiting.take() {
             self.pace.waited += since.elapsed();
         }
         self.pace.received += bytes as u64;
+        if let Some(account) = &self.account {
+            account.activity.end_wait();
+            account.activity.transferred(bytes);
+        }
     }
 
     /// Ready when the client has taken too long.
     fn poll_alarm(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if let Some(account) = &self.account {
+            account.activity.begin_wait();
+        }
         if self.waiting.is_none() {
             let now = Instant::now();
-            let deadline = now + self.pace.patience(&self.floor);
+            let deadline = now + self.pace.timeout(&self.floor);
             self.waiting = Some(now);
             match &mut self.alarm {
                 Some(alarm) => alarm.as_mut().reset(deadline),
@@ -95,7 +136,7 @@ impl<B: Body> PacedBody<B> {
     }
 }
 
-impl<B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Unpin> Body for PacedBody<B> {
+impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for TimedBody<B> {
     type Data = Bytes;
     type Error = io::Error;
 
@@ -120,8 +161,8 @@ impl<B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>
     }
 }
 
-/// Text of the error. The codec wraps it in types of its own, and only the text is passed on.
-pub const TOO_SLOW: &str = "the body came too slowly";
+/// Text of the error. s3s wraps it in private types, and only the text is passed on.
+pub const TOO_SLOW: &str = "the request body arrived too slowly";
 
 #[cfg(test)]
 mod tests {
@@ -132,15 +173,15 @@ mod tests {
     #[test]
     fn bytes_earn_time_up_to_a_silence() {
         let floor = PACE_LIMIT;
-        let patience = |waited: u64, received: u64| {
-            PaceSoFar { waited: Duration::from_secs(waited), received }.patience(&floor).as_secs()
+        let timeout = |waited: u64, received: u64| {
+            PaceSoFar { waited: Duration::from_secs(waited), received }.timeout(&floor).as_secs()
         };
-        assert_eq!(patience(0, 0), 30, "the grace");
-        assert_eq!(patience(29, 0), 1);
-        assert_eq!(patience(31, 0), 0, "nothing came");
-        assert_eq!(patience(40, 10 << 10), 0, "1 KiB/s exactly uses all it earned");
-        assert_eq!(patience(40, 15 << 10), 5);
-        assert_eq!(patience(0, 1 << 30), 60, "fast before is no excuse for silence");
+        assert_eq!(timeout(0, 0), 30, "the grace");
+        assert_eq!(timeout(29, 0), 1);
+        assert_eq!(timeout(31, 0), 0, "nothing came");
+        assert_eq!(timeout(40, 10 << 10), 0, "1 KiB/s exactly uses all it earned");
+        assert_eq!(timeout(40, 15 << 10), 5);
+        assert_eq!(timeout(0, 1 << 30), 60, "fast before is no excuse for silence");
     }
 
     #[tokio::test]

@@ -340,7 +340,10 @@ pub fn source_holds(unmet: Option<Unmet>) -> S3Result<()> {
 
 /// The bytes of a range as a body; an empty range reads nothing.
 pub fn bytes_of(opened: &object::OpenedVersion, range: std::ops::Range<u64>) -> object::Body {
-    if range.is_empty() { stream::empty().boxed() } else { opened.read(range) }
+    if range.is_empty() {
+        return stream::empty().boxed();
+    }
+    super::budget::copying(opened.read(range.clone()), range.end - range.start)
 }
 
 fn directive(value: Option<&str>) -> S3Result<bool> {

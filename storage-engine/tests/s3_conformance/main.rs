@@ -12,8 +12,10 @@ mod hostile;
 mod lifecycles;
 mod lists;
 mod locks;
+mod memory;
 mod objects;
 mod patience;
+mod quotas;
 mod reports;
 mod teams;
 #[path = "../tier/mod.rs"]

@@ -157,3 +157,14 @@ async fn one_address_holds_so_many_connections_and_no_more() {
     };
     timeout(DEADLINE, again).await.expect("a place that was left is free");
 }
+
+#[tokio::test]
+async fn an_empty_put_that_expects_100_continue_closes_its_connection() {
+    let store = Store::with_bucket().await;
+    let mut wire = Wire::open(&store).await;
+    wire.send(&kept(&store, Call::new("PUT", "/box/k"))).await;
+    assert!(!wire.answer(false).await.expect(200).headers.contains_key("connection"));
+    wire.send(&kept(&store, Call::new("PUT", "/box/k").header("expect", "100-continue"))).await;
+    assert_eq!(wire.answer(false).await.expect(200).header("connection"), "close");
+    wire.ends().await;
+}

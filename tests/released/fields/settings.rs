@@ -89,6 +89,7 @@ const STORE: &[Case<StoreSettings>] = &[
     ("config store.limits.failed_logins_per_minute_max", "/limits {failed_logins_per_minute_max: 7}", |s| {
         s.limits.failed_logins_per_minute_max = 7
     }),
+    ("config store.limits.memory_bytes", "/limits {memory_bytes: 1Gi}", |s| s.limits.memory_bytes = Some(1 << 30)),
     ("config store.users[].bypass_governance", "/users/0/bypass_governance true", |s| {
         s.users[0].bypass_governance = true
     }),

@@ -107,7 +107,9 @@ impl BlobReader {
         }
         let wanted = slice.wanted.clone();
         let data = self.decode(slice).await?;
-        Ok(vec![data.slice(wanted)])
+        // A small range is copied, so that a slow reader does not keep the whole stripe in memory.
+        let is_small = wanted.len() <= INLINE_WORK_BYTES && wanted.len() < data.len();
+        Ok(vec![if is_small { Bytes::copy_from_slice(&data[wanted]) } else { data.slice(wanted) }])
     }
 
     /// Reads and verifies exactly `within` of one shard's piece of a stripe.

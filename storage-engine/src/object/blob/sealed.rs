@@ -1,6 +1,6 @@
-//! Sealed blobs: for what a data key is sealed, and reading plain bytes out of sealed ones.
+//! Encrypted blobs: the associated data that a data key is bound to, and the decryption of byte ranges.
 //!
-//! Healing, scrubbing and the drives see sealed bytes only, and need no key.
+//! Healing, scrubbing and the drives see only ciphertext and need no key.
 use super::task_error;
 use crate::object::{Body, ColdCopy, Error, Inner, Objects, ReadRange};
 use crate::record::{Blob, BucketId, Record, Seal};

@@ -1,8 +1,8 @@
-//! Stores a body: gathers it into stripes, hashes and encodes them, and spreads the shards over the drives.
+//! Stores a body: splits it into stripes, hashes and encodes them, and spreads the shards over the drives.
 //!
-//! While one stripe is coded, the next one is gathered and those before are written, so memory does not grow with the body. MD5 is the
-//! slowest step and runs in parallel with the coding, both off the async threads. A dropped future leaves nothing
-//! behind: unsealed shards are deleted, and no record names the blob.
+//! The steps form a pipeline, so memory does not grow with the body: while one stripe is encoded, the next one is received and
+//! earlier ones are written. MD5 is the slowest step and runs in parallel with the encoding, both on blocking threads. A
+//! cancelled write leaves nothing behind: unfinished shards are deleted, and no record refers to the blob.
 use super::digest::{self, Checksums};
 use super::read::joined;
 use super::sealed::customer_place;
@@ -32,6 +32,9 @@ use uuid::Uuid;
 /// How long one drive may take for one piece before the stream goes on without it. A working disk answers within
 /// seconds; the timeout of clients is usually 60 s.
 const PIECE_WRITE_MAX: Duration = Duration::from_secs(10);
+
+/// Until a client has sent more than this, no more is allocated for it, whatever size it has announced.
+const UNPROVEN_BYTES: u64 = 32 << 10;
 
 /// Sealed blocks in a stripe.
 const BLOCKS: usize = STRIPE_BYTES as usize / SEALED_BYTES;
@@ -146,8 +149,8 @@ impl StripeReader {
             if stripe.is_empty() && take == want {
                 return Ok(self.rest.split_to(want));
             }
-            if stripe.is_empty() && take > 0 {
-                stripe.reserve(self.expected(want));
+            if stripe.capacity() - stripe.len() < take {
+                stripe.reserve(self.expected(want - stripe.len()).max(take));
             }
             stripe.extend_from_slice(&self.rest.split_to(take));
             if stripe.len() == want {
@@ -174,9 +177,10 @@ impl StripeReader {
         self.rest = chunk;
         Ok(())
     }
-    /// Bytes still to come according to the client, at most `want`: the space to reserve.
+    /// The space to allocate: the bytes that the client has announced, at most `want`.
     fn expected(&self, want: usize) -> usize {
-        let left = self.size_bytes.map_or(0, |size| size.saturating_sub(self.received) + self.rest.len() as u64);
+        let left = self.size_bytes.map_or(u64::MAX, |size| size.saturating_sub(self.received) + self.rest.len() as u64);
+        let left = if self.received <= UNPROVEN_BYTES { left.min(UNPROVEN_BYTES) } else { left };
         usize::try_from(left).unwrap_or(want).min(want)
     }
 }

@@ -1,24 +1,73 @@
-//! How much a bucket may have: its quota, what counts against it, and where it stands in the bucket's document.
+//! Bucket quotas: their limits, what counts towards them, and how they are stored in the bucket's system object.
+//!
+//! `admission` decides whether a write may commit, and `open_uploads` counts the parts of multipart uploads.
+mod admission;
+mod open_uploads;
+
+pub(in crate::object) use admission::{QuotaLedgers, QuotaWrite};
+
 use crate::drive::Count;
 use crate::object::{Bucket, Error, Inner, Objects};
 use crate::record::BucketId;
 use std::collections::BTreeMap;
 
-/// Most of what a bucket may have; `None`: no limit. Versions count as objects, delete markers do not.
+/// The limits of a bucket; `None` means no limit. Versions count as objects, delete markers do not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Quota {
     pub bytes: Option<u64>,
     pub objects: Option<u64>,
 }
 
-/// What a bucket has.
+/// What a bucket stores.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BucketUsage {
     pub bucket: String,
     /// Versions, without delete markers.
     pub objects: u64,
+    /// The bytes of those versions. With a quota on bytes, the parts of open uploads are included.
     pub bytes: u64,
     pub quota: Quota,
+}
+
+/// An amount that counts towards a quota.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Usage {
+    objects: u64,
+    bytes: u64,
+}
+
+impl Usage {
+    fn plus(self, other: Usage) -> Usage {
+        Usage { objects: self.objects.saturating_add(other.objects), bytes: self.bytes.saturating_add(other.bytes) }
+    }
+    fn minus(self, other: Usage) -> Usage {
+        Usage { objects: self.objects.saturating_sub(other.objects), bytes: self.bytes.saturating_sub(other.bytes) }
+    }
+}
+
+/// The limit that a write would exceed. The text follows the name of the bucket.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("has a quota of {limit} {unit} and uses {used}, but this request adds {growth}; {advice}, or raise the quota")]
+struct Exceeded {
+    unit: &'static str,
+    advice: &'static str,
+    limit: u64,
+    used: u64,
+    growth: u64,
+}
+
+impl Quota {
+    /// Checks whether a bucket may grow. A limit refuses only growth, even if the bucket is already above it.
+    fn check(self, used: Usage, growth: Usage) -> Result<(), Exceeded> {
+        let check = |unit, advice, limit: Option<u64>, used: u64, growth: u64| match limit {
+            Some(limit) if growth > 0 && used.saturating_add(growth) > limit => {
+                Err(Exceeded { unit, advice, limit, used, growth })
+            }
+            _ => Ok(()),
+        };
+        check("objects", "delete versions", self.objects, used.objects, growth.objects)?;
+        check("bytes", "delete versions, abort open multipart uploads", self.bytes, used.bytes, growth.bytes)
+    }
 }
 
 const BYTES: &str = "quota_bytes";
@@ -29,30 +78,38 @@ pub(super) fn put_fields(quota: Quota, fields: &mut BTreeMap<String, String>) {
     fields.extend(stated.into_iter().filter_map(|(name, most)| Some((name.to_owned(), most?.to_string()))));
 }
 
-/// Reads the quota from the fields of a bucket's document. The error names the broken field.
+/// Reads the quota from the fields of a bucket's system object. The error names the broken field.
 pub(super) fn from_fields(fields: &BTreeMap<String, String>) -> Result<Quota, &'static str> {
     let most = |name: &'static str| fields.get(name).map(|text| text.parse().map_err(|_| name)).transpose();
     Ok(Quota { bytes: most(BYTES)?, objects: most(OBJECTS)? })
 }
 
 impl Objects {
-    /// What every bucket has, by name.
+    /// Returns the usage of every bucket, sorted by name.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
     pub async fn usage(&self) -> Result<Vec<BucketUsage>, Error> {
-        let of = |bucket: Bucket| {
-            let (objects, bytes) = self.0.used(bucket.id);
-            BucketUsage { bucket: bucket.name, objects, bytes, quota: bucket.quota }
-        };
-        Ok(self.buckets().await?.into_iter().map(of).collect())
+        let mut all = Vec::new();
+        for bucket in self.buckets().await? {
+            let Usage { objects, mut bytes } = self.0.stored(bucket.id);
+            if bucket.quota.bytes.is_some() {
+                bytes += self.0.quotas.of(bucket.id).uploads.bytes(&self.0, bucket.id).await?;
+            }
+            all.push(BucketUsage { bucket: bucket.name, objects, bytes, quota: bucket.quota });
+        }
+        Ok(all)
     }
 
-    /// Sets how much a bucket may have. What it has stays, even if that is more.
+    /// Sets the quota of a bucket. Stored data stays, even if it exceeds the new quota.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn set_quota(&self, bucket: &str, quota: Quota) -> Result<(), Error> {
+        let before = self.0.bucket_by_name(bucket).await?;
+        if before.quota == Quota::default() {
+            self.0.quotas.forget(before.id);
+        }
         let set = |bucket: &mut Bucket| {
             bucket.quota = quota;
             Ok(())
@@ -62,39 +119,13 @@ impl Objects {
 }
 
 impl Inner {
-    /// Objects and bytes of a bucket, as most drives count them: one that was away may have missed some.
-    fn used(&self, bucket: BucketId) -> (u64, u64) {
+    /// The versions of a bucket and their bytes, as the median over the drives: one that was offline may have missed some.
+    fn stored(&self, bucket: BucketId) -> Usage {
         let drives = self.drives.iter().filter(|drive| drive.incarnation().is_some());
         let mut counts: Vec<Count> = drives.map(|drive| drive.count(bucket)).collect();
         counts.sort_by_key(|count| (count.versions, count.bytes));
         let count = counts.get(counts.len() / 2).copied().unwrap_or_default();
-        (count.versions.max(0).cast_unsigned(), count.bytes.max(0).cast_unsigned())
-    }
-
-    /// Whether a bucket may have one more object of this size. Writes at the same moment do not see each other.
-    ///
-    /// # Errors
-    /// [`Error::QuotaReached`].
-    pub(in crate::object) fn check_room(&self, bucket: &Bucket, size_bytes: u64) -> Result<(), Error> {
-        let Quota { bytes, objects } = bucket.quota;
-        if bucket.quota == Quota::default() {
-            return Ok(());
-        }
-        let used = self.used(bucket.id);
-        let is_over = |most: Option<u64>, wanted: u64| most.is_some_and(|most| wanted > most);
-        if is_over(objects, used.0 + 1) {
-            return Err(Error::QuotaReached(format!(
-                "{} may have {} objects",
-                bucket.name,
-                objects.unwrap_or_default()
-            )));
-        }
-        if is_over(bytes, used.1.saturating_add(size_bytes)) {
-            let most = bytes.unwrap_or_default();
-            let why = format!("{} may have {most} bytes and has {}; this object has {size_bytes}", bucket.name, used.1);
-            return Err(Error::QuotaReached(why));
-        }
-        Ok(())
+        Usage { objects: count.versions.max(0).cast_unsigned(), bytes: count.bytes.max(0).cast_unsigned() }
     }
 }
 

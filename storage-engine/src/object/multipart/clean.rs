@@ -1,5 +1,5 @@
-//! Deletes what ended uploads leave behind: their parts soon, so that the object alone decides about its bytes, and their
-//! documents when nobody asks again how they ended.
+//! Garbage collection for finished multipart uploads. Their parts are deleted soon, so that only the object refers to the data.
+//! The upload's own system object is kept for a day, so that a repeated Complete gets the same response.
 use super::state::UploadDocument;
 use crate::object::document::{SystemDocument, is_race};
 use crate::object::{Error, Inner};

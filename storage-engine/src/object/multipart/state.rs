@@ -1,4 +1,4 @@
-//! The state of an upload, and its form as a document. Pure.
+//! The state of a multipart upload, and its encoding as a system object. Pure.
 use super::assemble::AssembledObject;
 use crate::object::blob::BlobSet;
 use crate::object::document::{DocumentContent, SystemDocument};

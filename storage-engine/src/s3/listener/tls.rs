@@ -1,4 +1,4 @@
-//! The TLS handshake of the S3 listener, within a time limit.
+//! The TLS handshake of the S3 listener, with a timeout.
 use rustls::ServerConfig;
 use std::io;
 use std::sync::Arc;

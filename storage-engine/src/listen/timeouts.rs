@@ -1,12 +1,11 @@
-//! A connection that closes when its client keeps it waiting: for the head of a request, between requests, or for the
-//! client to read its answer.
+//! [`TimeoutStream`]: an HTTP/1.1 connection that fails when its client is too slow to send a request head, stays idle, or
+//! does not read its response.
 //!
-//! Request bodies are watched by `s3/pace.rs`: while a request is under way ([`BusyFlag`]) reading may take its time
-//! here. hyper's own timer would close idle connections as early as it closes late heads.
+//! Reads have no timeout here while a handler runs, because the handler limits the time for the request body.
+use super::Activity;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -14,39 +13,19 @@ use tokio::time::{Instant, Sleep, sleep};
 
 /// How long a connection waits for its client.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Patience {
+struct Timeouts {
     /// For the head of a request, from the start of the connection or the first byte of the head.
-    pub(super) head: Duration,
+    head: Duration,
     /// Between two requests, and for a client that reads nothing of its answer.
-    pub(super) idle: Duration,
+    idle: Duration,
     /// At the end, for the client to stop sending: if bytes are left unread at the close, TCP may discard the answer.
-    pub(super) linger: Duration,
+    linger: Duration,
 }
 
 /// 10 s for a head is ample for any client. SDKs keep idle connections for some tens of seconds, and closing them
 /// earlier costs a retry.
-pub(super) const LIMITS: Patience =
-    Patience { head: Duration::from_secs(10), idle: Duration::from_secs(60), linger: Duration::from_secs(2) };
-
-/// Whether a request is under way. Counts the starts and the ends of requests together, so it is odd while one is.
-#[derive(Clone, Default)]
-pub(super) struct BusyFlag(Arc<AtomicU64>);
-
-/// Held while a request is under way.
-pub(super) struct RequestUnderWay(BusyFlag);
-
-impl BusyFlag {
-    pub(super) fn request(&self) -> RequestUnderWay {
-        self.0.fetch_add(1, Ordering::Relaxed);
-        RequestUnderWay(self.clone())
-    }
-}
-
-impl Drop for RequestUnderWay {
-    fn drop(&mut self) {
-        self.0.0.fetch_add(1, Ordering::Relaxed);
-    }
-}
+const TIMEOUTS: Timeouts =
+    Timeouts { head: Duration::from_secs(10), idle: Duration::from_secs(60), linger: Duration::from_secs(2) };
 
 /// What the alarm of the reading side waits for.
 #[derive(Clone, Copy, PartialEq)]
@@ -58,11 +37,11 @@ enum AwaitedEvent {
 }
 
 /// A stream that fails with `TimedOut` when its client keeps it waiting.
-pub(super) struct PatientStream<T> {
+pub struct TimeoutStream<T> {
     io: T,
-    limits: Patience,
-    busy: BusyFlag,
-    /// `busy` as of the last read; once it has changed, the earlier wait is over.
+    limits: Timeouts,
+    activity: Arc<Activity>,
+    /// The turn of `activity` as of the last read; once it has changed, the earlier wait is over.
     turn: u64,
     wait: AwaitedEvent,
     read_alarm: Pin<Box<Sleep>>,
@@ -71,13 +50,18 @@ pub(super) struct PatientStream<T> {
     write_alarm: Pin<Box<Sleep>>,
 }
 
-impl<T> PatientStream<T> {
-    pub(super) fn new(io: T, limits: Patience, busy: BusyFlag) -> Self {
+impl<T> TimeoutStream<T> {
+    /// Wraps a connection, and reports to `activity` when it waits for the client to read.
+    pub fn new(io: T, activity: Arc<Activity>) -> Self {
+        TimeoutStream::with_timeouts(io, TIMEOUTS, activity)
+    }
+
+    fn with_timeouts(io: T, limits: Timeouts, activity: Arc<Activity>) -> Self {
         let (read_alarm, write_alarm) = (Box::pin(sleep(limits.head)), Box::pin(sleep(limits.idle)));
-        PatientStream {
+        TimeoutStream {
             io,
             limits,
-            busy,
+            activity,
             turn: 0,
             wait: AwaitedEvent::Head,
             read_alarm,
@@ -87,7 +71,7 @@ impl<T> PatientStream<T> {
     }
 
     fn is_busy(&mut self) -> bool {
-        let turn = self.busy.0.load(Ordering::Relaxed);
+        let turn = self.activity.turn();
         if turn != self.turn {
             self.turn = turn;
             self.wait = AwaitedEvent::Nothing;
@@ -101,14 +85,18 @@ impl<T> PatientStream<T> {
     }
 
     /// Watches a write: progress clears the alarm, waiting sets it.
-    fn written<R>(&mut self, context: &mut Context<'_>, done: Poll<io::Result<R>>) -> Poll<io::Result<R>> {
-        if done.is_ready() {
-            self.is_writing = false;
+    fn written(&mut self, context: &mut Context<'_>, done: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(result) = &done {
+            if std::mem::take(&mut self.is_writing) {
+                self.activity.end_wait();
+            }
+            self.activity.transferred(*result.as_ref().unwrap_or(&0));
             if self.wait == AwaitedEvent::Idle {
                 self.wait = AwaitedEvent::Nothing; // the idle time counts from the last byte of an answer
             }
             return done;
         }
+        self.activity.begin_wait();
         if !self.is_writing {
             self.is_writing = true;
             self.write_alarm.as_mut().reset(Instant::now() + self.limits.idle);
@@ -117,7 +105,7 @@ impl<T> PatientStream<T> {
     }
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for PatientStream<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for TimeoutStream<T> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let before = into.filled().len();
@@ -139,7 +127,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for PatientStream<T> {
     }
 }
 
-impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for PatientStream<T> {
+impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimeoutStream<T> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let done = Pin::new(&mut this.io).poll_write(context, bytes);
@@ -158,7 +146,15 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for PatientStream<T> {
         self.io.is_write_vectored()
     }
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().io).poll_flush(context)
+        let this = self.get_mut();
+        let mut done = Pin::new(&mut this.io).poll_flush(context);
+        // TLS buffers what was written, so a flush can wait for the client too.
+        if done.is_pending() || this.is_writing {
+            done = this.written(context, done.map_ok(|()| 0)).map_ok(drop);
+        }
+        ready!(done)?;
+        this.activity.flushed();
+        Poll::Ready(Ok(()))
     }
     /// Closes the sending side, then reads and drops what the client still sends until it stops.
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -190,18 +186,18 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(20);
     const LONG: Duration = Duration::from_secs(3600);
 
-    fn patient(head: Duration, idle: Duration) -> (DuplexStream, PatientStream<DuplexStream>, BusyFlag) {
+    fn stream(head: Duration, idle: Duration) -> (DuplexStream, TimeoutStream<DuplexStream>, Arc<Activity>) {
         let (client, server) = duplex(16);
-        let busy = BusyFlag::default();
-        (client, PatientStream::new(server, Patience { head, idle, linger: SHORT }, busy.clone()), busy)
+        let busy = Arc::new(Activity::new(futures::future::AbortHandle::new_pair().0));
+        (client, TimeoutStream::with_timeouts(server, Timeouts { head, idle, linger: SHORT }, busy.clone()), busy)
     }
-    async fn read(server: &mut PatientStream<DuplexStream>) -> Result<usize, io::ErrorKind> {
+    async fn read(server: &mut TimeoutStream<DuplexStream>) -> Result<usize, io::ErrorKind> {
         server.read(&mut [0; 16]).await.map_err(|e| e.kind())
     }
 
     #[tokio::test]
     async fn a_head_that_drips_is_not_waited_for() {
-        let (mut client, mut server, _) = patient(SHORT, LONG);
+        let (mut client, mut server, _) = stream(SHORT, LONG);
         client.write_all(b"GET").await.unwrap();
         assert_eq!(read(&mut server).await, Ok(3));
         assert_eq!(read(&mut server).await, Err(io::ErrorKind::TimedOut));
@@ -209,12 +205,12 @@ mod tests {
 
     #[tokio::test]
     async fn between_requests_the_idle_time_counts_and_a_new_head_has_its_own() {
-        let (mut client, mut server, busy) = patient(LONG, SHORT);
+        let (mut client, mut server, busy) = stream(LONG, SHORT);
         client.write_all(b"GET").await.unwrap();
         assert_eq!(read(&mut server).await, Ok(3));
-        let request = busy.request();
+        busy.begin_request();
         assert!(tokio::time::timeout(SHORT * 3, read(&mut server)).await.is_err(), "a request may take its time");
-        drop(request);
+        busy.begin_response();
         assert_eq!(read(&mut server).await, Err(io::ErrorKind::TimedOut));
         client.write_all(b"G").await.unwrap();
         assert_eq!(read(&mut server).await, Ok(1));
@@ -223,29 +219,30 @@ mod tests {
 
     #[tokio::test]
     async fn a_long_request_leaves_no_alarm_behind() {
-        let (mut client, mut server, busy) = patient(SHORT, LONG);
+        let (mut client, mut server, busy) = stream(SHORT, LONG);
         client.write_all(b"GET").await.unwrap();
         assert_eq!(read(&mut server).await, Ok(3));
-        drop(busy.request()); // nobody read while it was under way
+        busy.begin_request();
+        busy.begin_response(); // nothing was read in between
         assert!(tokio::time::timeout(SHORT * 3, read(&mut server)).await.is_err(), "its head's time is past");
     }
 
     #[tokio::test]
     async fn what_a_client_still_sends_at_the_end_is_swallowed_for_a_while() {
-        let (mut client, mut server, _) = patient(LONG, LONG);
+        let (mut client, mut server, _) = stream(LONG, LONG);
         let sends = async {
             client.write_all(&[0; 64]).await.unwrap();
             drop(client);
         };
         let (ended, ()) = tokio::join!(server.shutdown(), sends);
         ended.unwrap();
-        let (_silent, mut server, _) = patient(LONG, LONG);
+        let (_silent, mut server, _) = stream(LONG, LONG);
         server.shutdown().await.unwrap();
     }
 
     #[tokio::test]
     async fn a_client_that_does_not_read_is_not_waited_for() {
-        let (_client, mut server, _) = patient(LONG, SHORT);
+        let (_client, mut server, _) = stream(LONG, SHORT);
         let written = server.write_all(&[0; 64]).await;
         assert_eq!(written.map_err(|e| e.kind()), Err(io::ErrorKind::TimedOut));
     }

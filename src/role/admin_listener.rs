@@ -1,0 +1,105 @@
+//! Serves the admin port and the admin socket, with a connection limit and timeouts.
+use axum::Router;
+use axum::body::Body;
+use axum::http::{Request, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::Incoming;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_engine::listen::{
+    Accepted, Acceptor, Activity, ListeningSocket, OpenFileLimit, SlotLimits, TimeoutStream, http1_server,
+};
+use tokio::net::{TcpListener, UnixListener};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+/// Probes, scrapers and commands need only a few connections.
+const CONNECTIONS_MAX: usize = 128;
+/// How long a connection must have stalled before a new one may replace it. It is short, because a liveness probe has to get
+/// through a listen queue full of stalled connections.
+const STALL: Duration = Duration::from_millis(100);
+/// How long a request body may take to arrive.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The admin port is open to the network, and none of its routes takes a large body.
+const PORT_BODY_BYTES_MAX: usize = 16 << 10;
+/// The same limit as that of axum's extractors.
+const SOCKET_BODY_BYTES_MAX: usize = 2 << 20;
+
+/// Serves the admin port until `stop`.
+pub(super) async fn serve_port(listener: TcpListener, routes: Router, stop: &CancellationToken) {
+    serve("admin", listener, routes, PORT_BODY_BYTES_MAX, stop).await;
+}
+
+/// Serves the admin socket until `stop`.
+pub(super) async fn serve_socket(listener: UnixListener, routes: Router, stop: &CancellationToken) {
+    serve("admin socket", listener, routes, SOCKET_BODY_BYTES_MAX, stop).await;
+}
+
+async fn serve<L: ListeningSocket>(
+    name: &'static str,
+    socket: L,
+    routes: Router,
+    body_bytes_max: usize,
+    stop: &CancellationToken,
+) {
+    let connections_max = OpenFileLimit::of_process().for_control(CONNECTIONS_MAX);
+    let limits = SlotLimits { connections_max, per_address_max: usize::MAX, stall: STALL, waits_when_full: true };
+    let mut acceptor = Acceptor::new(name, socket, limits);
+    while let Some(Accepted { stream, slot, .. }) = acceptor.accept(stop).await {
+        let Some(slot) = slot else { continue };
+        let (routes, activity) = (routes.clone(), slot.activity());
+        let stream = TokioIo::new(TimeoutStream::new(stream, activity.clone()));
+        let service = service_fn(move |request| answer(routes.clone(), activity.clone(), request, body_bytes_max));
+        let connection = http1_server().serve_connection(stream, service);
+        acceptor.spawn(async move {
+            if let Some(Err(error)) = slot.run(connection).await {
+                tracing::debug!(listener = name, %error, "Admin connection failed.");
+            }
+        });
+    }
+}
+
+async fn answer(
+    routes: Router,
+    activity: Arc<Activity>,
+    request: Request<Incoming>,
+    body_bytes_max: usize,
+) -> Result<Response, Infallible> {
+    let (head, body) = request.into_parts();
+    activity.begin_request();
+    activity.begin_wait();
+    let body = read_body(body, body_bytes_max).await;
+    activity.clear_stall();
+    let response = match body {
+        Ok(body) => {
+            let handling = TowerToHyperService::new(routes).call(Request::from_parts(head, body));
+            handling.await?
+        }
+        Err(status) => (status, [(header::CONNECTION, "close")]).into_response(),
+    };
+    // Admin responses are not streamed, so from here on the connection only waits for its client.
+    activity.begin_response();
+    activity.end_response();
+    Ok(response)
+}
+
+async fn read_body(body: Incoming, bytes_max: usize) -> Result<Body, StatusCode> {
+    let read = async {
+        // The frames are copied, because each one would keep a whole read buffer alive.
+        let (mut body, mut bytes) = (Limited::new(body, bytes_max), Vec::new());
+        while let Some(frame) = body.frame().await {
+            match frame {
+                Ok(frame) => bytes.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                Err(error) if error.is::<LengthLimitError>() => return Err(StatusCode::PAYLOAD_TOO_LARGE),
+                Err(_) => return Err(StatusCode::BAD_REQUEST),
+            }
+        }
+        Ok(Body::from(bytes))
+    };
+    timeout(BODY_TIMEOUT, read).await.unwrap_or(Err(StatusCode::REQUEST_TIMEOUT))
+}

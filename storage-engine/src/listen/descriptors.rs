@@ -1,0 +1,57 @@
+//! Divides the process's limit of open files among its listeners, so that one flooded listener cannot stop the others or
+//! the drives.
+use rustix::process::{Resource, getrlimit};
+
+/// The peer listener takes two shares; the private API, the admin port and the admin socket take one each.
+const SHARES_OF_LISTENERS: usize = 5;
+/// Left for outgoing connections, the journal and files that are open only briefly.
+const SHARES_SPARE: usize = 4;
+const SHARES: usize = 32;
+
+/// The number of files that the process may have open.
+#[derive(Clone, Copy, Debug)]
+pub struct OpenFileLimit(pub usize);
+
+impl OpenFileLimit {
+    /// Returns the current soft limit.
+    pub fn of_process() -> OpenFileLimit {
+        let limit = getrlimit(Resource::Nofile).current;
+        OpenFileLimit(limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX))
+    }
+
+    fn share(self) -> usize {
+        (self.0 / SHARES).max(1)
+    }
+
+    /// Lowers the connection limit of the private API, the admin port or the admin socket to its share.
+    pub fn for_control(self, wanted: usize) -> usize {
+        wanted.min(self.share())
+    }
+
+    /// Lowers the connection limit of the replication listener to its share.
+    pub fn for_replication(self, wanted: usize) -> usize {
+        wanted.min(2 * self.share())
+    }
+
+    /// Lowers the connection limit of the S3 listener to what the other listeners and the drives leave.
+    pub fn for_s3(self, wanted: usize, files_of_drives: usize) -> usize {
+        let left = self.0.saturating_sub((SHARES_OF_LISTENERS + SHARES_SPARE) * self.share() + files_of_drives);
+        wanted.min(left.max(self.share()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_listeners_and_the_drives_stay_below_the_limit() {
+        for limit in [1024, 2000, 4096, 1 << 20] {
+            let (files, drives) = (OpenFileLimit(limit), limit / 2);
+            let all = usize::MAX;
+            let used = files.for_s3(all, drives) + files.for_replication(all) + 3 * files.for_control(all) + drives;
+            assert!(used <= limit - limit / 10, "{used} of {limit}");
+        }
+        assert_eq!(OpenFileLimit(4096).for_s3(1024, 1024), 1024);
+    }
+}

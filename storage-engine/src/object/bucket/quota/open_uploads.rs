@@ -1,0 +1,55 @@
+//! The bytes in the parts of a bucket's open multipart uploads.
+//!
+//! The total is a cache of what the drives hold, not a running sum. It is read in full after a restart, and afterwards
+//! only changed uploads are read again, so a failed or cancelled request cannot make it drift.
+use crate::object::{Error, Inner};
+use crate::record::BucketId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The most changed uploads that are remembered. Beyond it, the next count reads all uploads.
+const CHANGED_MAX: usize = 1024;
+
+#[derive(Default)]
+pub(super) struct OpenUploads {
+    /// Bytes by upload ID; `None` until all uploads have been read.
+    sizes: tokio::sync::Mutex<Option<BTreeMap<String, u64>>>,
+    /// The key and ID of each upload that changed since it was read.
+    changed: Mutex<BTreeSet<(String, String)>>,
+}
+
+impl OpenUploads {
+    fn changed(&self) -> MutexGuard<'_, BTreeSet<(String, String)>> {
+        self.changed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn mark_changed(&self, key: &str, upload: &str) {
+        let mut changed = self.changed();
+        if changed.len() < CHANGED_MAX {
+            changed.insert((key.to_owned(), upload.to_owned()));
+        }
+    }
+
+    /// Returns the bytes of all parts.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
+    pub(super) async fn bytes(&self, store: &Inner, bucket: BucketId) -> Result<u64, Error> {
+        let mut cached = self.sizes.lock().await;
+        let changed = std::mem::take(&mut *self.changed());
+        // The cache stays empty if this call fails or is cancelled.
+        let sizes = match cached.take().filter(|_| changed.len() < CHANGED_MAX) {
+            None => store.open_upload_sizes(bucket).await?,
+            Some(mut sizes) => {
+                for (key, upload) in changed {
+                    match store.open_upload_size(bucket, &key, &upload).await? {
+                        0 => sizes.remove(&upload),
+                        bytes => sizes.insert(upload, bytes),
+                    };
+                }
+                sizes
+            }
+        };
+        Ok(cached.insert(sizes).values().sum())
+    }
+}

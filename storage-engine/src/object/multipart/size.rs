@@ -1,0 +1,51 @@
+//! Measures the parts of open multipart uploads, for quotas.
+use super::state::UploadDocument;
+use super::upload_prefix;
+use crate::object::{Error, Inner};
+use crate::record::BucketId;
+use std::collections::BTreeMap;
+
+impl Inner {
+    /// Returns the bytes in the parts of each open upload of a bucket, by upload ID.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
+    pub(in crate::object) async fn open_upload_sizes(&self, bucket: BucketId) -> Result<BTreeMap<String, u64>, Error> {
+        let prefix = upload_prefix(bucket);
+        let mut sizes = BTreeMap::new();
+        let mut after: Option<String> = None;
+        loop {
+            let (documents, through) = self.documents_after(&prefix, after.as_deref()).await?;
+            // An upload that cannot be decoded must not block every write to its bucket.
+            let uploads = documents.iter().filter_map(|document| UploadDocument::from_document(document).ok());
+            let open: Vec<String> = uploads.filter(UploadDocument::is_in_progress).map(|open| open.upload.id).collect();
+            for id in open {
+                let bytes = self.part_bytes(&id).await?;
+                sizes.insert(id, bytes);
+            }
+            let Some(through) = through else { return Ok(sizes) };
+            after = Some(through);
+        }
+    }
+
+    /// Returns the bytes in the parts of one upload, or 0 if it has ended.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
+    pub(in crate::object) async fn open_upload_size(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        upload: &str,
+    ) -> Result<u64, Error> {
+        match self.upload(bucket, key, upload).await {
+            Ok((_, found)) if found.is_in_progress() => self.part_bytes(upload).await,
+            Ok(_) | Err(Error::NoSuchUpload) => Ok(0),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn part_bytes(&self, upload: &str) -> Result<u64, Error> {
+        Ok(self.part_documents(upload).await?.values().map(|part| part.content.size_bytes).sum())
+    }
+}

@@ -1,0 +1,162 @@
+//! The bookkeeping of the memory pool: who holds how much, and which waiting request is served next. Pure.
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// Each class has its own queue and leaves an eighth of the pool to the other, so that neither can starve the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Class {
+    /// Listings and bodies up to 1 MiB, which are released soon.
+    Brief,
+    /// Larger transfers, which may take hours.
+    Bulk,
+}
+
+/// A reservation, granted or wanted. `T` is whatever the caller keeps with it.
+pub(super) struct Claim<T> {
+    pub(super) client: IpAddr,
+    pub(super) class: Class,
+    pub(super) bytes: u64,
+    pub(super) owner: T,
+}
+
+/// Reservations and waiting requests, both by account ID.
+pub(super) struct Ledger<T> {
+    capacity_bytes: u64,
+    used_by_class: [u64; 2],
+    used_by_client: BTreeMap<IpAddr, u64>,
+    held: BTreeMap<u64, Claim<T>>,
+    /// In order of arrival. The bytes are the total that the account wants to hold.
+    waiting: Vec<(u64, Claim<T>)>,
+}
+
+impl<T> Ledger<T> {
+    pub(super) fn new(capacity_bytes: u64) -> Self {
+        let (used_by_class, used_by_client, held, waiting) = Default::default();
+        Ledger { capacity_bytes, used_by_class, used_by_client, held, waiting }
+    }
+
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.used_by_class.iter().sum()
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+
+    pub(super) fn holders(&self) -> impl Iterator<Item = &T> {
+        self.held.values().map(|claim| &claim.owner)
+    }
+
+    fn class_bytes_max(&self) -> u64 {
+        self.capacity_bytes - self.capacity_bytes / 8
+    }
+
+    /// Whether the claim fits in place of what the account holds now.
+    pub(super) fn fits(&self, id: u64, claim: &Claim<T>) -> bool {
+        let mut used = self.used_by_class;
+        if let Some(held) = self.held.get(&id) {
+            if claim.bytes <= held.bytes {
+                return true;
+            }
+            used[held.class as usize] -= held.bytes;
+        }
+        used[claim.class as usize] += claim.bytes;
+        used[claim.class as usize] <= self.class_bytes_max() && used.iter().sum::<u64>() <= self.capacity_bytes
+    }
+
+    /// Replaces what the account holds, whether that fits or not.
+    pub(super) fn set(&mut self, id: u64, claim: Claim<T>) {
+        self.release(id);
+        self.used_by_class[claim.class as usize] += claim.bytes;
+        *self.used_by_client.entry(claim.client).or_default() += claim.bytes;
+        self.held.insert(id, claim);
+    }
+
+    pub(super) fn release(&mut self, id: u64) {
+        let Some(claim) = self.held.remove(&id) else { return };
+        self.used_by_class[claim.class as usize] -= claim.bytes;
+        if let Some(used) = self.used_by_client.get_mut(&claim.client) {
+            *used -= claim.bytes;
+            if *used == 0 {
+                self.used_by_client.remove(&claim.client);
+            }
+        }
+    }
+
+    /// Queues a claim. One that is larger than its class may use is reduced, so that it can run alone.
+    pub(super) fn enqueue(&mut self, id: u64, claim: Claim<T>) {
+        self.waiting.push((id, Claim { bytes: claim.bytes.min(self.class_bytes_max()), ..claim }));
+    }
+
+    /// Removes the account from the queue, and returns whether it was waiting.
+    pub(super) fn cancel(&mut self, id: u64) -> bool {
+        let at = self.waiting.iter().position(|(waiting, _)| *waiting == id);
+        at.map(|at| self.waiting.remove(at)).is_some()
+    }
+
+    /// Grants the next waiting claim of a class if it fits, and returns its owner.
+    ///
+    /// An account that already holds memory goes first, because it releases none until it is served. Then comes the client
+    /// that holds the least, and among its claims the oldest or the newest.
+    pub(super) fn grant_next(&mut self, class: Class, newest_first: bool) -> Option<&mut T> {
+        let queue = self.waiting.iter().enumerate().filter(|(_, (_, claim))| claim.class == class);
+        let (at, (id, claim)) = queue.min_by_key(|(at, (id, claim))| {
+            let used = self.used_by_client.get(&claim.client).copied().unwrap_or(0);
+            (!self.held.contains_key(id), used, if newest_first { usize::MAX - at } else { *at })
+        })?;
+        if !self.fits(*id, claim) {
+            return None;
+        }
+        let (id, claim) = self.waiting.remove(at);
+        self.set(id, claim);
+        self.held.get_mut(&id).map(|claim| &mut claim.owner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ask(ledger: &mut Ledger<u64>, id: u64, client: u8, class: Class, bytes: u64) {
+        ledger.enqueue(id, Claim { client: [10, 0, 0, client].into(), class, bytes, owner: id });
+    }
+
+    fn granted(ledger: &mut Ledger<u64>, class: Class, newest_first: bool) -> Vec<u64> {
+        std::iter::from_fn(|| ledger.grant_next(class, newest_first).copied()).collect()
+    }
+
+    #[test]
+    fn bulk_transfers_leave_room_for_brief_requests() {
+        let mut ledger = Ledger::new(80);
+        (0..9).for_each(|id| ask(&mut ledger, id, 1, Class::Bulk, 10));
+        assert_eq!(granted(&mut ledger, Class::Bulk, false), [0, 1, 2, 3, 4, 5, 6]);
+        (10..13).for_each(|id| ask(&mut ledger, id, 1, Class::Brief, 5));
+        assert_eq!(granted(&mut ledger, Class::Brief, false), [10, 11]);
+        assert_eq!((ledger.used_bytes(), ledger.waiting()), (80, 3));
+    }
+
+    #[test]
+    fn the_client_that_holds_least_goes_first_and_then_the_order_of_arrival_decides() {
+        let mut ledger = Ledger::new(80);
+        (0..10).for_each(|id| ask(&mut ledger, id, 1, Class::Bulk, 10));
+        granted(&mut ledger, Class::Bulk, false);
+        ask(&mut ledger, 20, 2, Class::Bulk, 10);
+        for (released, newest_first, next) in [(0, false, 20), (1, true, 9), (2, false, 7)] {
+            ledger.release(released);
+            assert_eq!(granted(&mut ledger, Class::Bulk, newest_first), [next]);
+        }
+    }
+
+    #[test]
+    fn a_claim_larger_than_the_pool_runs_alone_and_everything_is_returned() {
+        let mut ledger = Ledger::new(80);
+        ask(&mut ledger, 1, 1, Class::Bulk, 10);
+        granted(&mut ledger, Class::Bulk, false);
+        ask(&mut ledger, 2, 2, Class::Bulk, 10);
+        ask(&mut ledger, 1, 1, Class::Bulk, 999);
+        assert_eq!((granted(&mut ledger, Class::Bulk, false), ledger.used_bytes()), (vec![1], 70));
+        assert!(ledger.cancel(2) && !ledger.cancel(1));
+        ledger.release(1);
+        assert!(ledger.used_bytes() == 0 && ledger.used_by_client.is_empty());
+    }
+}

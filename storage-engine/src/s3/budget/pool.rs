@@ -1,0 +1,210 @@
+//! [`MemoryPool`]: the part of the budget that transfers reserve from and wait for.
+//!
+//! While any request waits, connections that hold a reservation and have stalled are closed. A request that waits to enlarge
+//! its reservation counts as stalled too, so the pool cannot deadlock. After such a closure the queue probably holds more
+//! stalled clients, so for a while the newest request is served first (adaptive LIFO) and does not wait behind them all.
+use super::ledger::{Claim, Class, Ledger};
+use super::{Account, Need, NoMemory};
+use crate::listen::Activity;
+use crate::metrics::Metrics;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+
+/// The longest wait for memory. Clients usually time out after 60 s, and they retry a 503.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// How often stalled connections are looked for while requests wait.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(in crate::s3) struct MemoryPool {
+    pub(super) capacity_bytes: u64,
+    /// The number of drives, which decides what an upload needs.
+    pub(super) drives: usize,
+    /// How long a connection must have stalled to be closed.
+    stall: Duration,
+    next_id: AtomicU64,
+    state: Mutex<State>,
+    has_waiters: Notify,
+    metrics: Arc<Metrics>,
+}
+
+struct State {
+    ledger: Ledger<Owner>,
+    newest_first_until: Option<Instant>,
+}
+
+struct Owner {
+    activity: Arc<Activity>,
+    /// Wakes the request when its claim is granted.
+    granted: Option<oneshot::Sender<()>>,
+}
+
+/// Takes a request out of the queue when it is cancelled or times out.
+struct Queued<'a>(&'a MemoryPool, u64);
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        self.0.update(|ledger| ledger.cancel(self.1));
+    }
+}
+
+impl MemoryPool {
+    pub(in crate::s3) fn new(capacity_bytes: u64, drives: usize, stall: Duration, metrics: Arc<Metrics>) -> Arc<Self> {
+        Arc::new(MemoryPool {
+            capacity_bytes,
+            drives,
+            stall,
+            next_id: AtomicU64::new(0),
+            state: Mutex::new(State { ledger: Ledger::new(capacity_bytes), newest_first_until: None }),
+            has_waiters: Notify::new(),
+            metrics,
+        })
+    }
+
+    pub(super) fn new_id(&self) -> u64 {
+        self.next_id.fetch_add(1, Relaxed)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the ledger, and then grants every claim that fits.
+    fn update<T>(&self, change: impl FnOnce(&mut Ledger<Owner>) -> T) -> T {
+        let mut state = self.lock();
+        let result = change(&mut state.ledger);
+        let newest_first = state.newest_first_until.is_some_and(|until| Instant::now() < until);
+        for class in [Class::Bulk, Class::Brief] {
+            while let Some(owner) = state.ledger.grant_next(class, newest_first) {
+                owner.activity.clear_stall();
+                // If the request is gone, its account releases the reservation.
+                let _ = owner.granted.take().map(|granted| granted.send(()));
+            }
+        }
+        self.metrics.memory.reserved_bytes.store(state.ledger.used_bytes(), Relaxed);
+        self.metrics.memory.waiting_requests.store(state.ledger.waiting() as u64, Relaxed);
+        result
+    }
+
+    pub(super) async fn reserve(&self, account: &Account, need: Need) -> Result<(), NoMemory> {
+        let (granted, mut grant) = oneshot::channel();
+        let owner = Owner { activity: account.activity.clone(), granted: Some(granted) };
+        let claim = Claim { client: account.client, class: need.class, bytes: need.bytes, owner };
+        account.activity.begin_wait();
+        self.update(|ledger| ledger.enqueue(account.id, claim));
+        if grant.try_recv().is_ok() {
+            return Ok(());
+        }
+        self.has_waiters.notify_one();
+        let _queued = Queued(self, account.id);
+        timeout(WAIT_MAX, grant).await.ok().and_then(Result::ok).ok_or_else(|| self.refuse())
+    }
+
+    pub(super) fn resize(&self, account: &Account, bytes: u64, may_overdraw: bool) -> Result<(), NoMemory> {
+        let owner = Owner { activity: account.activity.clone(), granted: None };
+        let claim = Claim { client: account.client, class: Class::Brief, bytes, owner };
+        let is_set = self.update(|ledger| {
+            let is_allowed = may_overdraw || ledger.fits(account.id, &claim);
+            if is_allowed {
+                ledger.set(account.id, claim);
+            }
+            is_allowed
+        });
+        if is_set {
+            return Ok(());
+        }
+        // The client's retry should find room.
+        self.close_stalled();
+        Err(self.refuse())
+    }
+
+    pub(super) fn release(&self, id: u64) {
+        self.update(|ledger| ledger.release(id));
+    }
+
+    fn refuse(&self) -> NoMemory {
+        self.metrics.memory.refused_requests.fetch_add(1, Relaxed);
+        NoMemory
+    }
+
+    /// Closes stalled connections whenever requests wait. It never returns.
+    pub(in crate::s3) async fn reclaim(&self) {
+        loop {
+            self.has_waiters.notified().await;
+            while self.is_short() {
+                self.close_stalled();
+                sleep(CHECK_INTERVAL).await;
+            }
+        }
+    }
+
+    fn is_short(&self) -> bool {
+        self.lock().ledger.waiting() > 0
+    }
+
+    fn close_stalled(&self) {
+        let now = Instant::now();
+        let mut state = self.lock();
+        let State { ledger, newest_first_until } = &mut *state;
+        for owner in ledger.holders().filter(|owner| owner.activity.stalled_for(now) >= self.stall) {
+            owner.activity.close();
+            *newest_first_until = Some(now + 2 * self.stall);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::listen::{ConnectionSlots, SlotLimits};
+
+    const STALL: Duration = Duration::from_secs(2);
+
+    /// Runs requests that each reserve these amounts one after the other and then work for a minute. Returns for each whether
+    /// it got them; `None` if its connection was closed.
+    async fn outcomes(requests: &[&[u64]]) -> Vec<Option<bool>> {
+        let metrics = Arc::new(Metrics::default());
+        let pool = MemoryPool::new(80, 4, STALL, metrics.clone());
+        let limits = SlotLimits { connections_max: 9, per_address_max: 9, stall: STALL, waits_when_full: true };
+        let slots = ConnectionSlots::new(limits);
+        let all = futures::future::join_all(requests.iter().map(async |amounts| {
+            let slot = slots.take([127, 0, 0, 1].into()).await.unwrap();
+            let account = Account::new(pool.clone(), slot.client(), slot.activity());
+            account.begin_request(false);
+            slot.run(async move {
+                for bytes in amounts.iter().copied() {
+                    if account.clone().reserve(Need { bytes, class: Class::Bulk }).await.is_err() {
+                        return false;
+                    }
+                    sleep(CHECK_INTERVAL).await;
+                }
+                sleep(WAIT_MAX * 2).await;
+                true
+            })
+            .await
+        }));
+        let outcomes = tokio::select! {
+            outcomes = all => outcomes,
+            () = pool.reclaim() => unreachable!("it never returns"),
+        };
+        assert_eq!(
+            (metrics.memory.reserved_bytes.load(Relaxed), metrics.memory.waiting_requests.load(Relaxed)),
+            (0, 0)
+        );
+        outcomes
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_working_request_is_never_closed_and_a_waiting_one_times_out() {
+        assert_eq!(outcomes(&[&[70], &[10]]).await, [Some(true), Some(false)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_that_wait_for_each_other_do_not_block_the_pool() {
+        let ended = outcomes(&[&[30, 60], &[30, 60], &[20]]).await;
+        assert!(ended.contains(&None) && ended.contains(&Some(true)), "{ended:?}");
+    }
+}
