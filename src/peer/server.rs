@@ -1,7 +1,7 @@
-//! The receiving end: accepts connections on the peer listener, authenticates the caller, and counts what it refuses.
+//! The peer listener: accepts connections, authenticates the caller, and counts refusals.
 //!
-//! `server/session.rs` handles the frames of an authenticated peer, and the `Receiver` checks what the peer may do,
-//! version by version. Started by `role/replication.rs`, which hands in the listener and the tasks.
+//! `server/session.rs` handles the frames of an authenticated peer, and the `Receiver` authorizes each version.
+//! `role/replication.rs` starts the listener.
 mod session;
 
 use super::Receiver;
@@ -266,7 +266,11 @@ impl Server {
         let opened = match stop.run_until_cancelled(opening).await {
             None => return,
             Some(opened) => opened.unwrap_or_else(|_| {
-                Err(RefusedCaller { why: Refusal::Handshake, from: from.to_string(), detail: "took too long".into() })
+                Err(RefusedCaller {
+                    why: Refusal::Handshake,
+                    from: from.to_string(),
+                    detail: "the handshake timed out".into(),
+                })
             }),
         };
         // An authenticated peer is never replaced by a new connection.
@@ -280,7 +284,7 @@ impl Server {
                 let visit = visit::receive(line, from, peer, &**reception);
                 let visit = tokio::time::timeout(visit::VISIT_MAX, visit);
                 if let Some(Ok(Err(err))) = stop.run_until_cancelled(visit).await {
-                    tracing::info!(%from, error = %err, "A question of another site was not answered.");
+                    tracing::info!(%from, error = %err, "Failed to answer a request from another site.");
                 }
             }
             Err(refused) => {
@@ -289,7 +293,7 @@ impl Server {
                     from = refused.from,
                     reason = refused.why.label(),
                     detail = refused.detail,
-                    "A caller of the peer listener was refused."
+                    "Refused a connection to the peer listener."
                 );
             }
         }
@@ -313,7 +317,7 @@ impl Server {
         };
         if let Some(why) = why {
             self.counters.refuse(why);
-            tracing::warn!(site, peer, error = %ended, "A peer was cut off.");
+            tracing::warn!(site, peer, error = %ended, "Closed a peer's connection after a protocol error.");
         } else {
             tracing::info!(site, peer, reason = %ended, "A peer disconnected.");
         }
@@ -336,10 +340,10 @@ impl Server {
         let mut reader = FrameReader::new(read, SENDER_SILENCE_MAX, self.counters.bytes_in.clone());
         let (first, _) = reader.next().await.map_err(|err| refused(Refusal::Handshake, err.to_string()))?;
         let Message::Hello(hello) = first.message else {
-            return Err(refused(Refusal::Handshake, "the first frame is no Hello".into()));
+            return Err(refused(Refusal::Handshake, "the first frame is not Hello".into()));
         };
         if hello.site != known.site {
-            let detail = format!("{} says it is {}", named.uri, hello.site);
+            let detail = format!("{} claims to be site {}", named.uri, hello.site);
             return Err(refused(Refusal::ForgedSite, detail));
         }
         let (low, high) = hello.versions;

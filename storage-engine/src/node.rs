@@ -49,14 +49,14 @@ pub enum StartError {
     #[error("read the master keys in {}: {why}", .file.display())]
     MasterKeys { file: PathBuf, why: String },
     /// The folder of the audit log cannot be written.
-    #[error("begin the audit log in {}", .folder.display())]
+    #[error("open the audit log in {}", .folder.display())]
     Audit { folder: PathBuf, source: io::Error },
     /// A configured bucket could not be created.
-    #[error("make the bucket {name}")]
+    #[error("create bucket {name}")]
     Bucket { name: String, source: object::Error },
     /// The certificate of the S3 listener cannot be used.
     #[error(
-        "the certificate of the S3 listener: {0}; give its folder (s3_tls_dir) tls.crt, PEM with the listener's certificate \
+        "the certificate of the S3 listener: {0}; s3_tls_dir must contain tls.crt, a PEM file with the listener's certificate \
          first, and tls.key, the key of that certificate"
     )]
     Certificate(identity::Error),
@@ -352,9 +352,12 @@ impl StoreNode {
         let troubles = self.objects.keys().held().troubles.clone();
         if troubles != before {
             match troubles.is_empty() {
-                true => tracing::info!("All master keys are there again."),
+                true => tracing::info!("All master keys are available again."),
                 false => {
-                    tracing::error!(troubles = troubles.join("; "), "Encrypted objects cannot all be read or written.")
+                    tracing::error!(
+                        troubles = troubles.join("; "),
+                        "Master keys are unavailable, so some encrypted objects cannot be read or written."
+                    )
                 }
             }
         }

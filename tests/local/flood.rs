@@ -2,6 +2,8 @@
 use crate::events::until;
 use crate::s3::{S3, hex, sha256};
 use crate::site::{ACCESS_KEY, BUCKET, Fleet, SECRET_KEY, Site};
+use aws_sdk_s3::Client;
+use aws_sdk_s3::config::timeout::TimeoutConfig;
 use bytes::Bytes;
 use futures::future::join_all;
 use hmac::{Hmac, KeyInit, Mac};
@@ -140,7 +142,10 @@ async fn two_thousand_stalled_requests_take_less_than_512_mib_and_starve_nobody(
     timeout(DEADLINE, connecting).await.expect("all connections are accepted or queued");
 
     let ordinary = async {
-        let s3 = S3::new(address);
+        // A new client has no connection yet, and it does not retry.
+        let config = S3::new(address).client.config().to_builder();
+        let timeouts = TimeoutConfig::builder().operation_timeout(DEADLINE).build();
+        let s3 = S3 { client: Client::from_conf(config.timeout_config(timeouts).build()) };
         for body in [large.slice(..4096), large.slice(..MIB / 2), large.slice(..3 * MIB)] {
             let id = s3.put("ordinary", body.clone()).await.expect("PUT");
             assert_eq!(s3.read("ordinary", &id).await.expect("GET"), sha256(&body));

@@ -178,7 +178,7 @@ impl ApiServer {
             Ok(proven) => proven,
             Err((reason, detail)) => {
                 self.metrics.caller_refused(reason);
-                tracing::warn!(from, reason, detail, "A caller of the private API was refused.");
+                tracing::warn!(from, reason, detail, "Refused a connection to the private API.");
                 return;
             }
         };
@@ -203,13 +203,13 @@ impl ApiServer {
                 connection.as_mut().graceful_shutdown();
                 match tokio::time::timeout(DRAIN_MAX, connection).await {
                     Ok(ended) => ended,
-                    Err(_) => return tracing::warn!(from, "Questions of a replicator were cut at the deadline."),
+                    Err(_) => return tracing::warn!(from, "Cancelled a replicator's requests that outlasted the drain timeout."),
                 }
             }
         };
         match ended {
             Ok(()) => tracing::info!(from, "A replicator disconnected."),
-            Err(error) => tracing::info!(from, err = %error, "The connection of a replicator broke."),
+            Err(error) => tracing::info!(from, err = %error, "Connection to a replicator failed."),
         }
     }
 
@@ -223,7 +223,7 @@ impl ApiServer {
         let named = identity::subject_of(line.get_ref().1.peer_certificates());
         let named = named.map_err(|err| ("name", err.to_string()))?;
         if !self.clients.contains(&named.uri) {
-            return Err(("unknown_client", format!("{} is not among the clients in the settings", named.uri)));
+            return Err(("unknown_client", format!("{} is not a configured client of the private API", named.uri)));
         }
         Ok((line, named))
     }
@@ -263,7 +263,7 @@ impl ApiServer {
             ApiCall::Changes { bucket, cursor, limit } => {
                 let changes = objects.changes(&bucket, cursor.as_ref(), limit as usize);
                 let batch = leaving.run_until_cancelled(changes).await;
-                let batch = batch.unwrap_or_else(|| Err(Error::Unavailable("the connection is to end".into())))?;
+                let batch = batch.unwrap_or_else(|| Err(Error::Unavailable("the connection is closing".into())))?;
                 let events = batch.events.into_iter().map(|e| event_to_bytes(&e));
                 return Ok((
                     ApiAnswer::Changes { cursor: batch.cursor, bucket: batch.bucket },
@@ -405,7 +405,7 @@ async fn read(request: hyper::Request<Incoming>) -> Result<(ApiCall, MessageRead
     };
     let operation = operation.ok_or_else(unknown)?;
     let mut reader = MessageReader::new(body);
-    let message = reader.message().await?.ok_or_else(|| Error::Invalid("the question is missing".into()))?;
+    let message = reader.message().await?.ok_or_else(|| Error::Invalid("the request body has no message".into()))?;
     let question = ApiRequest::from_bytes(operation, &message);
     let question = question.map_err(|err| Error::Invalid(format!("{operation}: {err}")))?;
     Ok((question.ok_or_else(unknown)?.call, reader))

@@ -24,7 +24,7 @@ impl StoreNode {
                     tracing::warn!(
                         bucket = name,
                         why,
-                        "Bucket was not checked: too few drives. Restart with more of them."
+                        "Could not check the bucket: too few drives are online. Bring the drives back and restart."
                     );
                 }
                 made => made.map_err(|source| StartError::Bucket { name: name.clone(), source })?,
@@ -88,8 +88,10 @@ impl StoreNode {
                 continue;
             }
             match self.objects.set_quota(&bucket.name, quota).await {
-                Ok(()) => tracing::info!(bucket = bucket.name, ?quota, "The quota of the bucket has changed."),
-                Err(error) => tracing::warn!(bucket = bucket.name, %error, "The quota of the bucket stays as it was."),
+                Ok(()) => tracing::info!(bucket = bucket.name, ?quota, "Bucket quota changed."),
+                Err(error) => {
+                    tracing::warn!(bucket = bucket.name, %error, "Failed to change the bucket quota; will retry.")
+                }
             }
         }
     }

@@ -133,7 +133,7 @@ impl Objects {
         body: Body,
     ) -> Result<UploadedPart, Error> {
         if !PARTS.contains(&number) {
-            return Err(Error::Invalid("a part number is between 1 and 10000".into()));
+            return Err(Error::Invalid("the part number must be between 1 and 10000".into()));
         }
         let bucket = self.0.bucket_by_name(bucket).await?;
         let (_, open) = self.0.upload(bucket.id, key, upload).await?;
@@ -197,7 +197,7 @@ impl Objects {
     /// # Errors
     /// [`Error::InvalidPart`], [`Error::InvalidPartOrder`], [`Error::EntityTooSmall`], [`Error::BadDigest`],
     /// [`Error::PreconditionFailed`] by what was there before: the upload stays open.
-    /// [`Error::Conflict`]: another write came in between a condition and this one: start a new upload.
+    /// [`Error::Conflict`]: the key was written concurrently; start a new upload a condition and this one: start a new upload.
     /// [`Error::Unavailable`]: unknown; ask again.
     pub async fn complete_upload(
         &self,

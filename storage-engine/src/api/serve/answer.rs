@@ -1,4 +1,4 @@
-//! The HTTP response of an answer: a head, and what follows it, encoded while it is sent.
+//! Builds the HTTP response of a private API call. The messages and bytes after the first message are encoded as they are sent.
 use crate::api::framing::{append, framed};
 use crate::api::message::{ApiAnswer, ApiReply, ERROR_TRAILER, error_to_bytes};
 use crate::object::{Body, Error};

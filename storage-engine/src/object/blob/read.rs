@@ -30,7 +30,7 @@ impl Inner {
     pub(crate) fn read_blobs(&self, record: &Record, range: Range<u64>) -> Body {
         let held: u64 = record.blobs.iter().map(|b| b.size_bytes).sum();
         if range.end > held && !range.is_empty() {
-            let err = Error::Corrupt(format!("{}: {held} bytes are held", record.key()));
+            let err = Error::Corrupt(format!("{}: the range is beyond the {held} stored bytes", record.key()));
             return stream::once(ready(Err(std::io::Error::other(err)))).boxed();
         }
         let pin = self.pins.keep_all(&record.blobs);
@@ -132,7 +132,11 @@ impl BlobReader {
             Ok(blocks) => Ok(trimmed(blocks, place.in_piece.start, within)),
             Err(err) => {
                 if let drive::Error::Corrupt { .. } = &err {
-                    tracing::warn!(drive = slot, stripe = slice.stripe, "Read around a bad block: {err:#}.");
+                    tracing::warn!(
+                        drive = slot,
+                        stripe = slice.stripe,
+                        "Corrupt block; reading from the other shards: {err:#}."
+                    );
                 } else {
                     self.absent.fetch_or(1 << (shard & 31), Ordering::Relaxed);
                 }

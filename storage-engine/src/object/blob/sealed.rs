@@ -162,7 +162,7 @@ fn read_extents(
         (at, begins) = (at + extent.plain, begins + extent.stored);
     }
     if range.end > at && !range.is_empty() {
-        return failed(Error::Corrupt(format!("a version of which {at} bytes are held")));
+        return failed(Error::Corrupt(format!("a version with only {at} stored bytes")));
     }
     let opened = stream::iter(stretches).map(move |stretch| match key(stretch.extent) {
         Ok(key) => stretch.read(&stored, key),
@@ -256,7 +256,7 @@ async fn open(key: Arc<DataKey>, first: u64, group: Vec<Bytes>) -> io::Result<By
         let mut plain = Vec::with_capacity(group.iter().map(Bytes::len).sum());
         for (number, sealed) in (first..).zip(&group) {
             let opened = key.open(number, sealed, &mut plain);
-            opened.map_err(|_| Error::Corrupt(format!("sealed block {number}, which is not what was sealed,")))?;
+            opened.map_err(|_| Error::Corrupt(format!("encrypted block {number}, which failed authentication,")))?;
         }
         Ok(Bytes::from(plain))
     };

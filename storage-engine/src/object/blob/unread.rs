@@ -1,7 +1,7 @@
-//! [`UnreadBytes`]: decides whether new shard files pass through the kernel's cache (docs/decisions/kernel-cache.md).
+//! [`UnreadBytes`]: decides whether new shard files are written through the page cache (docs/decisions/kernel-cache.md).
 //!
-//! A replicator reads each new object at once, and some clients do. A backup is not read, and would only push useful bytes out of
-//! memory. So new files are cached for as long as somebody reads new files.
+//! A replicator reads each new object at once, and so do some clients. A backup is not read, and would only evict useful
+//! pages. New files are therefore cached only while recently written files are being read.
 use std::sync::atomic::{AtomicU64, Ordering};
 use uuid::Uuid;
 

@@ -163,7 +163,7 @@ impl StripeReader {
         }
         match self.size_bytes {
             Some(size) if self.received < size => {
-                let why = format!("{} of {size} bytes came", self.received);
+                let why = format!("received {} of {size} bytes", self.received);
                 Err(Error::Body(std::io::Error::new(std::io::ErrorKind::UnexpectedEof, why)))
             }
             _ => Ok(stripe.freeze()),
@@ -365,7 +365,7 @@ impl<'a> BlobWriter<'a> {
         answer
             .inspect_err(|err| {
                 self.is_full |= matches!(err, drive::Error::Full { .. });
-                tracing::warn!(blob = %self.blob.id, "Shard dropped: {err:#}.");
+                tracing::warn!(blob = %self.blob.id, "Failed to write a shard; continuing without it: {err:#}.");
             })
             .ok()
     }

@@ -82,7 +82,7 @@ pub(super) fn assemble(
         });
     }
     if whole.size_bytes > OBJECT_BYTES_MAX {
-        return Err(Error::Invalid("an object has at most 5 TiB".into()));
+        return Err(Error::Invalid("the object would exceed the maximum size of 5 TiB".into()));
     }
     whole.etag = format!("{}-{}", hex(&md5s.finalize()), named.len());
     if let Some(UploadChecksum { algorithm, is_of_whole }) = checksum {
@@ -136,7 +136,7 @@ fn of_whole(algorithm: &str, whole: &DocumentContent) -> Result<String, Error> {
 }
 
 fn no_whole(algorithm: &str) -> Error {
-    Error::Invalid(format!("{algorithm} of parts does not make one of the whole object; use a CRC"))
+    Error::Invalid(format!("{algorithm} cannot be used as a FULL_OBJECT checksum; use a CRC"))
 }
 
 /// The checksum of the parts' checksums.
@@ -169,7 +169,7 @@ pub(super) fn check(checksum: &UploadChecksum) -> Result<(), Error> {
     match (algorithm.as_str(), *is_of_whole) {
         ("crc32" | "crc32c" | "crc64nvme", true) => Ok(()),
         (algorithm, true) => digest(algorithm, b"").and_then(|_| Err(no_whole(algorithm))),
-        ("crc64nvme", false) => Err(Error::Invalid("crc64nvme is kept of the whole object only".into())),
+        ("crc64nvme", false) => Err(Error::Invalid("crc64nvme can only be used as a FULL_OBJECT checksum".into())),
         (algorithm, false) => digest(algorithm, b"").map(|_| ()),
     }
 }
