@@ -1,5 +1,6 @@
 //! The roles that a process can run (site, store or replicator), and their shared code for exit codes, listeners and
 //! the file of bound ports. Each role has one file, with one function that covers startup, running and shutdown.
+mod admin_listener;
 mod audit_webhook;
 mod event_receivers;
 mod issuer_keys;

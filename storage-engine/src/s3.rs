@@ -10,6 +10,7 @@ mod audit;
 mod auth;
 mod body;
 mod bucket;
+mod budget;
 mod checksum;
 mod cors;
 mod detour;
@@ -58,6 +59,7 @@ pub mod catalogue;
 mod malformed;
 
 pub use audit::{AuditKeeper, AuditLog, AuditReceiver, AuditSender};
+pub(crate) use budget::BudgetShares;
 pub use error::STORAGE_FULL;
 pub use form::check_document;
 pub use gate::RequestGate;

@@ -3,9 +3,9 @@
 //! A read directly after a write finds the record without its flag. Without this set, it would query all drives to
 //! confirm the commit and send the flag a second time.
 use crate::quorum::participant::KeyView;
-use crate::record::EncodedRecord;
+use crate::record::{BucketId, EncodedRecord};
 use crate::version::Ballot;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The committed records whose `acked` flags are in flight, keyed by ballot, which is unique within a process. Cheap to
@@ -28,6 +28,11 @@ impl PendingFlags {
     pub(super) fn add(&self, record: &EncodedRecord) -> PendingFlag {
         self.lock().insert(record.ballot, record.clone());
         PendingFlag { all: self.clone(), ballot: record.ballot }
+    }
+
+    /// Returns the ballots of a bucket's committed records that have not reached all drives yet.
+    pub(super) fn ballots_in(&self, bucket: BucketId) -> BTreeSet<Ballot> {
+        self.lock().values().filter(|record| record.bucket == bucket).map(|record| record.ballot).collect()
     }
 
     /// Sets the `acked` flag on the records of a view whose flags are still in flight.

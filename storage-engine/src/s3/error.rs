@@ -169,6 +169,7 @@ pub fn from_body(source: io::Error) -> S3Error {
             "The body does not match x-amz-content-sha256.",
         ),
         io::ErrorKind::TimedOut => too_slow(),
+        io::ErrorKind::OutOfMemory => super::budget::NoMemory.into(),
         io::ErrorKind::InvalidInput => S3Error::with_message(S3ErrorCode::InvalidRequest, source.to_string()),
         _ => s3_error!(source, IncompleteBody, "The request body is shorter than its declared length."),
     }

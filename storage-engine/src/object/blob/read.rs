@@ -30,7 +30,7 @@ impl Inner {
     pub(crate) fn read_blobs(&self, record: &Record, range: Range<u64>) -> Body {
         let held: u64 = record.blobs.iter().map(|b| b.size_bytes).sum();
         if range.end > held && !range.is_empty() {
-            let err = Error::Corrupt(format!("{}: {held} bytes are held", record.key()));
+            let err = Error::Corrupt(format!("{}: the range is beyond the {held} stored bytes", record.key()));
             return stream::once(ready(Err(std::io::Error::other(err)))).boxed();
         }
         let pin = self.pins.keep_all(&record.blobs);
@@ -107,7 +107,9 @@ impl BlobReader {
         }
         let wanted = slice.wanted.clone();
         let data = self.decode(slice).await?;
-        Ok(vec![data.slice(wanted)])
+        // A small range is copied, so that a slow reader does not keep the whole stripe in memory.
+        let is_small = wanted.len() <= INLINE_WORK_BYTES && wanted.len() < data.len();
+        Ok(vec![if is_small { Bytes::copy_from_slice(&data[wanted]) } else { data.slice(wanted) }])
     }
 
     /// Reads and verifies exactly `within` of one shard's piece of a stripe.
@@ -130,7 +132,11 @@ impl BlobReader {
             Ok(blocks) => Ok(trimmed(blocks, place.in_piece.start, within)),
             Err(err) => {
                 if let drive::Error::Corrupt { .. } = &err {
-                    tracing::warn!(drive = slot, stripe = slice.stripe, "Read around a bad block: {err:#}.");
+                    tracing::warn!(
+                        drive = slot,
+                        stripe = slice.stripe,
+                        "Corrupt block; reading from the other shards: {err:#}."
+                    );
                 } else {
                     self.absent.fetch_or(1 << (shard & 31), Ordering::Relaxed);
                 }
