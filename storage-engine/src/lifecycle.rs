@@ -6,10 +6,13 @@
 //! Source: Amazon S3 User Guide, "Lifecycle configuration elements" and "Expiring objects".
 mod document;
 mod due;
+mod minimum;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use document::check_unique_tags;
 pub use due::{Due, Fate, History, Transition, midnight_after};
+pub use minimum::TransitionMinimum;
 
 use crate::version::{Hlc, Version, VersionKind};
 use std::collections::BTreeMap;
@@ -36,6 +39,8 @@ pub struct LifecycleRule {
     pub transition: Option<(Expires, String)>,
     /// The same for the versions below it.
     pub noncurrent_transition: Option<(Noncurrent, String)>,
+    /// The configuration's default minimum size for transitions; `None`: objects of any size move.
+    pub transition_minimum: Option<TransitionMinimum>,
 }
 
 /// Which objects a rule is about; all conditions must hold.
@@ -118,6 +123,12 @@ impl Lifecycle {
 }
 
 impl LifecycleRule {
+    /// Whether an object of this size may move to `class`. A size filter replaces the default minimum.
+    fn is_large_enough(&self, size_bytes: u64, class: &str) -> bool {
+        let has_size_filter = self.covers.larger_than.is_some() || self.covers.smaller_than.is_some();
+        has_size_filter || self.transition_minimum.is_none_or(|minimum| size_bytes >= minimum.bytes(class))
+    }
+
     fn classes(&self) -> impl Iterator<Item = &str> {
         let of_latest = self.transition.iter().map(|(_, class)| class.as_str());
         of_latest.chain(self.noncurrent_transition.iter().map(|(_, class)| class.as_str()))

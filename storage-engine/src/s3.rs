@@ -12,6 +12,7 @@ mod body;
 mod bucket;
 mod checksum;
 mod cors;
+mod create_tags;
 mod detour;
 mod document;
 mod door;

@@ -20,7 +20,8 @@ pub fn read_rules(file: &Path) -> Result<String, String> {
 /// The parser of the XML does not say where it fails, so each field of a rule is tried alone first.
 fn from_json(text: &str) -> Result<String, String> {
     let all: Value = serde_json::from_str(text).map_err(|e| e.to_string())?;
-    if let Some((name, _)) = all.as_object().into_iter().flatten().find(|(name, _)| *name != "Rules") {
+    let known = ["Rules", storage_engine::lifecycle::TransitionMinimum::ELEMENT];
+    if let Some((name, _)) = all.as_object().into_iter().flatten().find(|(name, _)| !known.contains(&name.as_str())) {
         return Err(format!("{name:?} is not known; only \"Rules\" stands at the top"));
     }
     for (number, rule) in (1..).zip(all["Rules"].as_array().into_iter().flatten()) {

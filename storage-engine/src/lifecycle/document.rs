@@ -1,20 +1,28 @@
 //! Reads the rules from the XML that S3 clients set, as the store keeps it.
-use super::{Covered, Expires, Lifecycle, LifecycleRule, Noncurrent};
+use super::{Covered, Expires, Lifecycle, LifecycleRule, Noncurrent, TransitionMinimum};
 use s3s::dto::{self, BucketLifecycleConfiguration, ExpirationStatus, TimestampFormat};
 use s3s::xml::{Deserialize, Deserializer};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Lifecycle {
-    /// The enabled rules of a stored document.
+    /// The enabled rules of a stored configuration.
     ///
     /// # Errors
-    /// A sentence about what cannot be read. Then none of the rules may be carried out.
+    /// The configuration is invalid. None of its rules may be applied then.
     pub fn parse(text: &str) -> Result<Lifecycle, String> {
-        let mut deserializer = Deserializer::new(text.as_bytes());
-        let document = BucketLifecycleConfiguration::deserialize(&mut deserializer);
-        let document = document.and_then(|document| deserializer.expect_eof().map(|()| document));
-        let document = document.map_err(|err| format!("the lifecycle of the bucket cannot be read: {err}"))?;
-        Lifecycle::of(document)
+        let mut lifecycle = Lifecycle::of(deserialize(text)?)?;
+        let minimum = TransitionMinimum::read(text)?;
+        lifecycle.rules.iter_mut().for_each(|rule| rule.transition_minimum = minimum);
+        Ok(lifecycle)
+    }
+
+    /// The enabled rules of a configuration that is about to be set.
+    ///
+    /// # Errors
+    /// As [`Lifecycle::parse`], and if a filter names a tag key twice.
+    pub fn parse_new(text: &str) -> Result<Lifecycle, String> {
+        check_unique_tags(&deserialize(text)?)?;
+        Lifecycle::parse(text)
     }
 
     /// The enabled rules of a configuration.
@@ -27,9 +35,29 @@ impl Lifecycle {
     }
 }
 
+fn deserialize(text: &str) -> Result<BucketLifecycleConfiguration, String> {
+    let mut deserializer = Deserializer::new(text.as_bytes());
+    let document = BucketLifecycleConfiguration::deserialize(&mut deserializer);
+    let document = document.and_then(|document| deserializer.expect_eof().map(|()| document));
+    document.map_err(|error| format!("invalid lifecycle configuration: {error}"))
+}
+
+/// Checks that no filter names a tag key twice. Earlier versions accepted such filters, so stored and replicated
+/// configurations are not checked; there the last value applies.
+pub(crate) fn check_unique_tags(document: &BucketLifecycleConfiguration) -> Result<(), String> {
+    for and in document.rules.iter().filter_map(|rule| rule.filter.as_ref()?.and.as_ref()) {
+        let mut seen = BTreeSet::new();
+        let mut keys = and.tags.iter().flatten().map(|tag| tag.key.as_deref().unwrap_or_default());
+        if let Some(key) = keys.find(|key| !seen.insert(*key)) {
+            return Err(format!("Duplicate tag key {key:?} in a lifecycle filter. Use one rule for each value."));
+        }
+    }
+    Ok(())
+}
+
 fn rule(rule: dto::LifecycleRule) -> Result<LifecycleRule, String> {
     let id = rule.id.unwrap_or_default();
-    let fault = |what: &str| format!("the rule {id:?} of the lifecycle has {what}");
+    let fault = |what: &str| format!("lifecycle rule {id:?} has {what}");
     let days = |days: Option<i32>| match days {
         Some(days) => u32::try_from(days).map(Some).map_err(|_| fault("a negative number of days")),
         None => Ok(None),
@@ -79,6 +107,7 @@ fn rule(rule: dto::LifecycleRule) -> Result<LifecycleRule, String> {
         aborts_after_days,
         transition,
         noncurrent_transition,
+        transition_minimum: None,
     })
 }
 

@@ -96,7 +96,8 @@ impl<'r> History<'r> {
                     (self.newer >= when.kept).then(|| (midnight_after(newer_at.millis(), when.days), class))?
                 }
             };
-            rule.covers.has(version).then_some((millis.min(MILLIS_MAX), number, class))
+            let applies = rule.covers.has(version) && rule.is_large_enough(birth.size_bytes, class);
+            applies.then_some((millis.min(MILLIS_MAX), number, class))
         });
         times.min().map(|(millis, rule, class)| Transition { class: class.clone(), at: Hlc::from_millis(millis), rule })
     }

@@ -176,6 +176,16 @@ impl Sender {
         permit_with_new(&request, self.rules()?.terms(user, None)?, self.is_at_home).map(drop)
     }
 
+    /// Whether the sender may do this with the bucket that the request creates, and that the sender will own.
+    ///
+    /// # Errors
+    /// 403, naming the action.
+    pub fn may_with_new_bucket(&self, action: &str, bucket: &str) -> S3Result<()> {
+        let (user, resource) = (self.user.as_deref(), access::resource(bucket, None));
+        let request = AccessRequest { user, action, resource, facts: &*self.facts };
+        permit(&request, Terms { owner: self.name(), ..Terms::default() }).map(drop)
+    }
+
     /// Whether a policy lets everybody read an object.
     pub fn is_open_to_all(&self, bucket: &str, key: &str) -> bool {
         let resource = access::resource(bucket, Some(key));

@@ -3,7 +3,7 @@ use super::access::sender;
 use super::acl::NewBucketAccess;
 use super::door::{FrontDoor, owner, timestamp};
 use super::listen;
-use crate::object::{Error, Versioning};
+use crate::object::{DocumentKind, Error, Versioning};
 use s3s::dto::{
     Bucket, BucketLocationConstraint, BucketVersioningStatus, CreateBucketInput, CreateBucketOutput, DeleteBucketInput,
     DeleteBucketOutput, GetBucketLocationInput, GetBucketLocationOutput, GetBucketVersioningInput,
@@ -32,8 +32,19 @@ pub async fn create(
     let sender = sender(&extensions)?;
     let owner = sender.name().unwrap_or(&door.first_user);
     let is_locked = input.object_lock_enabled_for_bucket == Some(true);
+    let tags = super::create_tags::of(&extensions)?;
+    if !tags.is_empty() {
+        sender.may_with_new_bucket("s3:PutBucketTagging", &input.bucket)?;
+    }
     match door.objects.create_bucket_of(owner, &input.bucket, is_locked).await {
-        Ok(_) => access.set(door, &input.bucket).await?,
+        Ok(_) => {
+            access.set(door, &input.bucket).await?;
+            if !tags.is_empty() {
+                let tags = Some(super::text::query(&tags));
+                let set = door.objects.set_bucket_document(&input.bucket, DocumentKind::Tags, tags).await;
+                set.map_err(|e| door.fail(e))?;
+            }
+        }
         Err(Error::BucketExists) if !sender.may_use(&*door.rules(&input.bucket).await?, &input.bucket) => {
             let why =
                 "The requested bucket name is not available: it belongs to somebody else. Select a different name.";

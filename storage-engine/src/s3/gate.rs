@@ -77,6 +77,7 @@ impl RequestGate {
             Ok(body) => {
                 let tags = TagsInBody::of(&parts.method, &parts.uri, &body.bytes().unwrap_or_default());
                 tags.map(|tags| parts.extensions.insert(tags));
+                let body = super::create_tags::copy_body(&mut parts, &path, body);
                 self.codec.call(Request::from_parts(parts, body)).await?
             }
             Err(error) => refused(error)?,

@@ -5,7 +5,7 @@
 use super::door::{FrontDoor, timestamp};
 use super::text::{from_xml, percent_encode, to_xml};
 use crate::entropy;
-use crate::lifecycle::Lifecycle;
+use crate::lifecycle::{Lifecycle, TransitionMinimum, check_unique_tags};
 use crate::object::{DocumentKind, Error};
 use crate::version::Version;
 use s3s::dto::{
@@ -26,8 +26,13 @@ pub async fn get(
 ) -> S3Result<S3Response<GetBucketLifecycleConfigurationOutput>> {
     let held = door.objects.bucket_document(&request.input.bucket, DocumentKind::Lifecycle).await;
     let none = || s3_error!(NoSuchLifecycleConfiguration, "The lifecycle configuration does not exist.");
-    let held: BucketLifecycleConfiguration = from_xml(&held.map_err(|e| door.unread(e))?.ok_or_else(none)?)?;
-    Ok(S3Response::new(GetBucketLifecycleConfigurationOutput { rules: Some(held.rules), ..Default::default() }))
+    let xml = held.map_err(|e| door.unread(e))?.ok_or_else(none)?;
+    let held: BucketLifecycleConfiguration = from_xml(&xml)?;
+    let minimum = TransitionMinimum::read(&xml).map_err(|why| door.fail(Error::Corrupt(why)))?;
+    Ok(S3Response::new(GetBucketLifecycleConfigurationOutput {
+        rules: Some(held.rules),
+        transition_default_minimum_object_size: minimum.map(|minimum| minimum.name().to_owned().into()),
+    }))
 }
 
 pub async fn set(
@@ -35,20 +40,29 @@ pub async fn set(
     request: S3Request<PutBucketLifecycleConfigurationInput>,
 ) -> S3Result<S3Response<PutBucketLifecycleConfigurationOutput>> {
     let input = request.input;
-    let mut asked = input.lifecycle_configuration.ok_or_else(malformed)?;
+    let mut asked =
+        input.lifecycle_configuration.ok_or_else(|| malformed("The request has no lifecycle configuration."))?;
+    let header = input.transition_default_minimum_object_size;
+    let minimum = header.as_ref().map(|value| TransitionMinimum::parse(value.as_str())).transpose();
+    let minimum = minimum.map_err(|why| s3_error!(InvalidArgument, "{why}"))?;
     check_new(door, &asked)?;
     for rule in asked.rules.iter_mut().filter(|rule| rule.id.as_ref().is_none_or(String::is_empty)) {
         rule.id = Some(entropy::id().as_simple().to_string());
     }
-    let done = door.objects.set_bucket_document(&input.bucket, DocumentKind::Lifecycle, Some(to_xml(&asked)?)).await;
+    let mut xml = to_xml(&asked)?;
+    if let Some(minimum) = minimum {
+        xml = minimum.add_to(&xml);
+    }
+    let done = door.objects.set_bucket_document(&input.bucket, DocumentKind::Lifecycle, Some(xml)).await;
     done.map_err(|e| door.fail(e))?;
-    Ok(S3Response::new(PutBucketLifecycleConfigurationOutput::default()))
+    Ok(S3Response::new(PutBucketLifecycleConfigurationOutput { transition_default_minimum_object_size: header }))
 }
 
 /// Validates a configuration that is about to be set in this store.
 pub(super) fn check_new(door: &FrontDoor, asked: &BucketLifecycleConfiguration) -> S3Result<()> {
     check(asked)?;
     asked.rules.iter().try_for_each(check_filter)?;
+    check_unique_tags(asked).map_err(|why| s3_error!(InvalidRequest, "{why}"))?;
     let rules = Lifecycle::of(asked.clone()).map_err(Error::Invalid);
     rules.and_then(|rules| door.objects.check_tiers(&rules)).map_err(|e| door.fail(e))
 }
@@ -70,16 +84,13 @@ pub async fn expiration(door: &FrontDoor, bucket: &str, version: &Version) -> Op
     Some(format!("expiry-date=\"{}\", rule-id=\"{}\"", String::from_utf8(date).ok()?, percent_encode(&rule)))
 }
 
-fn malformed() -> S3Error {
-    s3_error!(
-        MalformedXML,
-        "The XML you provided was not well-formed or did not validate against our published schema."
-    )
+fn malformed(why: &str) -> S3Error {
+    s3_error!(MalformedXML, "{why}")
 }
 
 pub(super) fn check(asked: &BucketLifecycleConfiguration) -> S3Result<()> {
     if asked.rules.is_empty() || asked.rules.len() > RULES_MAX {
-        return Err(malformed());
+        return Err(malformed(&format!("A lifecycle configuration needs between 1 and {RULES_MAX} rules.")));
     }
     let mut ids = BTreeSet::new();
     for rule in &asked.rules {
@@ -97,12 +108,12 @@ pub(super) fn check(asked: &BucketLifecycleConfiguration) -> S3Result<()> {
 
 fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
     if ![ExpirationStatus::ENABLED, ExpirationStatus::DISABLED].contains(&rule.status.as_str()) {
-        return Err(malformed());
+        return Err(malformed("The Status of a rule must be Enabled or Disabled."));
     }
     match (&rule.prefix, &rule.filter) {
         (None, Some(filter)) if is_one(filter) => {}
         (Some(_), None) => {}
-        _ => return Err(malformed()),
+        _ => return Err(malformed("A rule needs either a Filter or a Prefix. Combine several conditions with And.")),
     }
     let moves = check_transitions(rule)?;
     let of_versions = rule.noncurrent_version_expiration.as_ref();
@@ -114,7 +125,7 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
         let said =
             [expiration.days.is_some(), expiration.date.is_some(), expiration.expired_object_delete_marker.is_some()];
         if said.iter().filter(|said| **said).count() != 1 {
-            return Err(malformed());
+            return Err(malformed("Expiration needs exactly one of Days, Date and ExpiredObjectDeleteMarker."));
         }
         if expiration.date.as_ref().is_some_and(|date| !is_midnight(date)) {
             return Err(s3_error!(InvalidArgument, "'Date' must be at midnight GMT"));
@@ -123,7 +134,10 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
     }
     if let Some(expiration) = of_versions {
         if expiration.noncurrent_days.is_none() {
-            return Err(malformed());
+            return Err(malformed(
+                "NoncurrentVersionExpiration needs NoncurrentDays, even with NewerNoncurrentVersions. \
+                 With mc, add --noncurrent-expire-days 1.",
+            ));
         }
         positive("NoncurrentDays' for NoncurrentVersionExpiration", expiration.noncurrent_days)?;
         positive("NewerNoncurrentVersions' for NoncurrentVersionExpiration", expiration.newer_noncurrent_versions)?;
@@ -142,7 +156,7 @@ fn check_transitions(rule: &LifecycleRule) -> S3Result<bool> {
     let mut is_too_late = false;
     for transition in of_latest {
         if transition.storage_class.is_none() || transition.days.is_some() == transition.date.is_some() {
-            return Err(malformed());
+            return Err(malformed("Transition needs a StorageClass and either Days or Date."));
         }
         if transition.date.as_ref().is_some_and(|date| !is_midnight(date)) {
             return Err(s3_error!(InvalidArgument, "'Date' must be at midnight GMT"));
@@ -153,7 +167,7 @@ fn check_transitions(rule: &LifecycleRule) -> S3Result<bool> {
     }
     for transition in of_older {
         if transition.storage_class.is_none() || transition.noncurrent_days.is_none() {
-            return Err(malformed());
+            return Err(malformed("NoncurrentVersionTransition needs a StorageClass and NoncurrentDays."));
         }
         let expires = rule.noncurrent_version_expiration.as_ref().and_then(|expiration| expiration.noncurrent_days);
         is_too_late |= expires.is_some() && transition.noncurrent_days >= expires;

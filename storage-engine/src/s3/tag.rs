@@ -49,7 +49,7 @@ impl TagsInBody {
     }
 }
 
-fn from_document(document: Tagging, most: usize) -> S3Result<BTreeMap<String, String>> {
+pub(super) fn from_document(document: Tagging, most: usize) -> S3Result<BTreeMap<String, String>> {
     let mut set = BTreeMap::new();
     for tag in document.tag_set {
         let key = tag.key.ok_or_else(|| s3_error!(MalformedXML, "A tag has no key."))?;

@@ -16,6 +16,7 @@ mod objects;
 mod patience;
 mod reports;
 mod teams;
+mod terraform;
 #[path = "../tier/mod.rs"]
 mod tier;
 mod tiers;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use storage_engine::object::{Collector, Expirer, TierKeeper};
 use tokio::time::{sleep, timeout};
 
-async fn with_tier() -> (Days, Arc<MemoryTier>) {
+pub async fn with_tier() -> (Days, Arc<MemoryTier>) {
     let (days, tier) = (Days::begin().await, Arc::new(MemoryTier::default()));
     days.call(Call::new("PUT", "/box")).await.expect(200);
     tier.serve(&days.objects);
@@ -18,7 +18,7 @@ async fn with_tier() -> (Days, Arc<MemoryTier>) {
 }
 
 /// The store does the work of a day.
-async fn next_day(days: &Days) {
+pub async fn next_day(days: &Days) {
     days.clock.0.fetch_add(1, Relaxed);
     let keeper = TierKeeper::new(days.objects.clone());
     keeper.check(|_| true).await;

@@ -87,7 +87,7 @@ impl Objects {
     /// # Errors
     /// As [`Objects::lifecycle_state`]; [`Error::Invalid`]: the rules asked about cannot be read.
     pub async fn lifecycle(&self, question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error> {
-        let rules = question.rules.as_deref().map(Lifecycle::parse).transpose().map_err(Error::Invalid)?;
+        let rules = question.rules.as_deref().map(Lifecycle::parse_new).transpose().map_err(Error::Invalid)?;
         rules.iter().try_for_each(|rules| self.check_tiers(rules))?;
         let is_set = question.sets && rules.is_some();
         if is_set {
