@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 /// The file systems that the machine mounts at its start.
 const TABLE: &str = "/etc/fstab";
+/// The mounts that this process sees.
+const MOUNTS: &str = "/proc/self/mountinfo";
 
 /// Whether everything is mounted that the machine should mount for this directory.
 ///
@@ -22,13 +24,44 @@ pub fn check(dir: &Path) -> Result<(), OpenError> {
     })
 }
 
-/// Whether a directory is where a file system is mounted.
+/// Whether a directory is a mount point.
 pub fn is_mounted(dir: &Path) -> bool {
     let device = |path: &Path| fs::metadata(path).map(|meta| meta.dev()).ok();
-    match (device(dir), device(&dir.join(".."))) {
-        (Some(here), Some(above)) => here != above,
-        _ => false,
-    }
+    let (Some(here), Some(above)) = (device(dir), device(&dir.join(".."))) else { return false };
+    // A bind mount within one file system has the device number of its parent directory.
+    here != above || dir.canonicalize().is_ok_and(|dir| has_mount(&fs::read(MOUNTS).unwrap_or_default(), &dir))
+}
+
+/// One line of the kernel's mount table.
+struct Mount<'t> {
+    id: &'t [u8],
+    parent_id: &'t [u8],
+    device: &'t [u8],
+    /// The directory of the file system that is visible at `point`.
+    root: PathBuf,
+    point: PathBuf,
+}
+
+/// Whether the kernel's mount table has a mount at `dir`.
+///
+/// A directory that is bound onto itself does not count: systemd does that for `ReadWritePaths=`, also when the disk
+/// is missing.
+///
+/// # Source
+/// proc_pid_mountinfo(5).
+fn has_mount(mountinfo: &[u8], dir: &Path) -> bool {
+    let mounts = mountinfo.split(|byte| *byte == b'\n').filter_map(|line| {
+        let mut fields = line.split(|byte| *byte == b' ');
+        let (id, parent_id, device) = (fields.next()?, fields.next()?, fields.next()?);
+        Some(Mount { id, parent_id, device, root: unescaped(fields.next()?), point: unescaped(fields.next()?) })
+    });
+    let mounts: Vec<Mount> = mounts.collect();
+    mounts.iter().filter(|mount| mount.point == dir).any(|mount| {
+        mounts.iter().find(|parent| parent.id == mount.parent_id).is_some_and(|parent| {
+            let covered = dir.strip_prefix(&parent.point).map(|below| parent.root.join(below));
+            mount.device != parent.device || covered.is_ok_and(|covered| covered != mount.root)
+        })
+    })
 }
 
 /// The mount points in a table of file systems, without the root and those that are mounted on demand.
@@ -83,6 +116,21 @@ mod tests {
             \n  # /dev/old /mnt/old ext4\n broken";
         assert_eq!(mount_points(table), [PathBuf::from("/mnt/disk 0"), "/mnt/d1".into()]);
         assert!(mount_points(b"").is_empty());
+    }
+
+    #[test]
+    fn a_bind_mount_counts_unless_it_binds_a_directory_onto_itself() {
+        let mountinfo = b"20 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
+            21 20 8:1 /srv/a /mnt/disk\\0400 rw - ext4 /dev/sda1 rw\n\
+            22 21 8:1 /srv/a /mnt/disk\\0400 rw - ext4 /dev/sda1 rw\n\
+            23 20 8:1 /mnt/missing /mnt/missing rw - ext4 /dev/sda1 rw\n\
+            24 20 8:17 / /mnt/d1 rw - xfs /dev/sdb1 rw\n\
+            25 24 8:17 /sub /mnt/d1/sub rw - xfs /dev/sdb1 rw\n broken";
+        for (dir, expected) in
+            [("/mnt/disk 0", true), ("/mnt/d1", true), ("/mnt/missing", false), ("/mnt/d1/sub", false), ("/mnt", false)]
+        {
+            assert_eq!(has_mount(mountinfo, Path::new(dir)), expected, "{dir}");
+        }
     }
 
     #[test]
