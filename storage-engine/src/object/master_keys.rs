@@ -5,9 +5,10 @@
 //! is sealed under a key that only looks like the right one.
 use super::document::{DocumentContent, is_race};
 use super::{Error, Inner, Objects};
+use crate::seal::KeyError;
 use crate::seal::key_file::{self, MasterKey};
 use crate::seal::keyring::HeldKeys;
-use crate::seal::{KeyError, service};
+use crate::seal::service::{self, Unopened};
 use std::collections::BTreeMap;
 
 const PREFIX: &str = "master-key/";
@@ -24,25 +25,28 @@ impl Objects {
         let inner = &self.0;
         let Some(file) = inner.keys.file() else { return Ok(()) };
         let before = inner.keys.held().clone();
-        let read = async {
-            let text = tokio::fs::read_to_string(file).await.map_err(|e| e.to_string())?;
-            service::open(key_file::parse(&text)?, inner.keys.service()).await
-        };
-        let keys = match read.await {
-            Ok(keys) => keys,
+        let text = tokio::fs::read_to_string(file).await.map_err(|e| e.to_string());
+        let lines = match text.and_then(|text| key_file::parse(&text)) {
+            Ok(lines) => lines,
             Err(why) => {
                 let troubles = vec![format!("the master keys in {} cannot be read: {why}", file.display())];
                 inner.keys.hold(HeldKeys { troubles, ..before });
                 return Ok(());
             }
         };
-        let newest = keys.last().expect("a key file has a key at least");
-        match inner.remembered_with(newest).await {
-            Ok(known) => inner.keys.hold(judge(keys, known, &file.display().to_string())),
+        let read = FileKeys::new(service::open_each(lines, inner.keys.service()).await, &before);
+        let known = match read.keys.iter().find(|key| Some(&key.name) == read.newest.as_ref()) {
+            Some(newest) => inner.remembered_with(newest).await,
+            None => inner.remembered().await,
+        };
+        match known {
+            Ok(known) => inner.keys.hold(read.check(known, &file.display().to_string())),
             Err(error) => {
-                // Old ones open what they sealed, or do not: that needs no document.
+                // Decrypting needs no fingerprint: a wrong key fails authentication.
+                let FileKeys { keys, unopened, .. } = read;
                 let sealing = before.sealing.filter(|name| keys.iter().any(|key| key.name == *name));
-                let troubles = vec![format!("the master keys could not be checked: {error}")];
+                let mut troubles = service::describe(&unopened);
+                troubles.push(format!("the master keys could not be checked: {error}"));
                 inner.keys.hold(HeldKeys { keys, sealing, troubles, known: before.known });
                 return Err(error);
             }
@@ -71,23 +75,28 @@ impl Inner {
         let key = key.ok_or_else(|| KeyError::Unknown(name.into()))?;
         let known = self.remembered_with(key).await?;
         if known.get(name) != Some(&key.fingerprint()) {
-            return Err(KeyError::Missing(format!("master key {name} is another one than it was")).into());
+            return Err(KeyError::Missing(format!(
+                "master key {name} differs from the key that had this name before; restore the original"
+            ))
+            .into());
         }
         self.keys.hold(HeldKeys { known, ..held });
         Ok(())
     }
 
-    /// The fingerprints by name of all keys that ever were allowed to seal, this one now among them.
+    /// The fingerprints, by name, of all keys that were ever allowed to encrypt.
+    async fn remembered(&self) -> Result<BTreeMap<String, String>, Error> {
+        let known = self.documents(PREFIX).await?.into_iter().filter_map(|mut held| {
+            let name = held.key.strip_prefix(PREFIX)?.to_owned();
+            Some((name, held.content.fields.remove(FINGERPRINT)?))
+        });
+        Ok(known.collect())
+    }
+
+    /// Stores the fingerprint of `key` unless its name has one, and returns all fingerprints.
     async fn remembered_with(&self, key: &MasterKey) -> Result<BTreeMap<String, String>, Error> {
         loop {
-            let documents = self.documents(PREFIX).await?;
-            let known: BTreeMap<String, String> = documents
-                .into_iter()
-                .filter_map(|mut held| {
-                    let name = held.key.strip_prefix(PREFIX)?.to_owned();
-                    Some((name, held.content.fields.remove(FINGERPRINT)?))
-                })
-                .collect();
+            let known = self.remembered().await?;
             if known.contains_key(&key.name) {
                 return Ok(known);
             }
@@ -102,22 +111,96 @@ impl Inner {
     }
 }
 
-/// Leaves out keys that are not what they were, and says so.
-fn judge(mut keys: Vec<MasterKey>, known: BTreeMap<String, String>, file: &str) -> HeldKeys {
-    let newest = keys.last().map(|key| key.name.clone());
-    let mut troubles = Vec::new();
-    for (name, fingerprint) in &known {
-        match keys.iter().find(|key| key.name == *name) {
-            Some(key) if key.fingerprint() == *fingerprint => {}
-            Some(_) => troubles.push(format!(
-                "{file} has another master key {name} than the one that sealed objects here; put that one back"
-            )),
-            None => {
-                troubles.push(format!("master key {name}, which sealed objects here, is not in {file}; put it back"));
+/// The result of reading the key file, before the fingerprints are checked.
+struct FileKeys {
+    keys: Vec<MasterKey>,
+    /// The name of the key for new objects.
+    newest: Option<String>,
+    unopened: Vec<Unopened>,
+}
+
+impl FileKeys {
+    /// A key that the KMS does not decrypt now stays usable if it is still in memory. If that key is the newest, a
+    /// running store keeps encrypting as before, and a starting store encrypts nothing: an older key may have leaked.
+    fn new(lines: Vec<Result<MasterKey, Unopened>>, before: &HeldKeys) -> FileKeys {
+        let newest = match lines.last() {
+            Some(Ok(key)) => Some(key.name.clone()),
+            _ => before.sealing.clone(),
+        };
+        let mut read = FileKeys { keys: Vec::new(), newest, unopened: Vec::new() };
+        for line in lines {
+            match line {
+                Ok(key) => read.keys.push(key),
+                Err(failure) => {
+                    read.keys.extend(before.keys.iter().find(|key| key.name == failure.name).cloned());
+                    read.unopened.push(failure);
+                }
             }
         }
+        read
     }
-    keys.retain(|key| known.get(&key.name).is_none_or(|fingerprint| key.fingerprint() == *fingerprint));
-    let sealing = newest.filter(|name| keys.iter().any(|key| key.name == *name));
-    HeldKeys { keys, sealing, troubles, known }
+
+    /// Drops the keys whose fingerprint has changed, and reports those and the missing ones.
+    fn check(self, known: BTreeMap<String, String>, file: &str) -> HeldKeys {
+        let FileKeys { mut keys, newest, unopened } = self;
+        let mut troubles = service::describe(&unopened);
+        for (name, fingerprint) in &known {
+            match keys.iter().find(|key| key.name == *name) {
+                Some(key) if key.fingerprint() == *fingerprint => {}
+                Some(_) => troubles.push(format!(
+                    "master key {name} in {file} differs from the key that encrypted objects here; restore the original"
+                )),
+                None if unopened.iter().any(|failure| failure.name == *name) => {}
+                None => troubles
+                    .push(format!("master key {name}, which encrypted objects here, is not in {file}; put it back")),
+            }
+        }
+        keys.retain(|key| known.get(&key.name).is_none_or(|fingerprint| key.fingerprint() == *fingerprint));
+        let sealing = newest.filter(|name| keys.iter().any(|key| key.name == *name));
+        HeldKeys { keys, sealing, troubles, known }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::seal::key_file::KeyLine;
+
+    /// The result of reading the keys `old` and `new` while the KMS refuses those in `refused`.
+    fn read(refused: &[&str], before: &HeldKeys) -> HeldKeys {
+        let text = format!("old:{0}=\nnew:{0}=", "A".repeat(43));
+        let keys = key_file::parse(&text).unwrap().into_iter().map(|line| match line {
+            KeyLine::Plain(key) => key,
+            KeyLine::Encrypted { .. } => unreachable!("both keys are plain"),
+        });
+        let keys: Vec<MasterKey> = keys.collect();
+        let known = keys.iter().map(|key| (key.name.clone(), key.fingerprint())).collect();
+        let open = |key: MasterKey| {
+            if refused.contains(&key.name.as_str()) {
+                Err(Unopened { name: key.name, why: "refused".into() })
+            } else {
+                Ok(key)
+            }
+        };
+        FileKeys::new(keys.into_iter().map(open).collect(), before).check(known, "keys")
+    }
+
+    #[test]
+    fn a_refused_key_does_not_affect_the_others() {
+        let (starting, running) = (HeldKeys::default(), read(&[], &HeldKeys::default()));
+        for (refused, before, usable, sealing) in [
+            (&["old"][..], &starting, &["new"][..], Some("new")),
+            (&["new"], &starting, &["old"], None),
+            (&["old", "new"], &starting, &[], None),
+            (&["old", "new"], &running, &["old", "new"], Some("new")),
+        ] {
+            let held = read(refused, before);
+            assert_eq!(held.keys.iter().map(|key| key.name.as_str()).collect::<Vec<_>>(), usable);
+            assert_eq!(held.sealing.as_deref(), sealing);
+            assert_eq!(
+                held.troubles,
+                [format!("cannot decrypt master key {}: refused", refused.join(", master key "))]
+            );
+        }
+    }
 }

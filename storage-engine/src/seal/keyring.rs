@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{OnceLock, PoisonError, RwLock, RwLockReadGuard};
 
+const NOT_LOADED: &str = "the master keys have not been loaded yet";
+
 /// Why bytes are neither sealed nor opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
@@ -44,6 +46,15 @@ pub struct HeldKeys {
     pub known: BTreeMap<String, String>,
 }
 
+impl HeldKeys {
+    /// Whether `troubles` says why the key of this name is not available.
+    fn explains_absence_of(&self, name: &str) -> bool {
+        let mention = format!("master key {name}");
+        let mentions = |trouble: &String| trouble.split(&mention).skip(1).any(|rest| rest.starts_with([' ', ',', ':']));
+        self.keys.is_empty() || self.troubles.iter().any(mentions)
+    }
+}
+
 impl Keyring {
     /// Names the file. Only the first call counts.
     pub fn set_file(&self, file: PathBuf) {
@@ -79,9 +90,8 @@ impl Keyring {
         let held = self.held();
         match &held.sealing {
             Some(_) => Ok(()),
-            None => {
-                Err(KeyError::Missing(held.troubles.first().cloned().unwrap_or_else(|| "no key was read yet".into())))
-            }
+            None if held.troubles.is_empty() => Err(KeyError::Missing(NOT_LOADED.into())),
+            None => Err(KeyError::Missing(held.troubles.join("; "))),
         }
     }
 
@@ -91,7 +101,7 @@ impl Keyring {
     /// As [`Keyring::check`].
     pub fn newest(&self) -> Result<String, KeyError> {
         self.check()?;
-        self.held().sealing.clone().ok_or_else(|| KeyError::Missing("no key was read yet".into()))
+        self.held().sealing.clone().ok_or_else(|| KeyError::Missing(NOT_LOADED.into()))
     }
 
     /// Whether something could be sealed under the key of this name.
@@ -104,12 +114,7 @@ impl Keyring {
         match held.keys.iter().any(|key| key.name == name) {
             true => Ok(()),
             // No key could be read yet; or it was there once, or is not the one it was.
-            false
-                if held.keys.is_empty()
-                    || held.troubles.iter().any(|trouble| trouble.contains(&format!("master key {name}"))) =>
-            {
-                Err(KeyError::Missing(held.troubles.join("; ")))
-            }
+            false if held.explains_absence_of(name) => Err(KeyError::Missing(held.troubles.join("; "))),
             false => Err(KeyError::Unknown(name.into())),
         }
     }
@@ -133,7 +138,7 @@ impl Keyring {
         let name = &seal.master_key;
         let Some(master) = self.master(name) else {
             let remedy = match self.file.get() {
-                Some(_) if self.held().keys.is_empty() => self.held().troubles.join("; "),
+                Some(_) if self.held().explains_absence_of(name) => self.held().troubles.join("; "),
                 Some(file) => format!("put it back into {}", file.display()),
                 None => "name the file that has it in the setting store.encryption_keys_file".into(),
             };
@@ -142,7 +147,7 @@ impl Keyring {
             )));
         };
         DataKey::unwrap(&seal.data_key, &master, place)
-            .map_err(|_| KeyError::Missing(format!("master key {name} does not open what was sealed here")))
+            .map_err(|_| KeyError::Missing(format!("master key {name} cannot decrypt this data")))
     }
 
     fn master(&self, name: &str) -> Option<[u8; KEY_BYTES]> {

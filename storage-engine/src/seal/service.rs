@@ -3,6 +3,11 @@
 //! The process fills it, for a store connects to nobody. No request waits for it: keys are opened when their file is read.
 use super::key_file::{KeyLine, MasterKey};
 use async_trait::async_trait;
+use futures::{StreamExt, stream};
+use std::collections::BTreeMap;
+
+/// Maximum concurrent requests. The start of the store waits for them, so timeouts must not add up key by key.
+const REQUESTS_MAX: usize = 32;
 
 /// Opens master keys.
 #[async_trait]
@@ -14,24 +19,47 @@ pub trait KeyService: Send + Sync {
     async fn decrypt(&self, text: &str) -> Result<Vec<u8>, String>;
 }
 
-/// The keys of these lines.
+/// A master key that could not be decrypted.
+pub struct Unopened {
+    pub name: String,
+    pub why: String,
+}
+
+/// Decrypts all lines of the key file.
 ///
 /// # Errors
-/// Which key could not be opened, and why.
+/// Which keys could not be decrypted, and why.
 pub async fn open(lines: Vec<KeyLine>, service: Option<&dyn KeyService>) -> Result<Vec<MasterKey>, String> {
-    let mut keys = Vec::new();
-    for line in lines {
-        keys.push(match line {
-            KeyLine::Plain(key) => key,
-            KeyLine::Encrypted { name, text } => {
-                let unset =
-                    || format!("master key {name} is encrypted; name its Vault in the setting store.encryption_vault");
-                let opened = service.ok_or_else(unset)?.decrypt(&text).await;
-                let bytes = opened.map_err(|why| format!("the KMS does not open master key {name}: {why}"))?;
-                let bytes = bytes.try_into().map_err(|_| format!("master key {name} does not have 32 bytes"))?;
-                MasterKey { name, bytes }
-            }
-        });
+    let keys: Result<_, _> = open_each(lines, service).await.into_iter().collect();
+    keys.map_err(|failure| describe(&[failure]).concat())
+}
+
+/// Decrypts each line by itself, because a KMS can refuse one key and accept the others. The order is kept.
+pub async fn open_each(lines: Vec<KeyLine>, service: Option<&dyn KeyService>) -> Vec<Result<MasterKey, Unopened>> {
+    let requests: Vec<_> = lines.into_iter().map(|line| open_line(line, service)).collect();
+    stream::iter(requests).buffered(REQUESTS_MAX).collect().await
+}
+
+async fn open_line(line: KeyLine, service: Option<&dyn KeyService>) -> Result<MasterKey, Unopened> {
+    let (name, text) = match line {
+        KeyLine::Plain(key) => return Ok(key),
+        KeyLine::Encrypted { name, text } => (name, text),
+    };
+    let bytes = match service {
+        Some(service) => service.decrypt(&text).await,
+        None => Err("the key is wrapped by a KMS; set store.encryption_vault".into()),
+    };
+    match bytes.and_then(|bytes| bytes.try_into().map_err(|_| "the decrypted key is not 32 bytes long".into())) {
+        Ok(bytes) => Ok(MasterKey { name, bytes }),
+        Err(why) => Err(Unopened { name, why }),
     }
-    Ok(keys)
+}
+
+/// One message for each distinct cause, so that an unreachable KMS is reported once.
+pub fn describe(failures: &[Unopened]) -> Vec<String> {
+    let mut keys_by_cause: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for Unopened { name, why } in failures {
+        keys_by_cause.entry(why).or_default().push(format!("master key {name}"));
+    }
+    keys_by_cause.into_iter().map(|(why, keys)| format!("cannot decrypt {}: {why}", keys.join(", "))).collect()
 }

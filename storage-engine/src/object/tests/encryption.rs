@@ -108,7 +108,7 @@ async fn a_new_master_key_seals_and_the_old_one_still_opens() {
 
     let lost = with_keys(&set, &[("2026", 1)]).await;
     assert!(missing(get(&lost, None).await).contains("master key 2027, which this store lacks"));
-    assert!(lost.keys().held().troubles[0].starts_with("master key 2027, which sealed objects here, is not in"));
+    assert!(lost.keys().held().troubles[0].starts_with("master key 2027, which encrypted objects here, is not in"));
 }
 
 #[tokio::test]
@@ -116,7 +116,7 @@ async fn another_key_of_the_same_name_seals_nothing_and_opens_nothing() {
     let (set, objects) = encrypted_store().await;
     objects.put("bucket", "k", encrypted(), body("first")).await.expect("it has a key");
     let wrong = with_keys(&set, &[("2026", 9)]).await;
-    assert!(wrong.keys().held().troubles[0].contains("has another master key 2026"));
+    assert!(wrong.keys().held().troubles[0].starts_with("master key 2026 in"));
     missing(get(&wrong, None).await);
     let refused = wrong.put("bucket", "k", encrypted(), body("second")).await;
     assert!(matches!(refused, Err(Error::Keys(KeyError::Missing(_)))), "{refused:?}");
@@ -187,7 +187,7 @@ async fn sealed_bytes_in_the_place_of_others_are_no_answer() {
     let mut forged = record(&objects).await;
     forged.blobs = other.blobs.clone();
     let read: Result<Vec<Bytes>, _> = objects.read_record(&forged, None, 0..200).try_collect().await;
-    assert!(read.expect_err("they belong to another key").to_string().contains("does not open"));
+    assert!(read.expect_err("they belong to another key").to_string().contains("cannot decrypt"));
     // One byte less than was written.
     let mut cut = record(&objects).await;
     cut.blobs[0].size_bytes -= 1;
