@@ -3,6 +3,9 @@
 //!
 //! Makes the connector. Peers and stores use mutual TLS instead (`storage-engine/src/identity.rs`).
 pub mod client;
+pub mod credentials;
+mod proxy;
+pub mod transport;
 
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -18,20 +21,24 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// server is closing has an unknown outcome.
 pub const IDLE_MAX: Duration = Duration::from_secs(20);
 
-/// A connector that trusts the CAs in `ca` (PEM), or those of the system if it is `None`.
+/// A connector that ignores proxies and trusts the CAs in `ca` (PEM), or those of the system if it is `None`.
 ///
 /// # Errors
 /// Why the CA bundle cannot be used.
 pub fn connector(ca: Option<&[u8]>) -> Result<HttpsConnector<HttpConnector>, String> {
+    let connector = HttpsConnectorBuilder::new().with_tls_config(tls(ca)?).https_or_http().enable_http1();
+    Ok(connector.wrap_connector(tcp()))
+}
+
+fn tcp() -> HttpConnector {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_connect_timeout(Some(CONNECT_MAX));
     tcp.set_nodelay(true);
-    let connector = HttpsConnectorBuilder::new().with_tls_config(tls(ca)?).https_or_http().enable_http1();
-    Ok(connector.wrap_connector(tcp))
+    tcp
 }
 
-/// The same trust for protocols other than HTTP.
+/// A TLS configuration that trusts the CAs in `ca` (PEM), or the system's if it is `None`.
 ///
 /// # Errors
 /// Why the CA bundle cannot be used.
@@ -40,8 +47,8 @@ pub fn tls(ca: Option<&[u8]>) -> Result<ClientConfig, String> {
     match ca {
         Some(pem) => {
             for certificate in CertificateDer::pem_slice_iter(pem) {
-                let certificate = certificate.map_err(|e| format!("the CA bundle is no PEM: {e}"))?;
-                roots.add(certificate).map_err(|e| format!("a CA of the bundle cannot be used: {e}"))?;
+                let certificate = certificate.map_err(|e| format!("the CA bundle is not valid PEM: {e}"))?;
+                roots.add(certificate).map_err(|e| format!("the CA bundle has an invalid certificate: {e}"))?;
             }
             if roots.is_empty() {
                 return Err("the CA bundle holds no certificate".into());

@@ -405,7 +405,10 @@ impl WebIdentityFile {
         let at = |path: Option<PathBuf>| path.map(|path| base.join(path));
         let is_url = self.keys.starts_with("https://");
         if !is_url && (self.keys.contains("://") || self.ca_file.is_some() || self.token_file.is_some()) {
-            let message = format!("`{}` is no https address; others could put keys of their own there", self.keys);
+            let message = format!(
+                "`{}` is no https address; others could put keys of their own there",
+                engine::redact_url(&self.keys)
+            );
             problems.add(&format!("store.web_identities[{index}].keys"), message);
         }
         let keys = match is_url {

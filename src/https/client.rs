@@ -1,30 +1,40 @@
 //! Asks one address outside: with a bearer token and CAs from files, and with bounds on the time and the size of the answer.
 //!
 //! Used for the webhooks of the audit log and of events, for Vault, and for the keys of issuers of web identities.
-use super::{IDLE_MAX, connector};
+use super::credentials::{self, split_user};
+use super::proxy::PROXIES;
+use super::transport::Transport;
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
-use hyper::{Method, Request, StatusCode, Uri};
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use hyper::{Method, Request, Uri};
+use percent_encoding::percent_decode_str;
+use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use storage_engine::config::{REDACTED, redact_url};
 
-/// Most that is quoted of an answer that refuses.
+/// Maximum bytes quoted from an error response.
 const QUOTE_BYTES_MAX: usize = 4 << 10;
+/// Shorter values are not removed from a quoted response, because they also occur in ordinary text.
+const SECRET_BYTES_MIN: usize = 4;
 
-/// A client of one address. It keeps its connections.
+/// A client for one URL, with a connection pool.
 pub struct AddressClient {
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    transport: Transport<Full<Bytes>>,
+    /// The URL without user information.
     url: Uri,
-    /// Read again for each request, so that a token can be changed.
+    /// The URL as messages show it.
+    shown: String,
+    /// The parts of the URL that must not be quoted if the server echoes them.
+    secrets: Vec<String>,
+    /// Basic authentication from the URL's user information. A token file takes precedence.
+    basic: Option<HeaderValue>,
+    /// Read again for each request, so that the token can be rotated.
     token_file: Option<PathBuf>,
-    /// Longest time for a request with its answer.
-    patience: Duration,
+    /// Timeout for a request, including its response.
+    timeout: Duration,
 }
 
 async fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
@@ -40,24 +50,38 @@ impl AddressClient {
         url: &str,
         token_file: Option<&Path>,
         ca_file: Option<&Path>,
-        patience: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<AddressClient> {
         let ca = match ca_file {
             Some(file) => Some(read(file).await?),
             None => None,
         };
-        let connector = connector(ca.as_deref()).map_err(|why| match ca_file {
+        let transport = Transport::new(ca.as_deref()).map_err(|why| match ca_file {
             Some(file) => anyhow!("{}: {why}", file.display()),
             None => anyhow!(why),
         })?;
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_MAX)
-            .build(connector);
-        let url = url.parse().with_context(|| format!("`{url}` is no address"))?;
-        let client = AddressClient { client, url, token_file: token_file.map(Path::to_owned), patience };
+        let shown = redact_url(url);
+        let (address, user) = split_user(url);
+        let url: Uri = address.parse().with_context(|| format!("invalid URL {shown:?}"))?;
+        let password = user.map(|user| user.split_once(':').map_or(user, |(_, password)| password));
+        let pairs = url.query().into_iter().flat_map(|query| query.split('&'));
+        let values = pairs.map(|pair| pair.split_once('=').map_or(pair, |(_, value)| value));
+        let secrets = values.chain(password).map(String::from).collect();
+        let (basic, token_file) = (user.map(credentials::basic), token_file.map(Path::to_owned));
+        let client = AddressClient { transport, url, shown, secrets, basic, token_file, timeout };
         client.token().await?;
         Ok(client)
+    }
+
+    /// Keeps the URL's path out of messages too. Many webhook services put their secret there.
+    pub fn with_secret_path(mut self) -> AddressClient {
+        let path = self.url.path();
+        if path != "/" {
+            let origin: Vec<&str> = self.shown.split('/').take(3).collect();
+            self.shown = format!("{}/{REDACTED}", origin.join("/"));
+            self.secrets.push(path.to_owned());
+        }
+        self
     }
 
     /// Posts a body; only its status says whether it was taken.
@@ -86,42 +110,62 @@ impl AddressClient {
         self.ask(Request::get(&self.url).header(ACCEPT, "application/json"), Bytes::new(), bytes_max).await
     }
 
-    /// `wanted`: so many bytes of the answer are read; 0: it says nothing.
+    /// Sends a request and reads up to `wanted` bytes of the response. With 0, the response body is ignored.
     async fn ask(&self, request: hyper::http::request::Builder, body: Bytes, wanted: usize) -> anyhow::Result<Bytes> {
         let mut request = request.uri(&self.url);
-        if let Some(token) = self.token().await? {
-            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        let authorization = self.authorization().await?;
+        if let Some(authorization) = &authorization {
+            request = request.header(AUTHORIZATION, authorization);
         }
         let request = request.body(Full::new(body))?;
-        let url = &self.url;
+        let via = PROXIES.of(&self.url).map(|proxy| format!(" (through {proxy})")).unwrap_or_default();
+        let url = &self.shown;
         let answered = async {
-            let response = self.client.request(request).await.with_context(|| format!("ask {url}"))?;
+            let response = self.transport.send(request).await.map_err(anyhow::Error::from_boxed);
+            let response = response.with_context(|| format!("request to {url} failed"))?;
             let status = response.status();
             if status.is_success() && wanted == 0 {
-                // A short one is read, so that the connection can be used again.
+                // A short body is read, so that the connection can be used again.
                 drop(Limited::new(response.into_body(), QUOTE_BYTES_MAX).collect().await);
                 return Ok(Bytes::new());
             }
             let most = if status.is_success() { wanted } else { QUOTE_BYTES_MAX };
             let answer = Limited::new(response.into_body(), most).collect().await.map(|body| body.to_bytes());
             if !status.is_success() {
-                bail!(refusal(url, status, &answer.unwrap_or_default()));
+                let quote = self.quote(&answer.unwrap_or_default(), authorization.as_ref());
+                bail!("{url}{via} answered {status}{}{quote}", if quote.is_empty() { "" } else { ": " });
             }
             answer.map_err(|error| anyhow!("{url}: {error}"))
         };
-        let late = || anyhow!("{url} did not answer within {} s", self.patience.as_secs());
-        tokio::time::timeout(self.patience, answered).await.map_err(|_| late())?
+        let late = || anyhow!("{url}{via} did not answer within {} s", self.timeout.as_secs());
+        tokio::time::timeout(self.timeout, answered).await.map_err(|_| late())?
     }
 
     async fn token(&self) -> anyhow::Result<Option<String>> {
         let Some(file) = &self.token_file else { return Ok(None) };
-        let token = String::from_utf8(read(file).await?).with_context(|| format!("{} is no text", file.display()))?;
-        Ok(Some(token.trim().to_owned()))
+        let token = String::from_utf8(read(file).await?);
+        Ok(Some(token.with_context(|| format!("{} is not UTF-8 text", file.display()))?.trim().to_owned()))
     }
-}
 
-fn refusal(url: &Uri, status: StatusCode, said: &[u8]) -> String {
-    let said = String::from_utf8_lossy(said);
-    let said = said.trim();
-    if said.is_empty() { format!("{url} answered {status}") } else { format!("{url} answered {status}: {said}") }
+    async fn authorization(&self) -> anyhow::Result<Option<HeaderValue>> {
+        let Some(token) = self.token().await? else { return Ok(self.basic.clone()) };
+        Ok(Some(credentials::of_token(&token).context("the token_file must contain a single line")?))
+    }
+
+    /// An error response as one line of text, without the secrets of the request, which some servers echo.
+    fn quote(&self, body: &[u8], authorization: Option<&HeaderValue>) -> String {
+        let token = authorization.and_then(|value| value.to_str().ok()?.rsplit(' ').next());
+        let secrets = self.secrets.iter().map(String::as_str).chain(token);
+        let mut secrets: Vec<_> =
+            secrets.flat_map(|secret| [secret.into(), percent_decode_str(secret).decode_utf8_lossy()]).collect();
+        secrets.retain(|secret| secret.len() >= SECRET_BYTES_MIN);
+        // One secret may contain another.
+        secrets.sort_by_key(|secret| Reverse(secret.len()));
+        let text = String::from_utf8_lossy(body).into_owned();
+        secrets
+            .iter()
+            .fold(text, |text, secret| text.replace(&**secret, REDACTED))
+            .trim()
+            .replace(char::is_control, " ")
+    }
 }

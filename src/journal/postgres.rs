@@ -177,9 +177,10 @@ async fn read_options(settings: &Settings) -> Result<PgConnectOptions, Error> {
     // The scheme is checked here because the parser takes any. Its error is dropped because it may quote the URL, and
     // with it the password.
     let url = Some(text.trim()).filter(|t| t.starts_with("postgres://") || t.starts_with("postgresql://"));
-    let options = url.and_then(|url| PgConnectOptions::from_str(url).ok()).ok_or_else(|| {
-        Error::Unusable(format!("{file}: holds no URL such as postgres://user:password@host:5432/database"))
-    })?;
+    let options =
+        url.and_then(|url| PgConnectOptions::from_str(&without_unused_secrets(url)).ok()).ok_or_else(|| {
+            Error::Unusable(format!("{file}: holds no URL such as postgres://user:password@host:5432/database"))
+        })?;
     let is_socket = options.get_socket().is_some() || options.get_host().starts_with('/');
     let mode = match settings.tls {
         _ if is_socket => PgSslMode::Disable,
@@ -194,13 +195,25 @@ async fn read_options(settings: &Settings) -> Result<PgConnectOptions, Error> {
     })
 }
 
+/// Redacts parameters such as `sslpassword`: sqlx ignores those that it does not know, and logs them with their value.
+fn without_unused_secrets(url: &str) -> String {
+    let Some((address, query)) = url.split_once('?') else { return url.into() };
+    let is_secret = |key: &str| ["pass", "pwd", "secret", "token"].iter().any(|word| key.to_lowercase().contains(word));
+    let pairs = query.split('&').map(|pair| match pair.split_once('=') {
+        Some((key, _)) if is_secret(key) && key != "password" && !key.starts_with("options") => format!("{key}=***"),
+        _ => pair.to_owned(),
+    });
+    format!("{address}?{}", pairs.collect::<Vec<_>>().join("&"))
+}
+
 /// The server and database, without the password.
 fn address(options: &PgConnectOptions) -> String {
     let host = options.get_socket().map_or_else(|| options.get_host().into(), |s| s.display().to_string());
     format!(
         "postgres {host}:{}/{}",
         options.get_port(),
-        options.get_database().unwrap_or_else(|| options.get_username())
+        // An unescaped `/` in a password moves the rest of it into the database name.
+        storage_engine::config::redact_url(options.get_database().unwrap_or_else(|| options.get_username()))
     )
 }
 

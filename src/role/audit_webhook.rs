@@ -21,8 +21,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub async fn attach(node: &mut StoreNode, webhook: Option<&Webhook>) -> anyhow::Result<()> {
     let Some(Webhook { url, token_file, ca_file }) = webhook else { return Ok(()) };
     let client = AddressClient::new(url, token_file.as_deref(), ca_file.as_deref(), PATIENCE).await;
-    let log = AuditWebhook(client.context("audit_webhook")?);
-    node.send_audit_to(Arc::new(log)).context("read how far the audit log was sent")
+    let log = AuditWebhook(client.context("store.audit_webhook")?.with_secret_path());
+    node.send_audit_to(Arc::new(log)).context("read the delivery position of the audit log")
 }
 
 struct AuditWebhook(AddressClient);

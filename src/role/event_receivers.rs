@@ -32,7 +32,7 @@ async fn connect(receiver: &EventReceiverSettings) -> anyhow::Result<Arc<dyn Eve
     Ok(match receiver.kind.clone() {
         ReceiverKind::Webhook(webhook) => {
             let (token, ca) = (webhook.token_file.as_deref(), webhook.ca_file.as_deref());
-            Arc::new(Webhook(AddressClient::new(&webhook.url, token, ca, PATIENCE).await?))
+            Arc::new(Webhook(AddressClient::new(&webhook.url, token, ca, PATIENCE).await?.with_secret_path()))
         }
         ReceiverKind::Kafka { broker, topic, mechanism } => {
             Arc::new(Publisher::new(broker, kafka::Topic { name: topic, mechanism }))

@@ -1,11 +1,12 @@
 //! Gives the store its clients for the tiers of its configuration.
 use crate::document::file::read_secret;
+use crate::https::credentials::split_user;
 use crate::store::s3::tier::S3Tier;
 use crate::store::s3::{Endpoint, Keys};
 use anyhow::Context;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use storage_engine::config::{Settings, TierSettings};
+use storage_engine::config::{Settings, TierSettings, redact_url};
 use storage_engine::node::StoreNode;
 use storage_engine::object::Tier;
 
@@ -23,8 +24,18 @@ pub async fn attach(node: &StoreNode, settings: &Settings) -> anyhow::Result<()>
 async fn connect(tier: &TierSettings) -> anyhow::Result<Arc<dyn Tier>> {
     let secret = tier.secret_key_file.as_deref().map(read_secret).transpose()?;
     let keys = |(access_key_id, secret_access_key)| Keys { access_key_id, secret_access_key, session_token: None };
+    // The SDK quotes an invalid endpoint in its errors. No usable endpoint has a query, and S3 requests are signed
+    // instead of using a password, so the SDK never sees either.
+    let redacted = redact_url(&tier.endpoint);
+    let (url, user) = split_user(&redacted);
+    if user.is_some() {
+        tracing::warn!(
+            tier = tier.class,
+            "Ignoring the user and password in the endpoint; use access_key and secret_key_file."
+        );
+    }
     let endpoint = Endpoint {
-        url: tier.endpoint.clone(),
+        url,
         region: tier.region.clone(),
         path_style: tier.path_style,
         keys: tier.access_key.clone().zip(secret).map(keys),

@@ -137,6 +137,7 @@ fn accept_foreign(
     let endpoint = s3.endpoint.strip_suffix('/').unwrap_or(&s3.endpoint).to_string();
     let (_, rest) = endpoint.split_once("://").unwrap_or_default();
     if rest.is_empty() || rest.contains(['/', '?', '#', '@', ' ']) {
+        let endpoint = storage_engine::config::redact_url(&endpoint);
         let message = format!("`{endpoint}`: write http://host:port or https://host:port, without a path");
         return Err(UnusableField { field: "spec.s3.endpoint", message });
     }
@@ -233,7 +234,8 @@ fn is_on(switch: &Switch) -> bool {
 
 /// Splits an https URL into `host:port` and host. The default port is 443.
 fn parse_authority(field: &'static str, url: &str) -> Result<(String, String), UnusableField> {
-    let wrong = || UnusableField { field, message: format!("`{url}`: write https://host:port, without a path") };
+    let shown = storage_engine::config::redact_url(url);
+    let wrong = || UnusableField { field, message: format!("`{shown}`: write https://host:port, without a path") };
     let rest = url.strip_prefix("https://").ok_or_else(wrong)?;
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     if rest.is_empty() || rest.contains(['/', '?', '#', '@', ' ']) {

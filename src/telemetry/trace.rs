@@ -133,7 +133,7 @@ impl Traces {
         let processor = export::processor(&settings.endpoint, ca.as_deref(), counts.clone());
         let processor = processor.map_err(|why| Error {
             variable: "OTEL_EXPORTER_OTLP_ENDPOINT",
-            value: settings.endpoint.clone(),
+            value: storage_engine::config::redact_url(&settings.endpoint),
             why,
             remedy: "correct it and the other OTEL_EXPORTER_OTLP variables",
         })?;

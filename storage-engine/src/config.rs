@@ -1,6 +1,8 @@
 //! Settings of a store node: values only, checked before anything is bound or opened.
+mod redact;
 mod services;
 
+pub use redact::{REDACTED, redact_url};
 pub use services::{Broker, EventReceiverSettings, ReceiverKind, SaslMechanism, TierSettings, Webhook};
 
 use crate::access::{Declared, DeclaredUser, Ownership, Users};
@@ -350,6 +352,7 @@ impl Settings {
                 problems.push("audit_webhook needs audit_dir, where lines wait until they are taken".into());
             }
             if !is_address(url) {
+                let url = redact_url(url);
                 problems.push(format!(
                     "audit_webhook.url {url:?} is no address; write it like https://logs.example.org/audit"
                 ));
@@ -361,6 +364,7 @@ impl Settings {
                     .push("encryption_vault needs encryption_keys_file, which has the keys that it decrypts".into());
             }
             if !is_address(url) {
+                let url = redact_url(url);
                 let like = "https://vault:8200/v1/transit/decrypt/KEY";
                 problems.push(format!("encryption_vault.url {url:?} is no address; write it like {like}"));
             }

@@ -107,7 +107,14 @@ impl Cluster {
                 let wrong = unusable(format!("kubeconfig {}", file.display()));
                 let kubeconfig = Kubeconfig::read_from(file).map_err(|e| wrong(&e))?;
                 let options = KubeConfigOptions::default();
-                Config::from_custom_kubeconfig(kubeconfig, &options).await.map_err(|e| wrong(&e))?
+                // kube is built without proxy support. It would refuse HTTPS_PROXY, and quote the proxy's password.
+                let clusters = kubeconfig.clusters.iter().filter_map(|named| named.cluster.as_ref());
+                let proxies: Vec<hyper::Uri> = clusters.filter_map(|c| c.proxy_url.as_ref()?.parse().ok()).collect();
+                let mut config = Config::from_custom_kubeconfig(kubeconfig, &options).await.map_err(|e| wrong(&e))?;
+                if config.proxy_url.take().is_some_and(|proxy| proxies.contains(&proxy)) {
+                    return Err(wrong(&std::io::Error::other("proxy-url is not supported; remove it")));
+                }
+                config
             }
             None => {
                 let wrong = unusable("no kubeconfig is named, and this process runs in no pod".into());

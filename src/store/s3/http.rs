@@ -1,7 +1,7 @@
 //! The SDK's HTTP client: hyper over plain TCP or TLS (`https.rs`). It trusts the CAs of the Peer document, else the
 //! system's. A request that stands still ends (`patience`). Called by `store/s3/connect.rs` only.
 use super::patience::{ANSWER_MAX, Answer, BODY_MAX, Outgoing, Progress};
-use crate::https;
+use crate::https::transport::Transport;
 use aws_sdk_s3::config::{HttpClient, RuntimeComponents, SharedHttpClient};
 use aws_sdk_s3::error::ConnectorError;
 use aws_sdk_s3::primitives::SdkBody;
@@ -9,14 +9,10 @@ use aws_smithy_runtime_api::client::http::{
     HttpConnector as SdkConnector, HttpConnectorFuture, HttpConnectorSettings, SharedHttpConnector,
 };
 use aws_smithy_runtime_api::client::orchestrator::{HttpRequest, HttpResponse};
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use std::time::Duration;
 
 #[derive(Clone, Debug)]
-struct Hyper(Client<HttpsConnector<HttpConnector>, Outgoing>);
+struct Hyper(Transport<Outgoing>);
 
 /// Sends the requests of one kind.
 #[derive(Debug)]
@@ -31,12 +27,7 @@ struct Sender {
 /// # Errors
 /// Why the CAs cannot be used.
 pub fn client(ca: Option<&[u8]>) -> Result<SharedHttpClient, String> {
-    let connector = https::connector(ca)?;
-    let client = Client::builder(TokioExecutor::new())
-        .pool_timer(TokioTimer::new())
-        .pool_idle_timeout(https::IDLE_MAX)
-        .build(connector);
-    Ok(SharedHttpClient::new(Hyper(client)))
+    Ok(SharedHttpClient::new(Hyper(Transport::new(ca)?)))
 }
 
 impl HttpClient for Hyper {
@@ -54,9 +45,9 @@ impl SdkConnector for Sender {
             let patience = patience.unwrap_or(if is_empty { ANSWER_MAX } else { BODY_MAX });
             let progress = Progress::begin();
             let request = request.map(|body| Outgoing::new(body, progress.clone()));
-            let answer = progress.watch(patience, client.request(request)).await;
-            let late = || ConnectorError::timeout(format!("nothing moved for {}s", patience.as_secs()).into());
-            let (parts, body) = answer.ok_or_else(late)?.map_err(|e| ConnectorError::io(e.into()))?.into_parts();
+            let answer = progress.watch(patience, client.send(request)).await;
+            let late = || ConnectorError::timeout(format!("no progress for {}s", patience.as_secs()).into());
+            let (parts, body) = answer.ok_or_else(late)?.map_err(ConnectorError::io)?.into_parts();
             let body = SdkBody::from_body_1_x(Answer::new(body, patience));
             HttpResponse::try_from(hyper::http::Response::from_parts(parts, body))
                 .map_err(|e| ConnectorError::other(e.into(), None))

@@ -56,11 +56,12 @@ pub fn processor(endpoint: &str, ca: Option<&[u8]>, counts: Arc<SpanCounts>) -> 
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(https::IDLE_MAX)
         .build(https::connector(ca)?);
-    let client = Poster { client, runtime: Handle::current() };
-    let exporter = Otlp::builder().with_http().with_http_client(client).with_endpoint(endpoint).build();
+    let (url, user) = https::credentials::split_user(endpoint);
+    let endpoint = storage_engine::config::redact_url(endpoint);
+    let client = Poster { client, basic: user.map(https::credentials::basic), runtime: Handle::current() };
+    let exporter = Otlp::builder().with_http().with_http_client(client).with_endpoint(url).build();
     let exporter = exporter.map_err(|e| e.to_string())?;
-    let exporter =
-        Counted { exporter, endpoint: endpoint.into(), counts: counts.clone(), fails: AtomicBool::new(false) };
+    let exporter = Counted { exporter, endpoint, counts: counts.clone(), fails: AtomicBool::new(false) };
     let queue = usize::try_from(WAITING_MAX).expect("a few thousand");
     let config = BatchConfigBuilder::default().with_max_queue_size(queue).build();
     let inner = BatchSpanProcessor::builder(exporter).with_batch_config(config).build();
@@ -152,6 +153,8 @@ impl SpanExporter for Counted {
 #[derive(Clone)]
 struct Poster {
     client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    /// Basic authentication from the user information of the endpoint.
+    basic: Option<hyper::header::HeaderValue>,
     runtime: Handle,
 }
 
@@ -163,7 +166,10 @@ impl fmt::Debug for Poster {
 
 #[async_trait]
 impl HttpClient for Poster {
-    async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+    async fn send_bytes(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        if let Some(basic) = &self.basic {
+            request.headers_mut().entry(hyper::header::AUTHORIZATION).or_insert_with(|| basic.clone());
+        }
         let client = self.client.clone();
         let post = async move {
             let response = client.request(request.map(Full::new)).await?;

@@ -1,4 +1,5 @@
 //! Settings of the services outside that a store uses: webhooks, message brokers and tiers.
+use super::redact_url;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -53,7 +54,7 @@ impl ReceiverKind {
 pub struct Webhook {
     /// It is http or https.
     pub url: String,
-    /// File with a bearer token.
+    /// File with a bearer token, or with a complete `Authorization` value such as `Basic YW5uOnB3`.
     #[serde(default)]
     pub token_file: Option<PathBuf>,
     /// File with the CAs to trust (PEM); absent: those of the system.
@@ -116,8 +117,8 @@ impl EventReceiverSettings {
         }
         match &self.kind {
             ReceiverKind::Webhook(Webhook { url, .. }) if !is_address(url) => {
-                let how = "write it like https://pipeline.example.org/events";
-                problems.push(format!("has the url {url:?}, which is no address; {how}"));
+                let how = "expected a URL such as https://pipeline.example.org/events";
+                problems.push(format!("has the invalid url {:?}; {how}", redact_url(url)));
             }
             ReceiverKind::Nats { subject, .. }
                 if subject.split('.').any(|word| word.is_empty() || word.contains([' ', '*', '>'])) =>
@@ -133,8 +134,8 @@ impl EventReceiverSettings {
         }
         if let Some(broker) = self.kind.broker() {
             let wrong = broker.servers.iter().filter(|server| Broker::host_and_port(server).is_none());
-            problems
-                .extend(wrong.map(|server| format!("has the server {server:?}; write host:port, without a scheme")));
+            let how = "write host:port, without a scheme or credentials";
+            problems.extend(wrong.map(|server| format!("has the invalid server {:?}; {how}", redact_url(server))));
             if broker.ca_file.is_some() && !broker.tls {
                 problems.push("has a ca_file, which needs tls: true".into());
             }

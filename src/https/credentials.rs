@@ -1,0 +1,51 @@
+//! Builds `Authorization` headers from the user information of a URL and from token files. Pure.
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use hyper::header::{HeaderValue, InvalidHeaderValue};
+use percent_encoding::percent_decode_str;
+
+/// Splits a URL into the URL without `user:password@`, and that part if it has one.
+pub fn split_user(url: &str) -> (String, Option<&str>) {
+    let Some((scheme, rest)) = url.split_once("://") else { return (url.into(), None) };
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    match authority.rfind('@') {
+        Some(at) => (format!("{scheme}://{}", &rest[at + 1..]), Some(&rest[..at]).filter(|user| !user.is_empty())),
+        None => (url.into(), None),
+    }
+}
+
+/// The header for Basic authentication (RFC 7617) with the percent-encoded `user:password` of a URL.
+pub fn basic(user: &str) -> HeaderValue {
+    let mut pair: Vec<u8> = percent_decode_str(user).collect();
+    if !user.contains(':') {
+        pair.push(b':');
+    }
+    sensitive(&format!("Basic {}", BASE64_STANDARD.encode(pair))).expect("base64 is a valid header value")
+}
+
+/// The header for a token. As in MinIO, a token of two words already names its scheme and is sent unchanged.
+///
+/// # Errors
+/// The token contains a line break or another control character.
+pub fn of_token(token: &str) -> Result<HeaderValue, InvalidHeaderValue> {
+    if token.split_whitespace().count() == 2 { sensitive(token) } else { sensitive(&format!("Bearer {token}")) }
+}
+
+fn sensitive(value: &str) -> Result<HeaderValue, InvalidHeaderValue> {
+    let mut value = HeaderValue::from_str(value)?;
+    value.set_sensitive(true);
+    Ok(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_authority_holds_user_information() {
+        assert_eq!(split_user("http://ann:p@w@host/a@b"), ("http://host/a@b".into(), Some("ann:p@w")));
+        assert_eq!(split_user("http://host?a@b"), ("http://host?a@b".into(), None));
+        assert_eq!(split_user("http://@host"), ("http://host".into(), None));
+        assert_eq!(basic("ann"), "Basic YW5uOg==");
+    }
+}
