@@ -84,3 +84,8 @@ clusters *ARGS:
 # A real gateway of Ceph as a foreign target, in a Debian that the first run makes below FOLDER (root, debootstrap, 1.5 GB).
 ceph FOLDER PORT="7480":
     ISTHMUS_CEPH=$(tests/foreign/ceph.sh start {{FOLDER}} {{PORT}} | tail -1) cargo test --locked --test foreign ceph -- --nocapture; tests/foreign/ceph.sh stop {{FOLDER}}
+
+# Test against real Vault and OpenTofu's AWS provider. The first run installs them into target/services (micromamba, 2 GB).
+services:
+    test -x target/services/bin/tofu || micromamba create -y -p "$PWD/target/services" -c conda-forge opentofu terraform-provider-aws vault
+    cargo test --workspace --locked --test local outside:: -- --nocapture

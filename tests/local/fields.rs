@@ -4,7 +4,7 @@ mod brokers;
 mod kubernetes;
 mod peers;
 mod postgres;
-mod recorder;
+pub mod recorder;
 mod roles;
 mod rules;
 mod services;
@@ -32,19 +32,19 @@ fn merged(mut base: Json, change: Json) -> Json {
 }
 
 /// Reads a YAML file in the directory of a site.
-fn read(site: &Site, file: &str) -> Json {
+pub fn read(site: &Site, file: &str) -> Json {
     serde_saphyr::from_str(&fs::read_to_string(site.dir.join(file)).expect("read a file")).expect("it is YAML")
 }
 
 /// Writes a file in the directory of a site, with its parent directories.
-fn write(site: &Site, file: &str, text: &str) {
+pub fn write(site: &Site, file: &str, text: &str) {
     let path = site.dir.join(file);
     fs::create_dir_all(path.parent().expect("a parent directory")).expect("create a directory");
     fs::write(path, text).expect("write a file");
 }
 
 /// Merges `change` into a YAML file of a site.
-fn patch(site: &Site, file: &str, change: Json) {
+pub fn patch(site: &Site, file: &str, change: Json) {
     write(site, file, &merged(read(site, file), change).to_string());
 }
 
@@ -53,12 +53,12 @@ fn resource(kind: &str, name: &str, spec: Json) -> Json {
 }
 
 /// Adds a resource to the `rules_dir` of a site.
-fn add(site: &Site, kind: &str, name: &str, spec: Json) {
+pub fn add(site: &Site, kind: &str, name: &str, spec: Json) {
     write(site, &format!("rules/{kind}-{name}.yaml"), &resource(kind, name, spec).to_string());
 }
 
 /// Writes a Secret with S3 credentials.
-fn add_credentials(site: &Site, secret: &str, access_key: &str, secret_key: &str) {
+pub fn add_credentials(site: &Site, secret: &str, access_key: &str, secret_key: &str) {
     write(site, &format!("refs/secrets/{secret}/accessKeyId"), access_key);
     write(site, &format!("refs/secrets/{secret}/secretAccessKey"), secret_key);
 }

@@ -21,6 +21,7 @@ mod load;
 mod mesh;
 mod one_store;
 mod oracle;
+mod outside;
 mod page;
 #[path = "../process/mod.rs"]
 mod process;

@@ -1,0 +1,76 @@
+//! A site together with outside services: proxies, URLs with secrets, and real NATS, Vault and OpenTofu.
+//!
+//! `just services` installs Vault and OpenTofu into `target/services`. Without them, their tests are skipped.
+mod nats;
+mod opentofu;
+mod proxies;
+mod secrets;
+mod vault;
+
+use crate::events::{configuration, until};
+use crate::fields::read;
+use crate::site::{BUCKET, Site};
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use isthmus::cli::status;
+use std::path::{Path, PathBuf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+/// The path of something that `just services` installs; `None` if it is missing.
+fn installed(path: &str) -> Option<PathBuf> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/services").join(path);
+    if !path.exists() {
+        eprintln!("SKIPPED: {} is missing; run `just services`", path.display());
+        return None;
+    }
+    Some(path)
+}
+
+/// Subscribes the bucket to the notification target `to`, and causes one event.
+async fn cause_event(site: &Site, kind: &str) {
+    let rules = configuration(&format!("arn:minio:sqs::to:{kind}"), &["s3:ObjectCreated:*"]);
+    let set = site.s3().client.put_bucket_notification_configuration().bucket(BUCKET);
+    set.notification_configuration(rules).send().await.expect("the target is configured");
+    site.s3().put("a.csv", Bytes::from("a,b")).await.expect("write an object");
+}
+
+/// Presents a token of `the-issuer`, which makes the store fetch that issuer's keys. Returns the response.
+async fn present_token(site: &Site) -> String {
+    let token =
+        [r#"{"alg":"ES256"}"#, r#"{"iss":"the-issuer"}"#, "signature"].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part));
+    let form = format!("Action=AssumeRoleWithWebIdentity&Version=2011-06-15&WebIdentityToken={}", token.join("."));
+    let head = format!("content-type: application/x-www-form-urlencoded\r\ncontent-length: {}\r\n", form.len());
+    ask(site, "s3", "POST /", &format!("{head}\r\n{form}")).await
+}
+
+/// Sends one request to a listener of the site. `rest` holds further headers, the empty line and the body.
+async fn ask(site: &Site, listener: &str, request: &str, rest: &str) -> String {
+    let address = address(site, listener);
+    let mut stream = TcpStream::connect(&address).await.expect("connect to the site");
+    let request = format!("{request} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n{rest}");
+    stream.write_all(request.as_bytes()).await.expect("send the request");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("read the response");
+    response
+}
+
+fn address(site: &Site, listener: &str) -> String {
+    read(site, "ports.json")[listener].as_str().expect("the listener is bound").to_owned()
+}
+
+async fn status_text(site: &Site) -> String {
+    site.status()
+        .await
+        .map(|report| format!("{}{}", status::text(&report), serde_json::json!(report)))
+        .unwrap_or_default()
+}
+
+async fn until_status_has(site: &Site, text: &str) {
+    until(text, site, async || status_text(site).await.contains(text)).await;
+}
+
+fn log(site: &Site) -> String {
+    std::fs::read_to_string(site.dir.join("log")).expect("read the log")
+}
