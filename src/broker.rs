@@ -1,6 +1,6 @@
-//! Publishes the events of buckets to message brokers: Kafka, NATS and AMQP, one file each.
+//! Publishes bucket events to message brokers: Kafka, NATS and AMQP, one file each.
 //!
-//! An event counts as taken only when the broker has confirmed that it keeps it. The store decides what comes again, and when.
+//! An event counts as delivered only when the broker has acknowledged storing it. The store schedules the retries.
 pub mod amqp;
 pub mod kafka;
 pub mod nats;

@@ -1,7 +1,8 @@
-//! HTTP connections, with or without TLS, to servers that are not isthmus: S3 targets (`store/s3`), a collector of
-//! traces (`telemetry/trace/export.rs`), and by `client` single addresses such as webhooks.
+//! HTTP and TLS clients for servers that are not isthmus: external S3 targets, tiers, webhooks, Vault, token issuers and
+//! the trace collector.
 //!
-//! Makes the connector. Peers and stores use mutual TLS instead (`storage-engine/src/identity.rs`).
+//! `transport` follows the proxy variables (`proxy`), and `client` calls a single URL with `credentials`. Peers and stores
+//! use mutual TLS instead (`storage-engine/src/identity.rs`).
 pub mod client;
 pub mod credentials;
 mod proxy;

@@ -1,5 +1,5 @@
-//! The roles a process can have, one file each, and what they share: exit codes, listeners, and the file of bound
-//! ports. Started by `main.rs`. Each role opens, binds, runs and stops in one flat function.
+//! The roles that a process can run, one file each, and their shared helpers: exit codes, listeners and the ports file.
+//! `main.rs` starts them. Each role opens, binds, runs and stops in a single function.
 mod audit_webhook;
 mod event_receivers;
 mod issuer_keys;

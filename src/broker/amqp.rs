@@ -1,4 +1,5 @@
-//! Events to an exchange of AMQP 0-9-1: persistent, mandatory and confirmed, so that one which reaches no queue comes again.
+//! Publishes events to an AMQP 0-9-1 exchange. Messages are persistent, mandatory and confirmed, so an event that reaches
+//! no queue is retried.
 use super::{Destination, Login};
 use amqprs::callbacks::{ChannelCallback, DefaultConnectionCallback};
 use amqprs::channel::{BasicPublishArguments, Channel, ConfirmSelectArguments};
@@ -32,7 +33,7 @@ pub struct Channels {
 
 impl Exchange {
     async fn open(&self, server: &str, login: &Login<'_>) -> anyhow::Result<Connection> {
-        let (host, port) = Broker::host_and_port(server).context("a server is host:port")?;
+        let (host, port) = Broker::host_and_port(server).context("invalid server address: expected host:port")?;
         let (user, password) = login.user.zip(login.password.as_deref()).unwrap_or(("guest", "guest"));
         let mut arguments = OpenConnectionArguments::new(host, port, user, password);
         arguments.virtual_host(&self.vhost).connection_name("isthmus");
@@ -54,7 +55,7 @@ impl Destination for Exchange {
     type Connection = Channels;
 
     async fn connect(&self, login: Login<'_>) -> anyhow::Result<Channels> {
-        let mut failure = anyhow!("there is no server");
+        let mut failure = anyhow!("no server is configured");
         for server in login.servers {
             match self.open(server, &login).await {
                 Ok(connection) => {
@@ -99,10 +100,10 @@ impl ChannelCallback for Outcomes {
         drop(self.0.send(Ok(())));
     }
     async fn publish_nack(&mut self, _: &Channel, _: Nack) {
-        drop(self.0.send(Err(anyhow!("the broker rejects it; its queue may be full"))));
+        drop(self.0.send(Err(anyhow!("the broker rejected the event; the queue may be full"))));
     }
     async fn publish_return(&mut self, _: &Channel, returned: Return, _: BasicProperties, _: Vec<u8>) {
-        drop(self.0.send(Err(anyhow!("no queue takes the routing key {}; bind one", returned.routing_key()))));
+        drop(self.0.send(Err(anyhow!("no queue is bound to the routing key {}; bind one", returned.routing_key()))));
     }
     async fn close(&mut self, _: &Channel, close: CloseChannel) -> Result<(), Error> {
         drop(self.0.send(Err(anyhow!("{}", close.reply_text()))));

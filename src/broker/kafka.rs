@@ -1,5 +1,8 @@
-//! Events to a topic of Kafka. All events of an object go to one partition, which keeps their order. The library waits for all
-//! replicas that are in sync (`acks=all`).
+//! Publishes events to a Kafka topic. All events of an object go to one partition, which keeps their order. rskafka waits
+//! for all in-sync replicas (`acks=all`).
+//!
+//! rskafka 0.6 sends a record again whenever the response carries a throttle time, and has no option to prevent that. A
+//! produce quota therefore causes duplicates.
 use super::{Destination, Login};
 use anyhow::Context;
 use async_trait::async_trait;
@@ -54,8 +57,8 @@ impl Destination for Topic {
             .await?
             .into_iter()
             .find(|topic| topic.name == self.name && !topic.partitions.is_empty());
-        let topic =
-            topic.with_context(|| format!("there is no topic {} that this user may see; make it", self.name))?;
+        let topic = topic
+            .with_context(|| format!("topic {} not found; create it, or check the user's permissions", self.name))?;
         Ok(Producer { client, partitions: topic.partitions.iter().map(|_| OnceCell::new()).collect() })
     }
 

@@ -1,4 +1,5 @@
-//! Events to a subject of NATS. A stream of JetStream must confirm each: NATS alone drops what nobody is listening for.
+//! Publishes events to a NATS subject. A JetStream stream must acknowledge each one, because core NATS drops messages
+//! that have no subscriber.
 use super::{Destination, Login};
 use anyhow::bail;
 use async_nats::{Client, ConnectOptions, Event, Request, RequestErrorKind, ServerError};
@@ -95,7 +96,9 @@ impl Destination for Subject {
         };
         match (&answer["error"], &answer["stream"]) {
             (Value::Null, Value::String(_)) => Ok(()),
-            (Value::Null, _) => bail!("no stream confirms {subject}; create one: nats stream add --subjects {subject}"),
+            (Value::Null, _) => {
+                bail!("no JetStream stream captures {subject}; create one: nats stream add --subjects {subject}")
+            }
             (error, _) => bail!("the stream rejected the event: {}", error["description"]),
         }
     }

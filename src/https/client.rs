@@ -1,6 +1,7 @@
-//! Asks one address outside: with a bearer token and CAs from files, and with bounds on the time and the size of the answer.
+//! An HTTP client for a single URL, with authentication, a timeout and a limit on the response size. Its errors never
+//! contain the URL's secrets.
 //!
-//! Used for the webhooks of the audit log and of events, for Vault, and for the keys of issuers of web identities.
+//! Used for the audit and event webhooks, for Vault, and for the keys of token issuers.
 use super::credentials::{self, split_user};
 use super::proxy::PROXIES;
 use super::transport::Transport;

@@ -1,6 +1,6 @@
-//! The webhook of the audit log: takes lines of JSON from the store and posts them, as they are, to an address.
+//! Posts the audit log's JSON lines, unchanged, to the configured webhook.
 //!
-//! The store keeps the lines until the webhook took them, and decides when they come again.
+//! The store keeps the lines until the webhook has accepted them, and schedules the retries.
 use crate::https::client::AddressClient;
 use anyhow::Context;
 use async_trait::async_trait;

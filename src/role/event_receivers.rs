@@ -1,4 +1,4 @@
-//! The ways of this process to the receivers of events. The store decides what they are told, and when it comes again.
+//! Creates the clients for the configured notification targets. The store selects the events and schedules the retries.
 use crate::broker::{Publisher, amqp, kafka, nats};
 use crate::https::client::AddressClient;
 use anyhow::Context;

@@ -1,5 +1,5 @@
-//! Runs the replicator's part of a process over whichever store it is given: documents, journal, peer and admin
-//! listeners, links. Used by the roles `site` and `replicator`.
+//! Runs the replicator on a given store: resources, journal, peer and admin listeners, and links. Used by the roles `site`
+//! and `replicator`.
 use super::Failed;
 use super::Failed::{Configuration, Internal};
 use super::watching::Watching;
@@ -88,7 +88,7 @@ impl Replication {
         let restored = LoadedFolder::restore(restored);
         let loaded = watch_folder::read(&settings.rules_dir, Some(&restored));
         let site = own_site(&loaded.snapshot, &settings).map_err(Configuration)?;
-        let identity = identity(&site, &refs).await.context("read own certificate");
+        let identity = identity(&site, &refs).await.context("read the site's certificate");
         let identity = identity.map_err(Configuration)?;
         Ok(Replication { settings, site, refs, source: Source::Folder(Box::new(loaded)), identity, journal })
     }
@@ -321,7 +321,7 @@ fn resolver(rules: watch::Receiver<Snapshot>, refs: Refs) -> crate::peer::server
 /// Binds the local socket, after removing one that an earlier process left behind.
 fn bind_socket(path: &Path) -> anyhow::Result<UnixListener> {
     if std::os::unix::net::UnixStream::connect(path).is_ok() {
-        anyhow::bail!("{}: another process listens there; give this one an admin_socket of its own", path.display());
+        anyhow::bail!("{}: another process is listening on this socket; set a different admin_socket", path.display());
     }
     match std::fs::remove_file(path) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
@@ -353,7 +353,7 @@ async fn serve_admin(
         () = history.remember(&replicator) => {}
         ended = async { tokio::try_join!(probes.into_future(), verbs.into_future()) } => {
             if let Err(e) = ended {
-                tracing::error!(error = %e, "The admin listeners ended; restart the process.");
+                tracing::error!(error = %e, "The admin listeners failed; restart the process.");
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Role `replicator`: a replicator alone, which uses the private API of its store. The Site document says where the
-//! store is. It starts without the store and waits for it.
+//! The role `replicator`: a replicator in its own process, which uses its store's private API. The Site resource gives the
+//! store's address. The replicator starts without the store and waits for it.
 use super::Failed;
 use super::Failed::{Configuration, Internal};
 use super::replication::Replication;

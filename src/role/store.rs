@@ -1,4 +1,4 @@
-//! Role `store`: a store node alone, with the private API for its replicator.
+//! The role `store`: a store in its own process, which serves the private API to its replicator.
 use super::Failed;
 use super::Failed::{Configuration, Internal};
 use super::{attach_services, bind, exit_code, print_problems, write_ports};
@@ -42,7 +42,7 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool) -> Res
     let node = StoreNode::open(&settings.store, clock, Origin::new(&settings.origin)).await;
     let node = node.context("open the store").map_err(Configuration)?;
     if !is_noted && let Err(error) = std::fs::write(&note, text) {
-        tracing::info!(note = %note.display(), %error, "Empty drives will be taken for a new store.");
+        tracing::info!(note = %note.display(), %error, "Cannot write the marker file; if all drives are empty at the next start, they will be formatted as a new store.");
     }
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Store)));
     attach_services(&mut node, &settings.store).await.map_err(Configuration)?;
@@ -96,7 +96,7 @@ async fn serve_admin(listener: TcpListener, admin: Arc<AdminState>, stop: Cancel
         () = stop.cancelled() => {}
         ended = axum::serve(listener, router).into_future() => {
             if let Err(e) = ended {
-                tracing::error!(error = %e, "The admin listener ended; restart the process.");
+                tracing::error!(error = %e, "The admin listener failed; restart the process.");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Gives the store its clients for the tiers of its configuration.
+//! Creates the S3 clients for the configured tiers.
 use crate::document::file::read_secret;
 use crate::https::credentials::split_user;
 use crate::store::s3::tier::S3Tier;

@@ -1,4 +1,4 @@
-//! Opens the master keys of the store by the Transit engine of Vault or OpenBao.
+//! Decrypts the store's master keys with the Transit engine of Vault or OpenBao.
 use crate::https::client::AddressClient;
 use anyhow::Context;
 use async_trait::async_trait;
@@ -33,6 +33,8 @@ impl KeyService for Transit {
         let answer = self.0.post_json(&json!({"ciphertext": text}), ANSWER_BYTES_MAX).await;
         let answer: Value = serde_json::from_slice(&answer.map_err(|error| format!("{error:#}"))?).unwrap_or_default();
         let plain = answer["data"]["plaintext"].as_str().and_then(|plain| BASE64_STANDARD.decode(plain).ok());
-        plain.ok_or_else(|| "its answer has no plaintext; the url ends in /v1/transit/decrypt/KEY".into())
+        plain.ok_or_else(|| {
+            "Vault's response has no plaintext; check that the url ends in /v1/transit/decrypt/KEY".into()
+        })
     }
 }

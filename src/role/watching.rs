@@ -1,5 +1,5 @@
-//! The part of a role that deals with the API server. It checks the server before anything else, watches it before a
-//! port is bound, and, if this process is the leader, does the leader's work until the links have drained. Used by
+//! Connects a replicator to the Kubernetes API server. It checks the server first and starts the watches before any port is
+//! bound. If this process is the leader, it does the leader's work until the links have drained. Used by
 //! `role/replication.rs`.
 use super::Failed;
 use super::Failed::{Configuration, Unprepared};
@@ -67,7 +67,11 @@ impl Watching {
             match checked {
                 Ok(()) => break,
                 Err(e @ cluster::Error::Away(_)) => {
-                    log_once(&mut last_reason, e.to_string(), "Waiting for the API server; rules are not guessed.");
+                    log_once(
+                        &mut last_reason,
+                        e.to_string(),
+                        "Waiting for the API server; replication starts once the rules have been read.",
+                    );
                     tokio::time::sleep(PAUSE).await;
                 }
                 Err(e) => return Err(Unprepared(anyhow::Error::from(e).context("use the API server"))),
@@ -106,7 +110,7 @@ impl Watching {
             let snapshot = self.tell.borrow().clone();
             let site = match own_site(&snapshot, settings) {
                 Ok(site) => {
-                    let own = identity(&site, refs).await.context("read own certificate");
+                    let own = identity(&site, refs).await.context("read the site's certificate");
                     own.map(|identity| (site, identity))
                 }
                 Err(e) => Err(e),
@@ -151,7 +155,7 @@ impl Watching {
     pub(super) async fn ended(&self) {
         self.duties.close();
         if tokio::time::timeout(DUTIES_END_MAX, self.duties.wait()).await.is_err() {
-            tracing::warn!("The leader's duties did not end in time; the Lease expires by itself.");
+            tracing::warn!("The leader's tasks did not stop in time; the Lease will expire instead of being released.");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! A bucket at an S3 endpoint that is not isthmus, as a replication target: the requests to it, and its dialect.
+//! The client for an external S3 target: a replication destination that is not an isthmus site.
 //!
-//! It knows versions, but no links, journals or rules. It sends each request once and reports the outcome. Its only
-//! caller, `replicator/send/foreign.rs`, decides which requests are needed. `tier` uses the same client for another job.
+//! This module knows versions, but not links, journals or rules. It sends each request once and reports the outcome;
+//! `replicator/send/foreign.rs` decides which requests are needed. `tier` uses the same SDK client for tiering.
 pub mod connect;
 pub mod dialect;
 mod error;

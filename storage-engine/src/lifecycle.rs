@@ -1,7 +1,7 @@
-//! The lifecycle of a bucket: rules by which versions, delete markers and uploads go when they are old enough. Pure.
+//! Bucket lifecycle rules, which expire or transition old versions, delete markers and multipart uploads. Pure.
 //!
-//! `document` reads the rules as S3 clients set them, `due` decides what is due, when and by which rule.
-//! `object/lifecycle.rs` carries it out.
+//! `document` parses the S3 configuration, and `due` computes which action is due, when, and by which rule.
+//! `object/lifecycle.rs` applies the actions.
 //!
 //! Source: Amazon S3 User Guide, "Lifecycle configuration elements" and "Expiring objects".
 mod document;

@@ -1,7 +1,7 @@
-//! Encryption at rest: the keys that seal the bytes of one blob, and the master keys that seal those.
+//! Encryption at rest, as envelope encryption: a data key encrypts each blob, and a master key wraps the data key.
 //!
-//! `block` seals and opens bytes block by block; `customer` has keys of clients; `key_file` reads the master keys; `keyring` holds them while the store
-//! runs; `service` lets a KMS open them. What is encrypted, and for whom, the object layer decides. Nothing here is ever logged.
+//! `block` encrypts and decrypts blocks, `customer` holds SSE-C keys, `key_file` parses the master keys, `service` decrypts
+//! them with a KMS, and `keyring` holds them in memory. The object layer decides what is encrypted. Keys are never logged.
 pub mod block;
 pub mod customer;
 pub mod key_file;

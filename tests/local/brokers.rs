@@ -85,7 +85,7 @@ async fn events_wait_until_a_stream_of_nats_keeps_them() {
     let login = format!("tls: true, ca_file: {TLS}/ca.crt, password_file: secret-key");
     let written =
         start_and_write(site, "nats", &format!("servers: ['127.0.0.1:{port}'], subject: s3.events, {login}")).await;
-    refuses(site, "no stream confirms s3.events").await;
+    refuses(site, "no JetStream stream captures s3.events").await;
     server.kill().await.unwrap();
     let _server = start();
     let options = async_nats::ConnectOptions::with_token(SECRET_KEY.into()).retry_on_initial_connect();
@@ -172,7 +172,7 @@ async fn events_wait_until_a_queue_of_rabbitmq_takes_them() {
     let written =
         start_and_write(site, "amqp", &format!("servers: ['127.0.0.1:{}'], routing_key: events, {login}", ports[1]))
             .await;
-    refuses(site, "no queue takes the routing key events").await;
+    refuses(site, "no queue is bound to the routing key events").await;
     let connection =
         Connection::open(&OpenConnectionArguments::new("127.0.0.1", ports[0], "store", SECRET_KEY)).await.unwrap();
     let channel = connection.open_channel(None).await.unwrap();

@@ -1,5 +1,5 @@
-//! Builds an SDK client from a Peer document: endpoint, region, credentials, CA. The SDK does not retry, because
-//! links do. It sends checksums only where S3 requires them, because some older servers reject them.
+//! Builds an AWS SDK client from an endpoint, region, credentials and CA. The SDK does not retry, because links do. It sends
+//! checksums only where S3 requires them, because some older servers reject them.
 use super::http;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::retry::RetryConfig;

@@ -1,5 +1,5 @@
-//! Maps the errors of an S3 endpoint to what the sender does about them: retry, stop and check the whole target, or
-//! park the version for a person.
+//! Classifies the errors of an S3 endpoint by the sender's reaction: retry, stop and probe the target, or park the version
+//! for an operator.
 use aws_sdk_s3::error::{DisplayErrorContext, ProvideErrorMetadata, SdkError};
 use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
 
@@ -16,19 +16,19 @@ pub enum Error {
     #[error("the S3 endpoint is busy or failing: {0}")]
     Busy(String),
     /// The request was carried out, but the answer is not valid S3.
-    #[error("the S3 endpoint's answer cannot be read: {0}")]
+    #[error("the S3 endpoint's response is invalid: {0}")]
     Unreadable(String),
     /// Nothing can be sent to the bucket until a person fixes it: the condition, and what to do.
     #[error("{reason}: {message}")]
     Unfit { reason: &'static str, message: String },
     /// The key, version or upload does not exist.
-    #[error("not there")]
+    #[error("not found")]
     NotFound,
     /// The credentials may not do this, or not yet: rights take minutes to spread.
-    #[error("the S3 endpoint denies it: {0}")]
+    #[error("the S3 endpoint denied access: {0}")]
     Denied(String),
     /// This request is refused, for a reason that will not go away.
-    #[error("the S3 endpoint refuses: {0}")]
+    #[error("the S3 endpoint rejected the request: {0}")]
     Refused(String),
     /// The bytes to send could not be read from this site's store.
     #[error("read own store: {0}")]
@@ -99,7 +99,7 @@ pub(super) fn judge(status: u16, code: &str, message: &str) -> Error {
             | "UnrecognizedClientException",
         ) => unfit(
             "CredentialsInvalid",
-            "the endpoint does not know the access key or its secret; put the Peer's credentials right",
+            "the endpoint rejected the access key or secret key; correct the Peer's credentials",
         ),
         (_, "ExpiredToken" | "TokenRefreshRequired" | "ExpiredTokenException") => {
             unfit("CredentialsExpired", "the credentials have expired; renew them")
@@ -108,12 +108,12 @@ pub(super) fn judge(status: u16, code: &str, message: &str) -> Error {
             unfit("ClockSkewed", "the clocks of this machine and the endpoint differ too much")
         }
         (_, "NoSuchBucket") => {
-            unfit("TargetBucketNotFound", "the bucket does not exist at the endpoint; make it, with versioning enabled")
+            unfit("TargetBucketNotFound", "the bucket does not exist at the endpoint; create it with versioning enabled")
         }
         // A fresh bucket is known everywhere after a while; until then it is asked for at the usual place.
         (307, _) | (_, "TemporaryRedirect") => Error::Busy(said),
         (_, "AuthorizationHeaderMalformed" | "PermanentRedirect") | (301, _) => {
-            unfit("WrongRegion", "the bucket is in another region; put spec.s3.region of the Peer right")
+            unfit("WrongRegion", "the bucket is in another region; correct spec.s3.region of the Peer")
         }
         (
             _,

@@ -1,5 +1,5 @@
-//! The SDK's HTTP client: hyper over plain TCP or TLS (`https.rs`). It trusts the CAs of the Peer document, else the
-//! system's. A request that stands still ends (`patience`). Called by `store/s3/connect.rs` only.
+//! The HTTP client that the AWS SDK uses: `https::transport` with an inactivity timeout (`patience`). It trusts the
+//! configured CAs, or else the system's.
 use super::patience::{ANSWER_MAX, Answer, BODY_MAX, Outgoing, Progress};
 use crate::https::transport::Transport;
 use aws_sdk_s3::config::{HttpClient, RuntimeComponents, SharedHttpClient};

@@ -1,7 +1,7 @@
-//! The metadata that every object of ours carries at a foreign target: which version of which site it is. Pure.
+//! The metadata that identifies a replica at an external S3 target: its origin site and version ID. Pure.
 //!
-//! The version map can be rebuilt from it. An object that carries it is never sent to a foreign target: so two sites
-//! that see each other as S3 endpoints do not send each other's copies back and forth.
+//! The version map can be rebuilt from it. An object with this metadata is never sent to an external target, which prevents
+//! a replication loop between two sites that use each other as S3 targets.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,5 +1,5 @@
-//! Reads what a target holds: the versions of a key or of a range of keys, and which version of ours an object is. It
-//! changes nothing.
+//! Read-only requests to an external S3 target: list the versions of a key or key range, and find the source version of a
+//! replica.
 use super::dialect::Ask;
 use super::error::of;
 use super::identity::Identity;

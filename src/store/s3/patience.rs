@@ -1,5 +1,5 @@
-//! How long a request may stand still. Time counts from the last progress, so a slow line, a large body or a bandwidth limit of this
-//! site never ends a request that moves.
+//! Inactivity timeouts for S3 requests. Time counts from the last progress, so a slow network, a large body or a bandwidth
+//! limit never aborts a request that is still transferring data.
 use aws_sdk_s3::primitives::SdkBody;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
@@ -128,7 +128,7 @@ impl Body for Answer {
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
         }
         ready!(self.timer.as_mut().poll(cx));
-        Poll::Ready(Some(Err(format!("the answer stopped for {}s", self.patience.as_secs()).into())))
+        Poll::Ready(Some(Err(format!("the response stalled for {}s", self.patience.as_secs()).into())))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -1,7 +1,6 @@
-//! Checks whether a bucket can be a target, and finds its dialect. First it reads the bucket's settings, then it
-//! writes and deletes a canary under a reserved key. Problems are reported as named conditions.
-//! `replicator/send/foreign/gate.rs` calls it before anything is sent, and checks the settings again from time to
-//! time.
+//! Checks whether a bucket can be a replication target, and detects its dialect. The probe reads the bucket's settings, then
+//! writes and deletes a canary object under a reserved key. Problems are reported with reason codes.
+//! `replicator/send/foreign/gate.rs` runs it before anything is sent, and rechecks the settings periodically.
 use super::connect::{self, Endpoint};
 use super::dialect::uuid;
 use super::error::of;
@@ -46,7 +45,7 @@ pub async fn open(endpoint: &Endpoint, bucket: &str, want: Option<Dialect>, cana
     if want.is_some() {
         return match target.try_canary(canary).await {
             Ok(true) => Ok(target),
-            Ok(false) => Err(changes_ids(target.dialect, "it gave another id")),
+            Ok(false) => Err(changes_ids(target.dialect, "it assigned a different version ID")),
             Err(Error::Refused(said) | Error::Denied(said)) if target.dialect.keeps_ids() => {
                 Err(changes_ids(target.dialect, &said))
             }
@@ -75,7 +74,7 @@ pub async fn open(endpoint: &Endpoint, bucket: &str, want: Option<Dialect>, cana
 fn changes_ids(dialect: Dialect, said: &str) -> Error {
     let name = dialect.name();
     let message = format!(
-        "it does not keep version ids in the dialect {name}; set spec.s3.dialect of the Peer to Auto or AWS, or give the credentials the right to replicate ({said})"
+        "the endpoint does not keep version ids in the dialect {name}; set spec.s3.dialect of the Peer to Auto or AWS, or grant the credentials permission to replicate ({said})"
     );
     Error::Unfit { reason: "TargetChangesVersionIds", message }
 }
@@ -93,7 +92,7 @@ impl Target {
             Ok(_) => return Err(self.unversioned()),
             Err(Error::NotFound) => {
                 let message =
-                    format!("bucket {} does not exist at the endpoint; make it, with versioning enabled", self.bucket);
+                    format!("bucket {} does not exist at the endpoint; create it with versioning enabled", self.bucket);
                 return Err(Error::Unfit { reason: "TargetBucketNotFound", message });
             }
             Err(Error::Refused(said) | Error::Denied(said)) => return Err(denied(&self.bucket, &said)),
@@ -115,7 +114,7 @@ impl Target {
 
     pub(super) fn unversioned(&self) -> Error {
         let message = format!(
-            "bucket {} at the endpoint keeps one version of a key; enable versioning there (it may take 15 minutes until it counts)",
+            "bucket {} at the endpoint is not versioned; enable versioning there (this can take 15 minutes to apply)",
             self.bucket
         );
         Error::Unfit { reason: "TargetNotVersioned", message }
@@ -162,12 +161,11 @@ impl Target {
             ids_kept = is_kept(id, &marker);
             self.purge_quietly(&marker, id).await;
         }
-        head.map_err(|e| may_not(e, "read what it wrote", "s3:GetObject and s3:GetObjectVersion"))?;
+        head.map_err(|e| may_not(e, "read objects", "s3:GetObject and s3:GetObjectVersion"))?;
         listed.map_err(|e| may_not(e, "list versions", "s3:ListBucketVersions"))?;
         marked.map_err(|e| may_not(e, "delete objects", "s3:DeleteObject"))?;
         if !has_metadata {
-            let message =
-                "it does not give back the user metadata of an object, which say whose it is; it cannot be a target";
+            let message = "the endpoint does not return user metadata, which identifies replicas, so it cannot be a replication target";
             return Err(Error::Unfit { reason: "TargetDropsMetadata", message: message.into() });
         }
         Ok(ids_kept)
@@ -208,7 +206,7 @@ impl Target {
     /// reserved key.
     async fn purge_quietly(&self, version: &Version, remote_id: &str) {
         if let Err(e) = self.purge(version, remote_id).await {
-            tracing::debug!(key = version.key, error = %e, "A canary stays at the S3 endpoint.");
+            tracing::debug!(key = version.key, error = %e, "Could not delete the probe object at the S3 endpoint.");
         }
     }
 
@@ -226,7 +224,7 @@ impl Target {
 fn may_not(e: Error, what: &str, right: &str) -> Error {
     let Error::Denied(said) = e else { return e };
     let message =
-        format!("the credentials may not {what} there; allow {right} (it may take minutes until it counts) ({said})");
+        format!("the credentials may not {what} there; allow {right} (this can take minutes to apply) ({said})");
     Error::Unfit { reason: "AccessDenied", message }
 }
 

@@ -48,7 +48,7 @@ impl BodyReader {
             match self.body.next().await {
                 Some(Ok(bytes)) => self.rest = bytes,
                 Some(Err(e)) => return Err(Error::Body(e.to_string())),
-                None => return Err(Error::Body("it ends before its size".into())),
+                None => return Err(Error::Body("the data is shorter than the object size".into())),
             }
         }
         let most = usize::try_from(most).unwrap_or(usize::MAX).min(self.rest.len());
@@ -127,7 +127,7 @@ impl Target {
         let whole = birth.checksums.iter().filter(|(_, value)| !value.contains('-'));
         extra.headers.extend(whole.map(|(name, value)| (format!("x-amz-checksum-{name}"), value.clone())));
         let mut body = BodyReader::new(body.unwrap_or_else(|| futures::stream::empty().boxed()));
-        let length = i64::try_from(birth.size_bytes).map_err(|_| Error::Refused("it is too large".into()))?;
+        let length = i64::try_from(birth.size_bytes).map_err(|_| Error::Refused("the object is too large".into()))?;
         let request = self.client.put_object().bucket(&self.bucket).key(&version.key).content_length(length);
         let request = request.set_content_md5(content_md5(&birth.etag));
         let put = body.feed(birth.size_bytes, async |bytes| {
@@ -274,7 +274,7 @@ impl Target {
             let (name, value) = identity.short();
             if tags.insert(name.to_owned(), value).is_some() || tags.len() > TAGS_MAX {
                 return Err(Error::Refused(
-                    "its user metadata is full, and its tags leave no room for the tag isthmus; remove a tag".into(),
+                    "the object's user metadata and tags are both at their limit, so the tag isthmus cannot be added; remove a tag".into(),
                 ));
             }
         }
@@ -313,7 +313,9 @@ impl Target {
         }
         let is_plain = |text: &str| text.bytes().all(|b| matches!(b, b' '..=b'~' | b'\t'));
         match headers.iter().find(|(name, value)| !is_plain(value) || !is_plain(name)) {
-            Some((name, _)) => Err(Error::Refused(format!("{name} holds characters that no HTTP header can"))),
+            Some((name, _)) => {
+                Err(Error::Refused(format!("{name} contains characters that are not allowed in an HTTP header")))
+            }
             None => Ok(headers),
         }
     }

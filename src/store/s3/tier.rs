@@ -1,4 +1,4 @@
-//! A bucket at an S3 endpoint as a tier of the store. The store decides what goes there, and verifies what comes back.
+//! A tier that is a bucket at an S3 endpoint. The store decides which data moves there, and verifies the data it reads back.
 use super::connect::{self, Endpoint};
 use super::error::{self, Error};
 use async_trait::async_trait;
@@ -63,7 +63,7 @@ impl Tier for S3Tier {
         let mut bytes = BytesMut::with_capacity(wanted);
         while let Some(more) = body.try_next().await.map_err(|e| format!("read {name}: {e}"))? {
             if bytes.len() + more.len() > wanted {
-                return Err(format!("read {name}: the endpoint answers more than the range that was asked for"));
+                return Err(format!("read {name}: the endpoint returned more than the requested range"));
             }
             bytes.extend_from_slice(&more);
         }

@@ -25,7 +25,10 @@ impl Target {
         let request = self.client.create_multipart_upload().bucket(&self.bucket).key(&version.key);
         let request = request.customize().with(extra);
         let begun = self.limited(async { request.send().await.map_err(of) }).await?;
-        begun.upload_id().map(str::to_string).ok_or_else(|| Error::Refused("the upload has no id".into()))
+        begun
+            .upload_id()
+            .map(str::to_string)
+            .ok_or_else(|| Error::Refused("the CreateMultipartUpload response has no upload ID".into()))
     }
 
     /// The parts of an upload that the target has; `None`: the upload no longer exists.

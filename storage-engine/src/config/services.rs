@@ -1,4 +1,4 @@
-//! Settings of the services outside that a store uses: webhooks, message brokers and tiers.
+//! Settings for the outside services that a store uses: webhooks, message brokers and tiers.
 use super::redact_url;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -113,7 +113,9 @@ impl EventReceiverSettings {
     pub(super) fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if !is_name(&self.name) {
-            problems.push("needs a name of letters, digits, - and _, which stands in ARNs".to_owned());
+            problems.push(
+                "has an invalid name; use only letters, digits, - and _, because the name is part of ARNs".to_owned(),
+            );
         }
         match &self.kind {
             ReceiverKind::Webhook(Webhook { url, .. }) if !is_address(url) => {
@@ -123,7 +125,9 @@ impl EventReceiverSettings {
             ReceiverKind::Nats { subject, .. }
                 if subject.split('.').any(|word| word.is_empty() || word.contains([' ', '*', '>'])) =>
             {
-                problems.push(format!("cannot publish to the subject {subject:?}; write it like s3.events"));
+                problems.push(format!(
+                    "cannot publish to the subject {subject:?}; use a subject without wildcards, such as s3.events"
+                ));
             }
             ReceiverKind::Amqp { vhost, exchange, routing_key, .. }
                 if [vhost, exchange, routing_key].iter().any(|name| name.len() > 255) =>
@@ -144,7 +148,7 @@ impl EventReceiverSettings {
                 problems.push("needs both user and password_file, or neither".into());
             }
         }
-        problems.into_iter().map(|problem| format!("the receiver {} {problem}", self.name)).collect()
+        problems.into_iter().map(|problem| format!("notification target {} {problem}", self.name)).collect()
     }
 }
 
@@ -162,9 +166,9 @@ impl TierSettings {
         let is_archive = matches!(self.storage_class.as_deref(), Some("GLACIER" | "DEEP_ARCHIVE"));
         let checks = [
             (!is_name(&self.class), "needs a class of letters, digits, - and _"),
-            (self.class == "STANDARD", "has the class of the drives; call it COLD, for example"),
+            (self.class == "STANDARD", "uses the class of the local drives; choose another name, such as COLD"),
             (!is_address(&self.endpoint), "needs an endpoint like https://s3.eu-central-1.amazonaws.com"),
-            (is_archive, "has a storage_class that cannot be read at once; take GLACIER_IR"),
+            (is_archive, "has a storage_class that cannot be read without a restore; use GLACIER_IR"),
             (
                 self.access_key.is_some() != self.secret_key_file.is_some(),
                 "needs both access_key and secret_key_file, or neither",

@@ -1,4 +1,4 @@
-//! Tells whether the disk of a drive is mounted. A drive whose disk is not mounted looks empty, and must not be filled.
+//! Checks whether a drive's disk is mounted. An unmounted drive looks empty, and a rebuild would fill the wrong file system.
 use super::OpenError;
 use std::fs;
 use std::os::unix::ffi::OsStringExt;
@@ -19,7 +19,7 @@ pub fn check(dir: &Path) -> Result<(), OpenError> {
     let path = std::path::absolute(dir).unwrap_or_else(|_| dir.to_path_buf());
     let unmounted = mount_points(&table).into_iter().find(|point| path.starts_with(point) && !is_mounted(point));
     unmounted.map_or(Ok(()), |point| {
-        let why = format!("{TABLE} has one for {}", point.display());
+        let why = format!("{TABLE} lists the mount point {}", point.display());
         Err(OpenError::Unmounted { dir: dir.to_path_buf(), why })
     })
 }

@@ -1,4 +1,4 @@
-//! Reads the rules from the XML that S3 clients set, as the store keeps it.
+//! Parses lifecycle rules from the S3 XML in which they are set and stored.
 use super::{Covered, Expires, Lifecycle, LifecycleRule, Noncurrent, TransitionMinimum};
 use s3s::dto::{self, BucketLifecycleConfiguration, ExpirationStatus, TimestampFormat};
 use s3s::xml::{Deserialize, Deserializer};

@@ -1,7 +1,7 @@
-//! Decides what of one key is due, when, and by which rule.
+//! Computes the lifecycle actions for the versions of one key: which is due, when, and by which rule.
 //!
-//! Every answer follows from the versions alone, not from who asks or when, so that all sites with the same rules and the
-//! same versions decide alike.
+//! The result depends only on the rules and the versions, not on the site or the current time. Sites with the same rules
+//! and versions therefore reach the same decisions.
 use super::Lifecycle;
 use crate::version::{Hlc, Order, Version, VersionKind};
 

@@ -1,4 +1,4 @@
-//! What is due by which rule: the cases that S3's documentation names, and laws for any history.
+//! Tests of lifecycle decisions: the cases in S3's documentation, and properties that hold for any version history.
 use super::*;
 use crate::version::guard::{Retention, RetentionMode};
 use crate::version::{Birth, Guards, Order, Origin, Stamp, Tags, VersionId};

@@ -1,8 +1,7 @@
-//! Which master keys may be used: those in the key file that are what they were.
+//! Loads the master keys and decides which of them may be used.
 //!
-//! The store remembers the fingerprint of every key before it first seals something, in a document of its own. So a key that
-//! was lost, or exchanged for another one of its name, is noticed before somebody wants to read what it sealed, and nothing
-//! is sealed under a key that only looks like the right one.
+//! Before a key first encrypts anything, the store saves its fingerprint in a system object. A key that was lost or replaced
+//! is therefore reported before a read needs it, and nothing is encrypted with a different key of the same name.
 use super::document::{DocumentContent, is_race};
 use super::{Error, Inner, Objects};
 use crate::seal::KeyError;

@@ -1,5 +1,5 @@
-//! The lifecycle configuration of a bucket: set, get and delete; and what clients are told of an object that will expire.
-//! `object/lifecycle.rs` carries it out.
+//! The S3 operations that put, get and delete a lifecycle configuration, and the `x-amz-expiration` header.
+//! `object/lifecycle.rs` applies the rules.
 //!
 //! Source: Amazon S3 API Reference, PutBucketLifecycleConfiguration; User Guide, "Lifecycle configuration elements".
 use super::door::{FrontDoor, timestamp};

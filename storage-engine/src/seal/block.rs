@@ -1,9 +1,8 @@
-//! Data keys and the blocks they seal. Pure.
+//! Data keys and block encryption. Pure.
 //!
-//! Every blob has a data key of its own, used with AES-256-GCM. A sealed block is 64 KiB on the drive, the last one of a
-//! blob shorter: the encrypted bytes, then a tag of 16 bytes. Its number is the nonce, so that blocks cannot change places.
-//! The data key is stored sealed as well, bound to what the blob belongs to and to its length, so that a blob can neither be
-//! cut nor put in the place of another one.
+//! Every blob has its own AES-256-GCM data key. An encrypted block takes 64 KiB on the drive (a blob's last block may be
+//! shorter): the ciphertext, then a 16-byte tag. The block number is the nonce, so blocks cannot be reordered. The data key
+//! is stored wrapped, with the blob's owner and length as associated data, so a blob cannot be truncated or substituted.
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::hmac;
 use std::ops::Range;
@@ -23,7 +22,7 @@ pub const RANDOM_BYTES: usize = KEY_BYTES + SALT_BYTES;
 
 /// Sealed bytes are not what was sealed, or the key is another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the bytes do not belong to this key and place")]
+#[error("decryption failed: the key is wrong, or the data was modified or moved")]
 pub struct Unopened;
 
 /// Bytes on the drives of `plain` bytes.

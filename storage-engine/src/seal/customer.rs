@@ -1,4 +1,4 @@
-//! Keys that only a client has. They are neither stored nor sent anywhere, and show nothing when they are printed.
+//! Customer-provided keys (SSE-C). They are never stored or replicated, and their `Debug` output hides them.
 use super::block::KEY_BYTES;
 use aws_lc_rs::hmac;
 use std::fmt;

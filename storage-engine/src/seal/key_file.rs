@@ -1,7 +1,7 @@
-//! The file with the master keys of a store. Pure.
+//! Parses the master key file. Pure.
 //!
-//! A key a line, `name:key`, the key being 32 bytes in base64, or what a KMS encrypted them into (`vault:v1:…`); the last
-//! line is the newest. Empty lines and those that begin with `#` do not count.
+//! Each line is `name:key`, where the key is 32 bytes in base64 or a KMS ciphertext (`vault:v1:…`). The last line is the
+//! newest key. Empty lines and lines that begin with `#` are ignored.
 use super::block::KEY_BYTES;
 use aws_lc_rs::hmac;
 use base64::Engine as _;
@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use std::collections::BTreeSet;
 
 /// How a new line of the file is made, for errors.
-const ADVICE: &str = "write each as name:key, the key being 32 random bytes in base64 (openssl rand -base64 32)";
+const ADVICE: &str = "write each line as name:key, where key is 32 random bytes in base64 (openssl rand -base64 32)";
 /// Most characters of a name.
 const NAME_MAX: usize = 64;
 
@@ -53,10 +53,10 @@ pub fn parse(text: &str) -> Result<Vec<KeyLine>, String> {
         let (name, key) = (name.trim(), key.trim());
         let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '/');
         if name.is_empty() || name.len() > NAME_MAX || !name.chars().all(is_name) {
-            return Err(wrong("has no name of up to 64 letters, digits, - _ . /"));
+            return Err(wrong("has an invalid name: use up to 64 letters, digits, - _ . /"));
         }
         if !names.insert(name) {
-            return Err(wrong("has a name that stands above already"));
+            return Err(wrong("repeats the name of an earlier key"));
         }
         if key.contains(':') {
             keys.push(KeyLine::Encrypted { name: name.into(), text: key.into() });
@@ -65,10 +65,10 @@ pub fn parse(text: &str) -> Result<Vec<KeyLine>, String> {
         let bytes = BASE64.decode(key).ok().and_then(|bytes| bytes.try_into().ok());
         keys.push(KeyLine::Plain(MasterKey {
             name: name.into(),
-            bytes: bytes.ok_or_else(|| wrong("has no key of 32 bytes"))?,
+            bytes: bytes.ok_or_else(|| wrong("has an invalid key"))?,
         }));
     }
-    if keys.is_empty() { Err(format!("it has no key; {ADVICE}")) } else { Ok(keys) }
+    if keys.is_empty() { Err(format!("the file contains no key; {ADVICE}")) } else { Ok(keys) }
 }
 
 #[cfg(test)]
@@ -87,11 +87,11 @@ mod tests {
         assert_eq!(second.bytes, [2; 32]);
         assert_ne!(first.fingerprint(), second.fingerprint());
         for (text, what) in [
-            (String::new(), "it has no key"),
+            (String::new(), "the file contains no key"),
             (a.clone(), "line 1 has no colon"),
-            (format!("x:{a}\nx:{b}"), "line 2 has a name that stands above"),
-            ("\nx:c2hvcnQ=".into(), "line 2 has no key of 32 bytes"),
-            (format!("a b:{a}"), "line 1 has no name"),
+            (format!("x:{a}\nx:{b}"), "line 2 repeats the name"),
+            ("\nx:c2hvcnQ=".into(), "line 2 has an invalid key"),
+            (format!("a b:{a}"), "line 1 has an invalid name"),
         ] {
             let said = parse(&text).err().unwrap();
             assert!(said.starts_with(what) && !said.contains(&a) && !said.contains("c2hvcnQ="), "{said}");

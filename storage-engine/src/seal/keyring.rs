@@ -18,7 +18,7 @@ pub enum KeyError {
     )]
     Unset,
     /// No key has this name.
-    #[error("there is no master key {0}")]
+    #[error("master key {0} not found")]
     Unknown(String),
     /// A key is not there, or not the right one. Nothing is lost as long as somebody has it.
     #[error("{0}")]

@@ -1,6 +1,7 @@
-//! Trait [`KeyService`]: a KMS in another process, under which the key file has its master keys encrypted.
+//! Decrypts wrapped master keys through an external KMS, the trait [`KeyService`].
 //!
-//! The process fills it, for a store connects to nobody. No request waits for it: keys are opened when their file is read.
+//! The binary provides the implementation, because the engine has no HTTP client. Keys are decrypted when the key file is
+//! read, so no S3 request waits for the KMS.
 use super::key_file::{KeyLine, MasterKey};
 use async_trait::async_trait;
 use futures::{StreamExt, stream};
