@@ -136,6 +136,7 @@ fn accept_foreign(
     let endpoint = s3.endpoint.strip_suffix('/').unwrap_or(&s3.endpoint).to_string();
     let (_, rest) = endpoint.split_once("://").unwrap_or_default();
     if rest.is_empty() || rest.contains(['/', '?', '#', '@', ' ']) {
+        let endpoint = storage_engine::config::redact_url(&endpoint);
         let message =
             format!("invalid endpoint `{endpoint}`: use http://host:port or https://host:port, without a path");
         return Err(UnusableField { field: "spec.s3.endpoint", message });
@@ -233,8 +234,9 @@ fn is_on(switch: &Switch) -> bool {
 
 /// Splits an https URL into `host:port` and host. The default port is 443.
 fn parse_authority(field: &'static str, url: &str) -> Result<(String, String), UnusableField> {
+    let shown = storage_engine::config::redact_url(url);
     let wrong =
-        || UnusableField { field, message: format!("invalid URL `{url}`: use https://host:port, without a path") };
+        || UnusableField { field, message: format!("invalid URL `{shown}`: use https://host:port, without a path") };
     let rest = url.strip_prefix("https://").ok_or_else(wrong)?;
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     if rest.is_empty() || rest.contains(['/', '?', '#', '@', ' ']) {

@@ -1,6 +1,8 @@
 //! The settings of a store node. They are plain values, validated before any port is bound or drive is opened.
+mod redact;
 mod services;
 
+pub use redact::{REDACTED, redact_url};
 pub use services::{Broker, EventReceiverSettings, ReceiverKind, SaslMechanism, TierSettings, Webhook};
 
 use crate::access::{Declared, DeclaredUser, Ownership, Users};
@@ -363,6 +365,7 @@ impl Settings {
                 problems.push("audit_webhook requires audit_dir, where entries wait for delivery".into());
             }
             if !is_address(url) {
+                let url = redact_url(url);
                 problems.push(format!(
                     "invalid audit_webhook.url {url:?}: expected a URL such as https://logs.example.org/audit"
                 ));
@@ -373,6 +376,7 @@ impl Settings {
                 problems.push("encryption_vault requires encryption_keys_file, which holds the wrapped keys".into());
             }
             if !is_address(url) {
+                let url = redact_url(url);
                 let like = "https://vault:8200/v1/transit/decrypt/KEY";
                 problems.push(format!("invalid encryption_vault.url {url:?}: expected a URL such as {like}"));
             }

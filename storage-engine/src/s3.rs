@@ -13,6 +13,7 @@ mod bucket;
 mod budget;
 mod checksum;
 mod cors;
+mod create_tags;
 mod detour;
 mod document;
 mod door;

@@ -4,7 +4,7 @@ mod brokers;
 mod kubernetes;
 mod peers;
 mod postgres;
-mod recorder;
+pub mod recorder;
 mod roles;
 mod rules;
 mod services;
@@ -37,7 +37,7 @@ pub fn read(site: &Site, file: &str) -> Json {
 }
 
 /// Writes a file in the directory of a site, with its parent directories.
-fn write(site: &Site, file: &str, text: &str) {
+pub fn write(site: &Site, file: &str, text: &str) {
     let path = site.dir.join(file);
     fs::create_dir_all(path.parent().expect("a parent directory")).expect("create a directory");
     fs::write(path, text).expect("write a file");
@@ -53,12 +53,12 @@ fn resource(kind: &str, name: &str, spec: Json) -> Json {
 }
 
 /// Adds a resource to the `rules_dir` of a site.
-fn add(site: &Site, kind: &str, name: &str, spec: Json) {
+pub fn add(site: &Site, kind: &str, name: &str, spec: Json) {
     write(site, &format!("rules/{kind}-{name}.yaml"), &resource(kind, name, spec).to_string());
 }
 
 /// Writes a Secret with S3 credentials.
-fn add_credentials(site: &Site, secret: &str, access_key: &str, secret_key: &str) {
+pub fn add_credentials(site: &Site, secret: &str, access_key: &str, secret_key: &str) {
     write(site, &format!("refs/secrets/{secret}/accessKeyId"), access_key);
     write(site, &format!("refs/secrets/{secret}/secretAccessKey"), secret_key);
 }

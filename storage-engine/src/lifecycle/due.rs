@@ -1,7 +1,7 @@
-//! Decides what of one key is due, when, and by which rule.
+//! Computes the lifecycle actions for the versions of one key: which is due, when, and by which rule.
 //!
-//! Every answer follows from the versions alone, not from who asks or when, so that all sites with the same rules and the
-//! same versions decide alike.
+//! The result depends only on the rules and the versions, not on the site or the current time. Sites with the same rules
+//! and versions therefore reach the same decisions.
 use super::Lifecycle;
 use crate::version::{Hlc, Order, Version, VersionKind};
 
@@ -96,7 +96,8 @@ impl<'r> History<'r> {
                     (self.newer >= when.kept).then(|| (midnight_after(newer_at.millis(), when.days), class))?
                 }
             };
-            rule.covers.has(version).then_some((millis.min(MILLIS_MAX), number, class))
+            let applies = rule.covers.has(version) && rule.is_large_enough(birth.size_bytes, class);
+            applies.then_some((millis.min(MILLIS_MAX), number, class))
         });
         times.min().map(|(millis, rule, class)| Transition { class: class.clone(), at: Hlc::from_millis(millis), rule })
     }

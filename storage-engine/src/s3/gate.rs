@@ -87,6 +87,7 @@ impl RequestGate {
                     parts.extensions.insert(NamedBucket(bucket_of(&path)));
                 }
                 let body = withhold(&mut parts, &path, body);
+                let body = super::create_tags::copy_body(&mut parts, &path, body);
                 self.codec.call(Request::from_parts(parts, body)).await?
             }
             Err(error) => refused(error)?,

@@ -34,7 +34,7 @@ pub fn from_form(document: &str) -> S3Result<BTreeMap<String, String>> {
     from_document(tagging, OBJECT_TAGS_MAX)
 }
 
-fn from_document(document: Tagging, most: usize) -> S3Result<BTreeMap<String, String>> {
+pub(super) fn from_document(document: Tagging, most: usize) -> S3Result<BTreeMap<String, String>> {
     let mut set = BTreeMap::new();
     for tag in document.tag_set {
         let key = tag.key.ok_or_else(|| s3_error!(MalformedXML, "A tag has no key."))?;

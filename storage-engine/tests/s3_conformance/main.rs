@@ -23,6 +23,7 @@ mod quotas;
 mod reports;
 mod revocation;
 mod teams;
+mod terraform;
 #[path = "../tier/mod.rs"]
 mod tier;
 mod tiers;
