@@ -18,7 +18,7 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 /// Longest time to connect, and to have an event confirmed.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What it takes to log in. Its files are read for each connection, so they may change while the store runs.
 pub struct Login<'a> {
@@ -90,5 +90,5 @@ impl<D: Destination> EventReceiver for Publisher<D> {
 }
 
 async fn in_time<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    timeout(PATIENCE, work).await.map_err(|_| anyhow!("no answer within {} s", PATIENCE.as_secs()))?
+    timeout(TIMEOUT, work).await.map_err(|_| anyhow!("no answer within {} s", TIMEOUT.as_secs()))?
 }

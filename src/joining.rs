@@ -28,7 +28,7 @@ pub mod verdict;
 use crate::peer::visit::{self, Channel, Host, Reception, Visitor};
 use crate::report::SiteReport;
 use crate::rule::refs::Refs;
-use crate::rule::watch_folder::Snapshot;
+use crate::rule::watch_directory::Snapshot;
 use crate::rule::{PeerDoc, SiteDoc};
 use crate::setup::documents::trust_domain;
 use crate::store::{Administration, Provisioning, Store};

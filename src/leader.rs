@@ -14,7 +14,7 @@ use crate::report::{LinkReport, SiteReport};
 use crate::rule::request::job as request;
 use crate::rule::resource::job::ReplicationJobSpec;
 use crate::rule::resource::shared::Duration as Ttl;
-use crate::rule::watch_folder::Snapshot;
+use crate::rule::watch_directory::Snapshot;
 use crate::rule::watch_kube::{Object, Objects};
 use crate::rule::{RuleSet, accept};
 use futures::StreamExt;

@@ -25,7 +25,7 @@ use crate::peer::client::{Dial, PeerClient};
 use crate::report::{LinkReport, OtherCertificates, ProblemReport, SiteReport, Validity, VerifyReport};
 use crate::rule::plan::LinkName;
 use crate::rule::refs::Refs;
-use crate::rule::watch_folder::Snapshot;
+use crate::rule::watch_directory::Snapshot;
 use crate::rule::{Destination, Rule, RuleSet, SiteDoc};
 use crate::shutdown;
 use crate::store::{Cursor, Destinations, Store};

@@ -1,7 +1,7 @@
 //! A site's replication configuration: its Site, Peer, ReplicationRule and StoreUser resources (called documents in the
 //! code) as plain values, without Kubernetes types or I/O.
 //!
-//! `rule/watch_folder.rs` and `rule/watch_kube.rs` load resources, `rule/accept.rs` converts each one, and
+//! `rule/watch_directory.rs` and `rule/watch_kube.rs` load resources, `rule/accept.rs` converts each one, and
 //! `rule/validate.rs` checks them against each other. `rule/plan.rs` computes link changes, `rule/allow.rs` authorizes
 //! peers, and `rule/check.rs` validates offline. A [`RuleSet`] is always a complete snapshot, never a delta.
 pub mod accept;
@@ -13,7 +13,12 @@ pub mod refs;
 pub mod request;
 pub mod resource;
 pub mod validate;
-pub mod watch_folder;
+pub mod watch_directory;
+/// The former name of [`watch_directory`].
+#[deprecated(note = "use `watch_directory`")]
+pub mod watch_folder {
+    pub use super::watch_directory::*;
+}
 pub mod watch_kube;
 
 pub use crate::link::{BrakeTerms as Brake, Filter};

@@ -7,7 +7,7 @@ use isthmus::replicator::Replicator;
 use isthmus::replicator::compare::proof::Pace;
 use isthmus::report::LinkReport;
 use isthmus::report::job::JobRequest;
-use isthmus::rule::watch_folder::{self, Snapshot};
+use isthmus::rule::watch_directory::{self, Snapshot};
 use isthmus::store::bundled::BundledStore;
 use pair::{Folder, body, claims, document, job, objects_by, shared};
 use std::sync::Arc;
@@ -86,7 +86,7 @@ impl World {
         folder.write_sites(listener.local_addr().unwrap().port(), &format!("[{grants}]"));
         sends.iter().for_each(|bucket| write_rule(&folder, bucket));
         // One of the rules may name a peer that is not there.
-        let at_fra = watch::Sender::new(watch_folder::read(&folder.of("fra"), None).snapshot);
+        let at_fra = watch::Sender::new(watch_directory::read(&folder.of("fra"), None).snapshot);
         let at_ams = folder.read("ams");
         let journal: Arc<dyn Journal> = Arc::new(MemoryJournal::default());
         let receiving = replicator("ams", &ams, &folder, Arc::new(MemoryJournal::default()), at_ams.subscribe()).await;
@@ -523,7 +523,7 @@ async fn the_consumers_of_rules_deleted_while_no_process_ran_are_dropped() {
     assert_eq!(consumers(&world).await, all);
 
     // One of the two rules is deleted; of the other nobody can say.
-    let read = |world: &World| watch_folder::read(&world.folder.of("fra"), None).snapshot;
+    let read = |world: &World| watch_directory::read(&world.folder.of("fra"), None).snapshot;
     std::fs::remove_file(world.folder.of("fra").join("good.yaml")).unwrap();
     world.folder.write("fra", "quiet.yaml", "kind: [");
     world.rules[0].send_replace(read(&world));

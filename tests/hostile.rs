@@ -13,7 +13,7 @@ use isthmus::peer::{Ack, Outgoing};
 use isthmus::replicator::receive::SiteReceiver;
 use isthmus::replicator::refill::Refill;
 use isthmus::report::SiteReport;
-use isthmus::rule::watch_folder::{self, Snapshot};
+use isthmus::rule::watch_directory::{self, Snapshot};
 use isthmus::store::Store;
 use isthmus::store::bundled::BundledStore;
 use isthmus::telemetry::metrics::Metrics;
@@ -180,7 +180,7 @@ fn rules(dir: &Path) -> watch::Sender<Snapshot> {
              - {{bucket: logs, prefix: allowed/, deletes: Disabled, documents: Enabled}}"
         ),
     );
-    let snapshot = watch_folder::read(dir, None).snapshot;
+    let snapshot = watch_directory::read(dir, None).snapshot;
     assert!(snapshot.problems.is_empty(), "{:?}", snapshot.problems);
     watch::Sender::new(snapshot)
 }

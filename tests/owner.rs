@@ -12,7 +12,7 @@ use isthmus::replicator::compare::proof::Pace;
 use isthmus::replicator::receive::SiteReceiver;
 use isthmus::replicator::send::claim::{Claims, Terms};
 use isthmus::report::job::JobRequest;
-use isthmus::rule::watch_folder::Snapshot;
+use isthmus::rule::watch_directory::Snapshot;
 use isthmus::store::bundled::BundledStore;
 use pair::{Folder, body, document, job, objects_with};
 use std::collections::BTreeMap;

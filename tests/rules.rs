@@ -7,7 +7,7 @@ use isthmus::peer::{Ack, Incoming, Receiver};
 use isthmus::replicator::compare::proof::Pace;
 use isthmus::replicator::receive::SiteReceiver;
 use isthmus::replicator::{Replicator, accepted_documents};
-use isthmus::rule::watch_folder::{self, LoadedFolder, Snapshot};
+use isthmus::rule::watch_directory::{self, LoadedFolder, Snapshot};
 use isthmus::store::Interest;
 use isthmus::store::bundled::BundledStore;
 use pair::{Folder, body, document, objects_with};
@@ -27,7 +27,7 @@ const LOGS: &str = "logs";
 const COPIES: &str = "copies";
 
 /// Longer than anything here takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn wait_until(what: &str, mut fact: impl AsyncFnMut() -> bool) {
     let all = async {
@@ -35,7 +35,7 @@ async fn wait_until(what: &str, mut fact: impl AsyncFnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    assert!(tokio::time::timeout(PATIENCE, all).await.is_ok(), "in vain: {what}");
+    assert!(tokio::time::timeout(TIMEOUT, all).await.is_ok(), "in vain: {what}");
 }
 
 /// The receiving end, which answers only while its gate is open.
@@ -117,7 +117,7 @@ impl World {
     async fn start(&self) -> Life {
         let journal = Arc::new(self.journal.clone());
         let restored = LoadedFolder::restore(accepted_documents::restore(&*journal).await.unwrap());
-        let loaded = watch_folder::read(&self.folder.of("fra"), Some(&restored));
+        let loaded = watch_directory::read(&self.folder.of("fra"), Some(&restored));
         let (tell, rules) = watch::channel(loaded.snapshot.clone());
         let replicator = replicator(&self.folder, "fra", &self.fra, journal, rules).await;
         let stop = CancellationToken::new();
@@ -128,7 +128,7 @@ impl World {
 
     /// Reads the documents again, as the watcher does.
     fn read_again(&self, life: &mut Life) {
-        life.loaded = watch_folder::read(&self.folder.of("fra"), Some(&life.loaded));
+        life.loaded = watch_directory::read(&self.folder.of("fra"), Some(&life.loaded));
         assert_eq!(life.loaded.snapshot.problems, []);
         life.tell.send_replace(life.loaded.snapshot.clone());
     }
@@ -164,7 +164,7 @@ impl Life {
     }
     async fn end(self) {
         self.stop.cancel();
-        tokio::time::timeout(PATIENCE, self.task).await.expect("it stops").unwrap();
+        tokio::time::timeout(TIMEOUT, self.task).await.expect("it stops").unwrap();
     }
 }
 
@@ -316,7 +316,7 @@ async fn the_site_tells_of_itself_while_everything_it_tells_changes() {
             tell.send_modify(|_| {});
         }
     });
-    let all = tokio::task::spawn_blocking(move || (0..3).map(|_| told.recv_timeout(PATIENCE)).collect::<Vec<_>>());
+    let all = tokio::task::spawn_blocking(move || (0..3).map(|_| told.recv_timeout(TIMEOUT)).collect::<Vec<_>>());
     assert_eq!(all.await.unwrap(), [Ok(REPORTS); 3], "reports that wait for one another never come");
     over.cancel();
     life.end().await;

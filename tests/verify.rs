@@ -7,7 +7,7 @@ use isthmus::replicator::compare::proof::Pace;
 use isthmus::report::LinkReport;
 use isthmus::report::job::JobRequest;
 use isthmus::report::{LinkVerify, VerifyReport};
-use isthmus::rule::watch_folder::Snapshot;
+use isthmus::rule::watch_directory::Snapshot;
 use isthmus::store::bundled::BundledStore;
 use isthmus::store::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Store, Stretch};
 use pair::{Folder, body, document, job, objects_over};

@@ -5,7 +5,7 @@ use crate::wire::{LineState, Wire};
 use isthmus::journal;
 use isthmus::replicator::Replicator;
 use isthmus::replicator::compare::proof::Pace;
-use isthmus::rule::watch_folder::Snapshot;
+use isthmus::rule::watch_directory::Snapshot;
 use isthmus::store::Store;
 use std::path::Path;
 use std::sync::Arc;

@@ -42,7 +42,7 @@ impl Exchange {
                 .tls_adaptor(TlsAdaptor::new(Arc::new(tls.clone()).into(), host.trim_matches(['[', ']']).to_owned()));
         }
         // A server that is silent must leave time for the others.
-        let share = super::PATIENCE / login.servers.len() as u32;
+        let share = super::TIMEOUT / login.servers.len() as u32;
         let opened = timeout(share, Connection::open(&arguments)).await?;
         let connection = opened.map_err(|error| anyhow!("{error}; check servers, tls, user, password and vhost"))?;
         connection.register_callback(DefaultConnectionCallback).await?;

@@ -8,7 +8,7 @@ use crate::exit;
 use crate::rule::SiteDoc;
 use crate::rule::check::{Checked, Diagnostic, Source, Text, check, no_effect};
 use crate::rule::refs::{MISSING_REASONS, Refs, unusable};
-use crate::rule::watch_folder::{list, read_text};
+use crate::rule::watch_directory::{list, read_text};
 use clap::ValueEnum;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,7 @@ use super::RequestArgs;
 use super::output;
 use super::socket::{self, Method};
 use crate::exit;
-use crate::joining::requests::{Invited, Joined, Left};
+use crate::joining::requests::{Invited, Joined, LeaveReport};
 use crate::joining::token::Token;
 use crate::report::SiteReport;
 use std::os::unix::net::UnixStream;
@@ -124,7 +124,7 @@ async fn connected(args: &JoinArgs, peer: &str) -> bool {
 /// site is unreachable, 64 if the request was refused.
 pub async fn leave(args: &LeaveArgs) -> u8 {
     let path = socket::with_query("/leave", &[("peer", &args.peer)]);
-    let left: Left = match socket::ask_within(&args.request.socket, Method::POST, &path, TIMEOUT).await {
+    let left: LeaveReport = match socket::ask_within(&args.request.socket, Method::POST, &path, TIMEOUT).await {
         Ok(left) => left,
         Err(e) => return e.report(),
     };
@@ -133,7 +133,7 @@ pub async fn leave(args: &LeaveArgs) -> u8 {
         output::data(args.request.output, &left);
         return code;
     }
-    let Left { peer, own, files, there, trouble } = left;
+    let LeaveReport { peer, own, files, there, trouble } = left;
     say!("LEFT  {peer}. No objects were deleted.\n");
     say_files("removed here", &files);
     match trouble {

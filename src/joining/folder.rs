@@ -6,7 +6,7 @@ use super::documents::{Documents, Mode, RuleChange, free_name};
 use super::message::Introduction;
 use crate::certificate;
 use crate::document::{self, Node, Value};
-use crate::rule::watch_folder::{list, read_text};
+use crate::rule::watch_directory::{list, read_text};
 use crate::setup::documents;
 use async_trait::async_trait;
 use std::path::{Path, PathBuf};

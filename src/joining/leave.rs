@@ -1,12 +1,12 @@
 //! `isthmus leave` at both sites: removes the Peer, the rules that send to it and its consents. No object is deleted.
 use super::Joining;
 use super::message::{Answer, Question};
-use super::requests::Left;
+use super::requests::LeaveReport;
 use crate::rule::PeerDoc;
 
 impl Joining {
     /// Removes a peer here, and asks it to remove this site.
-    pub(super) async fn leave(&self, peer: &str) -> Result<Left, String> {
+    pub(super) async fn leave(&self, peer: &str) -> Result<LeaveReport, String> {
         let doc = self.peer(peer)?;
         self.documents.check_removal(peer).await?;
         let (there, trouble) = match self.ask(&doc, &Question::Leave).await {
@@ -15,7 +15,7 @@ impl Joining {
             Err(why) => (Vec::new(), Some(why)),
         };
         let files = self.forget(&doc).await?;
-        Ok(Left { peer: doc.site_id, files, there, trouble, own: self.own()?.site_id })
+        Ok(LeaveReport { peer: doc.site_id, files, there, trouble, own: self.own()?.site_id })
     }
 
     /// Removes a peer that leaves, if its Peer resource lets it change resources here.

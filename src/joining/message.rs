@@ -6,7 +6,7 @@ use super::verdict::Difference;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
-use storage_engine::account::Made;
+use storage_engine::account::ManagedAccounts;
 use storage_engine::s3::provision::settings::{BucketSettings, Fingerprint};
 
 /// The details that a site sends about itself, from which the other site writes a Peer resource.
@@ -73,7 +73,7 @@ pub enum Answer {
     /// The response to `Ring`.
     Here { proof: Vec<u8> },
     /// The response to `Users`.
-    Users(Made),
+    Users(ManagedAccounts),
     /// The response to `Describe`. It is `None` if the bucket does not exist or is not shared with the peer.
     Described(Option<Box<Side>>),
     /// The response to `Compare`: the index of each fingerprint that differs.

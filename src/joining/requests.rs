@@ -52,7 +52,7 @@ pub struct Replicated {
 
 /// The answer to `isthmus leave`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Left {
+pub struct LeaveReport {
     pub peer: String,
     /// The ID of this site.
     pub own: String,
@@ -62,6 +62,10 @@ pub struct Left {
     /// The error that prevented the removal at the peer, if any.
     pub trouble: Option<String>,
 }
+
+/// The former name of [`LeaveReport`].
+#[deprecated(note = "use `LeaveReport`")]
+pub type Left = LeaveReport;
 
 /// The query parameters of all routes.
 #[derive(Debug, Default, Deserialize)]

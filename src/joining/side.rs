@@ -199,7 +199,7 @@ mod tests {
             documents::rule(&format!("r{number}"), "fra", "photos", "ams", false).replace(from, to)
         }));
         std::fs::write(dir.path().join("all.yaml"), all.join("---\n")).unwrap();
-        let snapshot = crate::rule::watch_folder::read(dir.path(), None).snapshot;
+        let snapshot = crate::rule::watch_directory::read(dir.path(), None).snapshot;
         assert_eq!(snapshot.problems, []);
         let found = rules(&snapshot.rules, ("fra", "ams"), ("photos", true), &[]);
         found.into_iter().flat_map(|rule| rule.limits).collect()

@@ -183,8 +183,8 @@ async fn read_options(settings: &Settings) -> Result<PgConnectOptions, Error> {
     let options =
         url.and_then(|url| PgConnectOptions::from_str(&without_unused_secrets(url)).ok()).ok_or_else(|| {
             Error::Unusable(format!(
-            "{file} does not contain a PostgreSQL URL; expected postgres://user:password@host:5432/database"
-        ))
+                "{file} does not contain a PostgreSQL URL; expected postgres://user:password@host:5432/database"
+            ))
         })?;
     let mode = match settings.tls {
         _ if is_socket(&options) => PgSslMode::Disable,

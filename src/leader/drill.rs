@@ -4,7 +4,7 @@
 use super::status::WantedStatus;
 use super::status::drill::{self, Stage};
 use super::{Leader, Memory, wanted};
-use crate::replicator::admin::verbs::Refused;
+use crate::replicator::admin::commands::Refused;
 use crate::rule::RuleSet;
 use crate::rule::request::drill as request;
 use crate::rule::resource::drill::FailoverDrillSpec;

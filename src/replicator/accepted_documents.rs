@@ -1,9 +1,9 @@
 //! Saves the last valid version of each resource in the journal, so that it stays active after a restart even if its
 //! file has become invalid.
 //!
-//! The saved resources are restored before the rules directory is first read. `rule/watch_folder.rs` validates them.
+//! The saved resources are restored before the rules directory is first read. `rule/watch_directory.rs` validates them.
 use crate::journal::{Error, Journal};
-use crate::rule::watch_folder::AcceptedSpec;
+use crate::rule::watch_directory::AcceptedSpec;
 use std::collections::BTreeMap;
 
 /// Loads the generation and spec of each resource that was active before the restart.

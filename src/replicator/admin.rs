@@ -2,6 +2,7 @@
 //! also serves requests that reveal object keys or change state. Responses come from snapshots, and only `explain` and
 //! drills wait for a peer.
 pub mod accounts;
+pub mod commands;
 mod drills;
 pub mod explain;
 pub mod history;
@@ -9,7 +10,11 @@ mod locks;
 pub mod page;
 mod requests;
 pub mod suspend;
-pub mod verbs;
+/// The former name of [`commands`].
+#[deprecated(note = "use `commands`")]
+pub mod verbs {
+    pub use super::commands::*;
+}
 
 use super::Replicator;
 use crate::report::answer::VersionRow;

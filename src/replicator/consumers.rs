@@ -4,13 +4,13 @@
 //!
 //! A consumer is never dropped merely because the resources, the journal or the store could not be read.
 use super::Replicator;
-use super::admin::verbs::Refused;
+use super::admin::commands::Refused;
 use super::run::link_of_consumer;
 use super::run::removal::{self, claim_and_forget};
 use crate::drill::is_canary;
 use crate::journal::LinkId;
 use crate::report::ConsumerReport;
-use crate::rule::watch_folder::LoadedFolder;
+use crate::rule::watch_directory::LoadedFolder;
 use crate::rule::{Rule, RuleSet};
 use crate::store::{self, ConsumerUsage, LifecycleAnswer, LifecycleQuestion};
 use crate::words::bytes;
@@ -238,7 +238,7 @@ mod tests {
     use super::*;
     use crate::replicator::run::consumer_name;
     use crate::rule::Problem;
-    use crate::rule::watch_folder::Snapshot;
+    use crate::rule::watch_directory::Snapshot;
 
     #[test]
     fn a_consumer_names_its_link() {

@@ -17,7 +17,7 @@ use crate::peer::frame::read::{ReadAnswer, ReadRequest};
 use crate::peer::frame::reconcile::{Answer, Question};
 use crate::peer::{Ack, Incoming, Portion, Receiver};
 use crate::rule::allow::{Permission, Refusal, may_apply};
-use crate::rule::watch_folder::Snapshot;
+use crate::rule::watch_directory::Snapshot;
 use crate::store::{Applied, Body, Error, PieceLayout, Pieces, Store};
 use crate::telemetry::metrics::{CONFLICTS, ConflictLabels, Metrics, RefusedLabels};
 use crate::telemetry::trace::span::{self, Work};

@@ -3,12 +3,12 @@
 //!
 //! A user whose Secret cannot be read is left unchanged in the store.
 use crate::rule::refs::{CREDENTIALS, Refs};
-use crate::rule::watch_folder::Snapshot;
+use crate::rule::watch_directory::Snapshot;
 use crate::rule::{FileRef, StoreUserDoc};
 use crate::store::{AccountRequest, Administration};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::account::{Made, MadeKey, MadePolicy, MadeUser, Secret};
+use storage_engine::account::{ManagedAccounts, ManagedKey, ManagedPolicy, ManagedUser, Secret};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -59,7 +59,7 @@ async fn has_any(store: &dyn Administration) -> bool {
 
 /// The request that puts these users in the place of those before.
 fn read(users: &[StoreUserDoc], refs: &Refs) -> AccountRequest {
-    let (mut accounts, mut keep) = (Made::default(), Vec::new());
+    let (mut accounts, mut keep) = (ManagedAccounts::default(), Vec::new());
     for doc in users {
         let Some(keys) = keys(doc, refs) else {
             keep.push(doc.name.clone());
@@ -68,17 +68,21 @@ fn read(users: &[StoreUserDoc], refs: &Refs) -> AccountRequest {
         let mut policies = doc.policies.clone();
         if let Some(document) = &doc.policy {
             let name = format!("StoreUser-{}", doc.name);
-            accounts.policies.insert(name.clone(), MadePolicy { document: document.clone(), ..MadePolicy::default() });
+            accounts
+                .policies
+                .insert(name.clone(), ManagedPolicy { document: document.clone(), ..ManagedPolicy::default() });
             policies.push(name);
         }
         let (groups, disabled) = (doc.groups.clone(), doc.disabled);
-        accounts.users.insert(doc.name.clone(), MadeUser { policies, groups, disabled, keys, ..MadeUser::default() });
+        accounts
+            .users
+            .insert(doc.name.clone(), ManagedUser { policies, groups, disabled, keys, ..ManagedUser::default() });
     }
     AccountRequest::Replace { from: SOURCE.into(), accounts, kept: Some(keep) }
 }
 
 /// The keys of a user; `None`: one of its Secrets cannot be read.
-fn keys(doc: &StoreUserDoc, refs: &Refs) -> Option<Vec<MadeKey>> {
+fn keys(doc: &StoreUserDoc, refs: &Refs) -> Option<Vec<ManagedKey>> {
     let text = |secret: &str, key: &str| {
         let file = refs.file(&FileRef { is_secret: true, name: secret.into(), key: key.into() }).ok()?;
         Some(std::fs::read_to_string(file).ok()?.trim_end().to_owned())
@@ -86,7 +90,7 @@ fn keys(doc: &StoreUserDoc, refs: &Refs) -> Option<Vec<MadeKey>> {
     let key = |(secret, ends_millis): &(String, Option<u64>)| {
         let [access_key, secret_key] = CREDENTIALS.map(|key| text(secret, key));
         let (access_key, secret_key) = (access_key?, Secret(secret_key?));
-        Some(MadeKey { access_key, secret_key, ends_millis: *ends_millis, ..MadeKey::default() })
+        Some(ManagedKey { access_key, secret_key, ends_millis: *ends_millis, ..ManagedKey::default() })
     };
     doc.keys.iter().map(key).collect()
 }

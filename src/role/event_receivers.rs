@@ -11,7 +11,7 @@ use storage_engine::event::{EventMessage, EventReceiver};
 use storage_engine::node::StoreNode;
 
 /// Longest time for a receiver to take an event.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Lets the store tell the receivers of its configuration of events.
 ///
@@ -32,7 +32,7 @@ async fn connect(receiver: &EventReceiverSettings) -> anyhow::Result<Arc<dyn Eve
     Ok(match receiver.kind.clone() {
         ReceiverKind::Webhook(webhook) => {
             let (token, ca) = (webhook.token_file.as_deref(), webhook.ca_file.as_deref());
-            Arc::new(Webhook(AddressClient::new(&webhook.url, token, ca, PATIENCE).await?.with_secret_path()))
+            Arc::new(Webhook(AddressClient::new(&webhook.url, token, ca, TIMEOUT).await?.with_secret_path()))
         }
         ReceiverKind::Kafka { broker, topic, mechanism } => {
             Arc::new(Publisher::new(broker, kafka::Topic { name: topic, mechanism }))

@@ -7,7 +7,7 @@ use storage_engine::account::ReadUrl;
 use storage_engine::config::KeyPlace;
 
 /// Longest time for one reading: a client waits for its session meanwhile.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Most bytes of a set of keys.
 const KEYS_BYTES_MAX: usize = 1 << 20;
 
@@ -21,7 +21,7 @@ async fn read(place: KeyPlace) -> anyhow::Result<Vec<u8>> {
         bail!("expected a URL for the signing keys, not a file")
     };
     // Its CAs may be others than last time, and it is asked seldom.
-    let client = AddressClient::new(&url, token_file.as_deref(), ca_file.as_deref(), PATIENCE).await?;
+    let client = AddressClient::new(&url, token_file.as_deref(), ca_file.as_deref(), TIMEOUT).await?;
     let hint = if token_file.is_none() { " without a token_file (a Kubernetes API server requires one)" } else { "" };
     let keys = client.get_json(KEYS_BYTES_MAX).await.with_context(|| format!("fetch the signing keys{hint}"))?;
     Ok(keys.to_vec())

@@ -20,7 +20,7 @@ use crate::replicator::{Replicator, accepted_documents, admin, store_users};
 use crate::report::OtherCertificates;
 use crate::rule::SiteDoc;
 use crate::rule::refs::Refs;
-use crate::rule::watch_folder::{self, LoadedFolder, Snapshot};
+use crate::rule::watch_directory::{self, LoadedFolder, Snapshot};
 use crate::store::{Administration, Cursor, Provisioning, Store};
 use crate::telemetry::exported_spans::SpanMetrics;
 use crate::telemetry::metrics::Metrics;
@@ -86,7 +86,7 @@ impl Replication {
             return Ok(Replication { settings, site, refs, source: Source::Kubernetes(watching), identity, journal });
         }
         let restored = LoadedFolder::restore(restored);
-        let loaded = watch_folder::read(&settings.rules_dir, Some(&restored));
+        let loaded = watch_directory::read(&settings.rules_dir, Some(&restored));
         let site = own_site(&loaded.snapshot, &settings).map_err(Configuration)?;
         let identity = identity(&site, &refs).await.context("read the site's certificate");
         let identity = identity.map_err(Configuration)?;
@@ -271,7 +271,7 @@ impl Bound {
         let watching = match source {
             Source::Folder(loaded) => {
                 let refs_dir = Some(settings.refs_dir);
-                tasks.spawn(watch_folder::watch(settings.rules_dir, refs_dir, *loaded, tell, written, stop.clone()));
+                tasks.spawn(watch_directory::watch(settings.rules_dir, refs_dir, *loaded, tell, written, stop.clone()));
                 None
             }
             Source::Kubernetes(watching) => {

@@ -11,7 +11,7 @@ use storage_engine::node::StoreNode;
 use storage_engine::seal::KeyService;
 
 /// Longest time for one key: the start of the store waits for it.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 16 << 10;
 
 /// Lets the Vault of the configuration, if it names one, open the keys of the store.
@@ -20,7 +20,7 @@ const ANSWER_BYTES_MAX: usize = 16 << 10;
 /// A file or the address cannot be used.
 pub async fn attach(node: &StoreNode, settings: &Settings) -> anyhow::Result<()> {
     let Some(Webhook { url, token_file, ca_file }) = &settings.encryption_vault else { return Ok(()) };
-    let client = AddressClient::new(url, token_file.as_deref(), ca_file.as_deref(), PATIENCE).await;
+    let client = AddressClient::new(url, token_file.as_deref(), ca_file.as_deref(), TIMEOUT).await;
     node.open_keys_by(Box::new(Transit(client.context("store.encryption_vault")?))).await;
     Ok(())
 }

@@ -12,7 +12,7 @@ use crate::replicator::Replicator;
 use crate::report::Leadership;
 use crate::rule::SiteDoc;
 use crate::rule::refs::Refs;
-use crate::rule::watch_folder::Snapshot;
+use crate::rule::watch_directory::Snapshot;
 use crate::rule::watch_kube::cluster::{self, Cluster};
 use crate::rule::watch_kube::secrets::Secrets;
 use crate::rule::watch_kube::{self, Judge, Objects, Outputs, site_file};

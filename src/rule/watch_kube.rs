@@ -16,7 +16,7 @@ use super::judge::{Finding, StoredDocument, ValidDocument, judge};
 use super::refs::Refs;
 use super::resource::RULE_SET_KINDS;
 use super::validate::validate;
-use super::watch_folder::{AcceptedSpec, Snapshot};
+use super::watch_directory::{AcceptedSpec, Snapshot};
 use super::{Problem, RuleSet};
 use crate::document::Node;
 use cluster::Cluster;

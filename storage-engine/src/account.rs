@@ -1,46 +1,66 @@
 //! The accounts of a store: who may sign S3 requests at this moment.
 //!
 //! [`Accounts`] holds one snapshot, the `roster`, which every request reads. It combines the configured accounts, which
-//! `fresh` reloads, with the managed accounts (`made`), which the CLI, StoreUser resources and peers change (`verbs`,
+//! `fresh` reloads, with the managed accounts (`managed`), which the CLI, StoreUser resources and peers change (`commands`,
 //! `follow`). An invalid change leaves the snapshot as it was. `assume` issues temporary credentials (`session`), also
 //! for web identities (`issuer`, `jwt`). `history` and `recreated` keep a new user from inheriting through a reused name,
 //! and `principal` finds the user of long-running work. Authorization is in `access`.
 mod assume;
+mod commands;
 mod follow;
 mod fresh;
 mod history;
 mod issuer;
 mod jwt;
 mod list;
-mod made;
+mod managed;
+mod policy_warnings;
 mod principal;
 mod recreated;
-mod policy_warnings;
 mod roster;
 mod session;
-mod verbs;
 
 pub use assume::{AssumeError, SessionKeys, SignerError};
+pub use commands::{AccountAnswer, AccountRequest, GivenKey, Holder, NewKey};
 pub use fresh::ReadAgain;
 pub use issuer::{ReadUrl, TokenError};
 pub use list::{AccountList, ListedGroup, ListedKey, ListedPolicy, ListedUser};
-pub use made::{Made, MadeGroup, MadeKey, MadePolicy, MadeUser, Secret};
+pub use managed::{ManagedAccounts, ManagedGroup, ManagedKey, ManagedPolicy, ManagedUser, Secret};
 pub(crate) use principal::{Credentials, Principal};
 pub(crate) use recreated::RecreatedUsers;
 pub use roster::{Declaration, Roster};
-pub use verbs::{AccountAnswer, AccountRequest, GivenKey, Holder, NewKey};
 
 use crate::config::{self, SECRET_BYTES_MIN, Settings};
 use crate::entropy;
 use crate::object::{Error, Objects};
 use crate::version::Hlc;
 use issuer::IssuerKeys;
-use made::Kept;
+use managed::Kept;
 use recreated::Moment;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+
+/// The former name of [`ManagedAccounts`].
+#[deprecated(note = "renamed to `ManagedAccounts`")]
+pub type Made = ManagedAccounts;
+
+/// The former name of [`ManagedUser`].
+#[deprecated(note = "renamed to `ManagedUser`")]
+pub type MadeUser = ManagedUser;
+
+/// The former name of [`ManagedGroup`].
+#[deprecated(note = "renamed to `ManagedGroup`")]
+pub type MadeGroup = ManagedGroup;
+
+/// The former name of [`ManagedKey`].
+#[deprecated(note = "renamed to `ManagedKey`")]
+pub type MadeKey = ManagedKey;
+
+/// The former name of [`ManagedPolicy`].
+#[deprecated(note = "renamed to `ManagedPolicy`")]
+pub type MadePolicy = ManagedPolicy;
 
 /// How often a change is tried again because somebody else changed the accounts in between.
 const RACES_MAX: usize = 16;
@@ -73,7 +93,7 @@ struct Parts {
     /// When `declared` took effect.
     declared_at: Moment,
     /// The managed accounts as they are stored; `None`: they could not be read yet.
-    made: Option<Made>,
+    made: Option<ManagedAccounts>,
     /// A write failed but may still take effect, so `made` must be read again.
     is_uncertain: bool,
     /// Why the configuration was not taken when it was last read; `None`: it was.
@@ -84,7 +104,7 @@ impl Accounts {
     /// The accounts that the configuration declares. What verbs made is not there before [`Accounts::read_made`].
     pub fn new(objects: Objects, declared: Declaration) -> Accounts {
         // Settings with problems are refused before; without users nobody is let in.
-        let roster = Roster::new(&declared, &Made::default()).unwrap_or_default();
+        let roster = Roster::new(&declared, &ManagedAccounts::default()).unwrap_or_default();
         policy_warnings::log(&Default::default(), &roster.users);
         let now = RwLock::new(Arc::new(roster));
         let millis = objects.now_millis();
@@ -177,11 +197,12 @@ impl Accounts {
         self.load().await?;
         if request == AccountRequest::List {
             let parts = self.parts();
-            let accounts = list::list(&parts.declared, parts.made.as_ref().unwrap_or(&Made::default()), self.place());
+            let accounts =
+                list::list(&parts.declared, parts.made.as_ref().unwrap_or(&ManagedAccounts::default()), self.place());
             return Ok(AccountAnswer { accounts: Some(accounts), ..AccountAnswer::default() });
         }
         if request == AccountRequest::Export {
-            let export = self.parts().made.as_ref().map(Made::exported);
+            let export = self.parts().made.as_ref().map(ManagedAccounts::exported);
             return Ok(AccountAnswer { export, ..AccountAnswer::default() });
         }
         let key = self.change_made(|made| self.changed(made, &request)).await?;
@@ -189,7 +210,10 @@ impl Accounts {
     }
 
     /// Replaces what verbs made by what `change` makes of it.
-    async fn change_made<T>(&self, change: impl Fn(&Made) -> Result<(Made, T), String>) -> Result<T, Error> {
+    async fn change_made<T>(
+        &self,
+        change: impl Fn(&ManagedAccounts) -> Result<(ManagedAccounts, T), String>,
+    ) -> Result<T, Error> {
         let _turn = self.changing.lock().await;
         for _ in 0..RACES_MAX {
             let kept = Kept::read(&self.objects).await?;
@@ -210,13 +234,17 @@ impl Accounts {
     }
 
     /// What shall be after a request, and the key it makes.
-    fn changed(&self, before: &Made, request: &AccountRequest) -> Result<(Made, Option<NewKey>), String> {
+    fn changed(
+        &self,
+        before: &ManagedAccounts,
+        request: &AccountRequest,
+    ) -> Result<(ManagedAccounts, Option<NewKey>), String> {
         let declared = self.parts().declared.clone();
         if let Some(why) = declared.forbids(request, before, self.place()) {
             return Err(why);
         }
         let mut made = before.clone();
-        let dice = verbs::Dice {
+        let dice = commands::Dice {
             access_key: entropy::access_key("ISTK"),
             secret_key: entropy::secret_key(),
             user_id: entropy::id().as_simple().to_string(),
@@ -225,7 +253,7 @@ impl Accounts {
         if let Some(key) = &key {
             config::check_access_key(&key.access_key)?;
         }
-        let misfits = |made: &Made| Roster::new(&declared, made).map(|roster| roster.misfits);
+        let misfits = |made: &ManagedAccounts| Roster::new(&declared, made).map(|roster| roster.misfits);
         let after = misfits(&made).map_err(|problems| problems.join("; "))?;
         let is_partial = matches!(
             request,
@@ -244,7 +272,7 @@ impl Accounts {
     }
 
     /// Lets what verbs made count from now on.
-    fn take(&self, made: Made) -> Result<(), Error> {
+    fn take(&self, made: ManagedAccounts) -> Result<(), Error> {
         let mut parts = self.parts();
         self.enter(roster_of(&parts.declared, parts.declared_at, made.clone()).map_err(Error::Invalid)?);
         (parts.made, parts.is_uncertain) = (Some(made), false);
@@ -286,14 +314,14 @@ impl Accounts {
 
 impl Parts {
     /// `made` with the present configuration recorded in its history.
-    fn with_configuration(&self, mut made: Made) -> Made {
+    fn with_configuration(&self, mut made: ManagedAccounts) -> ManagedAccounts {
         made.record_configuration(&self.declared, self.declared_at);
         made
     }
 }
 
 /// Builds the roster. A configuration takes effect at once, with the history that is stored shortly afterwards.
-fn roster_of(declared: &Declaration, declared_at: Moment, mut made: Made) -> Result<Roster, String> {
+fn roster_of(declared: &Declaration, declared_at: Moment, mut made: ManagedAccounts) -> Result<Roster, String> {
     made.record_configuration(declared, declared_at);
     Roster::new(declared, &made).map_err(|problems| problems.join("; "))
 }

@@ -1,30 +1,34 @@
 //! Event notifications: delivers object changes to notification targets, in S3's event format.
 //!
 //! The pure modules are `name` (event types), `rules` (a bucket's notification configuration), `allowed` (which buckets may use
-//! a target), `news` (the events of a version) and `message` (their JSON). `sender` follows the change feed of one bucket for one
+//! a target), `changes` (the events of a version) and `message` (their JSON). `sender` follows the change feed of one bucket for one
 //! target, `senders` starts and stops senders as configurations change, and `listen` streams events to a connected client. The
 //! process that runs the store provides the connection to each target ([`EventReceiver`]).
 //!
 //! Source: Amazon S3 User Guide, "Event message structure" and "Event notification types and destinations".
 mod allowed;
-mod book;
+mod changes;
 mod listen;
 mod message;
 mod name;
-mod news;
+mod registry;
 mod rules;
 mod sender;
 mod senders;
 #[cfg(test)]
 mod tests;
 
-pub use book::EventBook;
 pub(crate) use listen::Audience;
 pub use listen::Wanted;
 pub use message::EventMessage;
+pub use registry::EventRegistry;
 pub use rules::{Destination, Notifications, RuleError, SendRule};
 pub use sender::EventReceiver;
 pub use senders::EventSenders;
+
+/// The former name of [`EventRegistry`].
+#[deprecated(note = "renamed to `EventRegistry`")]
+pub type EventBook = EventRegistry;
 
 /// Names of the consumers through which receivers follow a bucket begin with this.
 const CONSUMERS: &str = "events/";

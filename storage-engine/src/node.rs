@@ -9,7 +9,7 @@ use crate::api::serve as api;
 use crate::clock::Clock;
 use crate::config::{self, Settings};
 use crate::drive::{self, Drive, OpenedStore};
-use crate::event::{EventBook, EventReceiver, EventSenders};
+use crate::event::{EventReceiver, EventRegistry, EventSenders};
 use crate::identity::{self, Identity, ServerCertificate};
 use crate::listen::bind;
 use crate::metrics::Metrics;
@@ -65,7 +65,7 @@ pub enum StartError {
     Identity(#[from] identity::Error),
 }
 
-/// A store: its drives, its object layer and its S3 front door.
+/// A store: its drives, its object layer and its S3 handler.
 pub struct StoreNode {
     drives: Vec<Arc<dyn Drive>>,
     objects: Objects,
@@ -86,7 +86,7 @@ pub struct StoreNode {
     audit_keeper: Option<AuditKeeper>,
     audit: Option<Arc<AuditLog>>,
     audit_sender: Option<AuditSender>,
-    events: Arc<EventBook>,
+    events: Arc<EventRegistry>,
     /// `None`: nobody is told of events, and they are kept for their receivers.
     event_senders: Option<EventSenders>,
 }
@@ -166,7 +166,7 @@ impl StoreNode {
     ) -> StoreNode {
         let objects = Objects::new(drives.clone(), parity, clock.clone(), origin);
         let accounts = Arc::new(Accounts::new(objects.clone(), declared));
-        let events = Arc::new(EventBook::new(&settings.event_receivers));
+        let events = Arc::new(EventRegistry::new(&settings.event_receivers));
         let gate = s3::gate(objects.clone(), accounts.clone(), settings, audit.clone(), events.clone());
         let (limits, listen) = (settings.limits.clone(), settings.s3_listen);
         StoreNode {

@@ -16,12 +16,12 @@ mod cors;
 mod create_tags;
 mod detour;
 mod document;
-mod door;
 mod encryption;
 mod error;
 mod failures;
 mod form;
 mod gate;
+mod handler;
 mod host;
 mod html_form;
 mod inventory;
@@ -70,10 +70,10 @@ pub use text::query_decode;
 
 use crate::account::Accounts;
 use crate::config::Settings;
-use crate::event::EventBook;
+use crate::event::EventRegistry;
 use crate::object::Objects;
-use access::Guard;
-use door::FrontDoor;
+use access::Authorizer;
+use handler::S3Handler;
 use host::Domains;
 use rules::KnownRules;
 use s3s::config::{S3Config, StaticConfigProvider};
@@ -88,14 +88,14 @@ pub fn gate(
     accounts: Arc<Accounts>,
     settings: &Settings,
     audit: Option<Arc<AuditLog>>,
-    events: Arc<EventBook>,
+    events: Arc<EventRegistry>,
 ) -> RequestGate {
     let metrics = objects.metrics().clone();
     let region: Arc<str> = settings.region.as_str().into();
     let domains = Domains::new(&settings.s3_domains);
     let book = Arc::new(KnownRules::new(accounts.clone()));
     let first_user: Arc<str> = settings.users.first().map_or("isthmus", |user| &user.name).into();
-    let guard = Guard {
+    let authorizer = Authorizer {
         accounts: accounts.clone(),
         book: book.clone(),
         objects: objects.clone(),
@@ -103,7 +103,7 @@ pub fn gate(
         is_second: false,
         is_audited: audit.is_some(),
     };
-    let door = FrontDoor {
+    let handler = S3Handler {
         objects: objects.clone(),
         region: region.clone(),
         metrics: metrics.clone(),
@@ -115,14 +115,14 @@ pub fn gate(
         takes_keys_over_http: settings.customer_keys_over_http,
     };
     let audit_bucket = settings.audit_bucket.as_ref().map(|bucket| bucket.name.clone());
-    let provisioner = Arc::new(provision::Provisioner { door: door.clone(), audit_bucket });
-    let mut second = builder(door.clone(), &domains);
+    let provisioner = Arc::new(provision::Provisioner { handler: handler.clone(), audit_bucket });
+    let mut second = builder(handler.clone(), &domains);
     second.set_auth(auth::Secrets::new(None, objects.clone()));
-    second.set_access(Guard { is_second: true, ..guard.clone() });
-    let detour = detour::Detour { inner: second.build(), guard: guard.clone() };
-    let mut builder = builder(door, &domains);
+    second.set_access(Authorizer { is_second: true, ..authorizer.clone() });
+    let detour = detour::Detour { inner: second.build(), authorizer: authorizer.clone() };
+    let mut builder = builder(handler, &domains);
     builder.set_auth(auth::Secrets::new(Some(accounts.clone()), objects.clone()));
-    builder.set_access(guard);
+    builder.set_access(authorizer);
     let forms = Arc::new(html_form::FormHandler {
         inner: detour.inner.clone(),
         secrets: auth::Secrets::new(Some(accounts.clone()), objects.clone()),
@@ -146,8 +146,8 @@ pub fn gate(
 }
 
 /// An s3s service for the operations, without authentication and authorization.
-fn builder(door: FrontDoor, domains: &Domains) -> S3ServiceBuilder {
-    let mut builder = S3ServiceBuilder::new(door);
+fn builder(handler: S3Handler, domains: &Domains) -> S3ServiceBuilder {
+    let mut builder = S3ServiceBuilder::new(handler);
     builder.set_host(domains.clone());
     let mut limits = S3Config::default();
     limits.xml_max_body_size = document::DOCUMENT_BYTES_MAX;
@@ -163,7 +163,7 @@ macro_rules! operations {
         const HANDLED_INPUTS: &[&str] = &[$(stringify!($input)),*];
 
         #[async_trait::async_trait]
-        impl S3 for FrontDoor {
+        impl S3 for S3Handler {
             $(async fn $name(&self, request: S3Request<$input>) -> S3Result<S3Response<$output>> {
                 $road(self, request).await
             })*

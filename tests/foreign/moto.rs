@@ -3,7 +3,7 @@
 //! It needs a Python with `moto[server]`: `ISTHMUS_PYTHON`, or the one that `.ci/run` installs in `target/clients`.
 //! Otherwise it prints SKIPPED and passes. Behaviour in which moto differs from S3 is not tested.
 use crate::endpoint::{Endpoint, delete, purge, put, put_parts, read, tag};
-use crate::site::{PATIENCE, Rule, Site};
+use crate::site::{Rule, Site, TIMEOUT};
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -41,7 +41,7 @@ async fn server(python: &Path) -> (Child, Endpoint) {
         }
         panic!("the server ended before it was there");
     };
-    let port = tokio::time::timeout(PATIENCE, port).await.expect("it says its port in time");
+    let port = tokio::time::timeout(TIMEOUT, port).await.expect("it says its port in time");
     let (access_key, secret_key) = ("testing".into(), "testing".into());
     (child, Endpoint { url: format!("http://127.0.0.1:{port}"), access_key, secret_key, ca: None })
 }

@@ -6,7 +6,7 @@
 use crate::endpoint::{Endpoint, purge, put, put_parts, read};
 use crate::plain::{all_ids, write_everything};
 use crate::process;
-use crate::site::{PATIENCE, Rule, Site};
+use crate::site::{Rule, Site, TIMEOUT};
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
 use isthmus::report::LinkReport;
 use isthmus::store::s3::Dialect;
@@ -70,7 +70,7 @@ async fn minio_keeps_ids_and_order() {
     let endpoint = Endpoint { url, access_key: access_key.into(), secret_key: secret_key.into(), ca: None };
     let (there, since) = (endpoint.client().await, Instant::now());
     while let Err(e) = there.list_buckets().send().await {
-        assert!(since.elapsed() < PATIENCE, "MinIO does not answer: {e:?}");
+        assert!(since.elapsed() < TIMEOUT, "MinIO does not answer: {e:?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     tokio::join!(its_own_null_version_is_not_overwritten(&endpoint), keeps_ids_and_order(endpoint.clone(), "MinIO"));

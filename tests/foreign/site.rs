@@ -14,7 +14,7 @@ const ACCESS_KEY: &str = "writer";
 const SECRET_KEY: &str = "a-secret-key-of-the-tests";
 const TRUST_DOMAIN: &str = "foreign.isthmus.dev";
 /// What everything here may take on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 const LOOK: Duration = Duration::from_millis(50);
 const API: &str = "apiVersion: replication.isthmus.dev/v1alpha1";
 
@@ -125,7 +125,7 @@ impl Site {
     /// Starts the process and waits until it shows its status.
     pub async fn start(&mut self) {
         self.child = Some(process::spawn(&self.dir, &["site", "--config", "site.yaml"]));
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while self.report().await.is_none() {
             let ended = self.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
             assert!(ended.is_none() && Instant::now() < deadline, "{} does not start:\n{}", self.name, self.log());
@@ -152,7 +152,7 @@ impl Site {
 
     /// Waits until the link of a rule shows this.
     pub async fn shows(&self, rule: &str, what: &str, is_so: impl Fn(&LinkReport) -> bool) -> LinkReport {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let report = self.report().await.unwrap_or_default();
             if let Some(link) = report.links.iter().find(|l| l.rule == rule && is_so(l)) {

@@ -8,7 +8,7 @@ use kube::core::{ApiResource, GroupVersionKind};
 use serde_json::{Value as Json, json};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One API server.
 pub struct Api {
@@ -62,7 +62,7 @@ impl Api {
         for (_, definition) in crd::crds() {
             self.apply_object("", definition).await;
         }
-        let by = Instant::now() + PATIENCE;
+        let by = Instant::now() + TIMEOUT;
         for (_, definition) in crd::crds() {
             let name = definition["metadata"]["name"].as_str().expect("a name");
             loop {
@@ -113,7 +113,7 @@ impl Api {
 
     /// Waits until the status of an object is as wanted, and gives it.
     pub async fn until(&self, namespace: &str, kind: &str, name: &str, holds: impl Fn(&Json) -> bool) -> Json {
-        let by = Instant::now() + PATIENCE;
+        let by = Instant::now() + TIMEOUT;
         loop {
             let status = self.get(namespace, kind, name).await.map(|o| o.data["status"].clone()).unwrap_or_default();
             if holds(&status) {
@@ -125,7 +125,7 @@ impl Api {
     }
 
     pub async fn until_gone(&self, namespace: &str, kind: &str, name: &str) {
-        let by = Instant::now() + PATIENCE;
+        let by = Instant::now() + TIMEOUT;
         while let Some(object) = self.get(namespace, kind, name).await {
             assert!(Instant::now() < by, "{kind} {name} stays: {:?}", object.metadata);
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -134,7 +134,7 @@ impl Api {
 
     /// Waits until Events of a namespace have all these reasons: they follow the status that they tell of.
     pub async fn until_said(&self, namespace: &str, reasons: &[&str]) {
-        let by = Instant::now() + PATIENCE;
+        let by = Instant::now() + TIMEOUT;
         loop {
             let events = self.events(namespace).await;
             let Some(missing) = reasons.iter().find(|reason| !events.iter().any(|e| e == *reason)) else { return };

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 pub const BUCKET: &str = "orders";
 const DRIVES: [&str; 4] = ["d0", "d1", "d2", "d3"];
 const SECRET: &str = "a-secret-key";
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Both sites, and what they need.
 pub struct Fleet {
@@ -274,7 +274,7 @@ impl Site {
     /// Runs it until it ends by itself; its exit code and what it said.
     pub async fn run_to_end(&self) -> (Option<i32>, String) {
         let mut child = self.spawn();
-        let by = Instant::now() + PATIENCE;
+        let by = Instant::now() + TIMEOUT;
         while child.try_wait().expect("look at it").is_none() && Instant::now() < by {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -303,7 +303,7 @@ impl Site {
     }
 
     async fn until(&self, what: &str, mut fact: impl AsyncFnMut() -> bool) {
-        let by = Instant::now() + PATIENCE;
+        let by = Instant::now() + TIMEOUT;
         while !fact().await {
             assert!(Instant::now() < by, "site {}: not in time: {what}\n{}", self.name, self.log());
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The processes of one site; killed with their owner.
 pub struct Split {
@@ -92,7 +92,7 @@ impl Split {
     }
 
     async fn until(&self, what: &str, name: &str, fact: impl Fn() -> bool) {
-        let by = Instant::now() + PATIENCE;
+        let by = Instant::now() + TIMEOUT;
         while !fact() {
             let log = || fs::read_to_string(self.dir.join(format!("{name}.log"))).unwrap_or_default();
             assert!(Instant::now() < by, "{name}: not in time: {what}\n{}", log());

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A fact that a running site shows comes true within this time.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn isthmus(dir: &Path, args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_isthmus")).current_dir(dir).args(args).output().expect("run isthmus")
@@ -41,7 +41,7 @@ fn edit(site: &Site, from: &str, to: &str) {
 
 /// Waits until the site's status shows it.
 async fn until(site: &Site, what: &str, fact: impl Fn(&SiteReport) -> bool) -> SiteReport {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let report = site.status().await;
         if let Ok(report) = &report
@@ -134,7 +134,7 @@ async fn a_missing_certificate_is_named() {
 async fn a_broken_rule_file_is_shown_with_file_and_line_and_the_others_run_on() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let [site, peer] = [&fleet.sites[0], &fleet.sites[1]];
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     fs::write(site.dir.join("rules/broken.yaml"), "kind: ReplicationRule\nspec: [\n").expect("write a file");
     let rule = fs::read_to_string(site.dir.join("rules/rule.yaml")).expect("read the rule");
     let stranger = rule.replace("metadata: {name: orders}", "metadata: {name: stranger}").replace("ams", "nowhere");
@@ -154,7 +154,7 @@ async fn a_broken_rule_file_is_shown_with_file_and_line_and_the_others_run_on() 
 }
 
 async fn arrives(peer: &Site, key: &str, id: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while peer.s3().read(key, id).await.is_err() {
         assert!(Instant::now() < deadline, "{key} {id} does not arrive at {}", peer.name);
         tokio::time::sleep(LOOK).await;
@@ -179,7 +179,7 @@ async fn a_peer_with_a_wrong_certificate_is_refused_and_said() {
 
     let report = until(site, "the site says why", |r| r.peers.iter().any(|p| p.last_error.is_some())).await;
     assert!(report.peers.iter().all(|p| !p.is_up), "{report:#?}");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let log = site.dir.join("log");
     while !fs::read_to_string(&log).expect("read the log").contains("\"reason\":\"certificate\"") {
         assert!(Instant::now() < deadline, "the refusal is not said:\n{}", tail(&log));

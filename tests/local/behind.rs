@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// More than one question's answer holds.
 const BYTES: usize = 3 << 20;
 
@@ -60,7 +60,7 @@ fn alter(site: &Site, file: &str, from: &str, to: &str) {
 }
 
 async fn until(what: &str, mut fact: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !fact().await {
         assert!(Instant::now() < deadline, "in vain: {what}");
         tokio::time::sleep(LOOK).await;
@@ -74,7 +74,7 @@ async fn a_site_reads_from_its_peer_what_it_lacks_and_never_what_it_knows_to_be_
     let (to_fra, to_ams) = (&fleet.proxies[0], &fleet.proxies[1]);
     let purged = ams.s3().put("purged", Bytes::from_static(b"purged")).await.expect("an acked put");
     ams.s3().put("deleted", Bytes::from_static(b"deleted")).await.expect("an acked put");
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
 
     to_fra.set(Fault::Cut);
     let body: Bytes = (0..BYTES).map(|at| (at / 255 + at) as u8).collect::<Vec<_>>().into();

@@ -11,7 +11,7 @@ use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
 /// Longer than anything here takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn drill(site: &Site, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
@@ -34,7 +34,7 @@ pub async fn ended(site: &Site, args: &[&str]) -> (i32, String) {
 async fn sites() -> Fleet {
     let fleet = Fleet::write(&["fra", "ams"], 4).await;
     let_drill(&fleet).await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     fleet
 }
 
@@ -88,15 +88,15 @@ async fn written(site: &Site, bucket: &str) -> BTreeSet<String> {
 async fn nothing_is_left(fleet: &Fleet, key: &str) {
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     for site in [fra, ams] {
-        wait_until("the canary is gone", PATIENCE, async || {
+        wait_until("the canary is gone", TIMEOUT, async || {
             let links = site.status().await.map(|r| r.links.len());
             canaries(site).await.is_empty() && links.is_ok_and(|links| links == 1)
         })
         .await;
     }
     let id = fra.s3().put(key, Bytes::from("after the drill")).await.expect("an acked put");
-    wait_until("the other link goes on", PATIENCE, async || ams.s3().is_listed(key, &id).await).await;
-    fleet.drained(PATIENCE).await;
+    wait_until("the other link goes on", TIMEOUT, async || ams.s3().is_listed(key, &id).await).await;
+    fleet.drained(TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -109,7 +109,7 @@ async fn a_partition_is_measured_as_an_onlooker_sees_it_and_leaves_nothing() {
     let load = ["--writes-per-second", "30", "--object-bytes", "512"];
     let run = drill(fra, &[&["run", "--peer", "ams", "--duration", "8s", "-o", "json"], &load[..]].concat());
     let running = tokio::spawn(async move { { run }.output().await.expect("run isthmus") });
-    wait_until("the canary is cut", PATIENCE, async || is_at(fra, "hold").await).await;
+    wait_until("the canary is cut", TIMEOUT, async || is_at(fra, "hold").await).await;
     let bucket = canaries(fra).await.pop().expect("there is a canary");
     let (held, here) = (written(ams, &bucket).await, written(fra, &bucket).await);
     // Another link of the two sites goes on while the canary's is cut.
@@ -165,7 +165,7 @@ async fn a_cut_in_one_direction_stops_that_one_and_lets_the_other_go_on() {
     for (direction, from, to) in [("outbound", fra, ams), ("inbound", ams, fra)] {
         let run = drill(fra, &["run", "--peer", "ams", "--direction", direction, "--duration", "6s", "-o", "json"]);
         let running = tokio::spawn(async move { { run }.output().await.expect("run isthmus") });
-        wait_until("the canary is cut", PATIENCE, async || is_at(fra, "hold").await).await;
+        wait_until("the canary is cut", TIMEOUT, async || is_at(fra, "hold").await).await;
         let bucket = canaries(fra).await.pop().expect("there is a canary");
         put_into(from, &bucket, "cut-off").await;
         put_into(to, &bucket, "goes-on").await;
@@ -205,7 +205,7 @@ async fn the_site_is_lost_and_switched_over_and_back_and_the_reports_outlive_the
     let (code, text) = ended(fra, &["list"]).await;
     assert!(code == 0 && text.contains("site-loss") && text.starts_with("PASS  switchover"), "{text}");
     assert!(text.contains("; 3 of the last 3 passed\n"), "{text}");
-    wait_until("its metrics are those of the last life", PATIENCE, async || {
+    wait_until("its metrics are those of the last life", TIMEOUT, async || {
         let shown = fra.metrics().await;
         let of = |line: &&str| {
             line.starts_with("isthmus_drill_last_timestamp_seconds{") && line.contains(r#"result="pass""#)
@@ -233,7 +233,7 @@ async fn a_drill_is_refused_with_its_reason_and_touches_nothing() {
     refused(&["--peer", "ams", "--duration", "1h", "--deadline", "30m"], 64, "shorter than its deadline").await;
 
     let mut first: Child = drill(fra, &["run", "--peer", "ams", "--duration", "5s"]).spawn().expect("run isthmus");
-    wait_until("a drill runs", PATIENCE, async || is_at(fra, "baseline").await).await;
+    wait_until("a drill runs", TIMEOUT, async || is_at(fra, "baseline").await).await;
     refused(&["--peer", "ams"], 1, "is already running").await;
     let there = ended(ams, &["run", "--peer", "fra"]).await;
     assert!(there.0 == 1 && there.1.contains("is still running"), "{there:?}");
@@ -243,13 +243,13 @@ async fn a_drill_is_refused_with_its_reason_and_touches_nothing() {
     nothing_is_left(&fleet, "aborted").await;
 
     rewrite(ams, "fra", "    drills: Enabled\n", "");
-    wait_until("the grant is gone", PATIENCE, async || {
+    wait_until("the grant is gone", TIMEOUT, async || {
         let (code, text) = ended(fra, &["run", "--peer", "ams", "--duration", "1s", "--deadline", "2s"]).await;
         code == 1 && text.contains("set drills: Enabled")
     })
     .await;
     fleet.proxies.iter().for_each(|proxy| proxy.set(Fault::Cut));
-    wait_until("the peer is down", PATIENCE, async || {
+    wait_until("the peer is down", TIMEOUT, async || {
         fra.status().await.is_ok_and(|r| r.peers.iter().all(|p| !p.is_up))
     })
     .await;
@@ -270,14 +270,14 @@ async fn a_dry_run_counts_what_is_not_at_the_peer_now_and_says_what_to_do() {
     };
     assert!(dry_run(0, "NOTHING  would be lost now").await);
     ams.kill().await;
-    wait_until("the peer is down", PATIENCE, async || {
+    wait_until("the peer is down", TIMEOUT, async || {
         fra.status().await.is_ok_and(|r| r.peers.iter().all(|p| !p.is_up))
     })
     .await;
     for key in ["a", "b", "c"] {
         fra.s3().put(key, Bytes::from("only here")).await.expect("an acked put");
     }
-    wait_until("three would be lost", PATIENCE, async || dry_run(1, "3 VERSIONS").await).await;
+    wait_until("three would be lost", TIMEOUT, async || dry_run(1, "3 VERSIONS").await).await;
     assert!(dry_run(1, "1. restore the connection to ams first").await);
 }
 
@@ -289,7 +289,7 @@ async fn killed_at(fleet: &Fleet, step: &str, comes_back: bool) {
     fleet.proxies.iter().for_each(|proxy| proxy.set(Fault::Delay(Duration::from_millis(150))));
     let mut running = drill(fra, &args).spawn().expect("run isthmus");
     let mut began = Instant::now();
-    wait_until(step, PATIENCE, async || {
+    wait_until(step, TIMEOUT, async || {
         if let Some(status) = running.try_wait().expect("look at it") {
             // What a site knows of a canary goes a moment after its bucket; until then it takes part in no other drill.
             assert_eq!(status.code(), Some(1), "refused, or nothing");
@@ -327,14 +327,14 @@ async fn whoever_dies_at_whatever_step_nothing_is_left_behind_the_deadline() {
     // And the peer: the drill fails, and its canary goes when it is back.
     let args = ["run", "--peer", "ams", "--duration", "3s", "--deadline", "12s"];
     let running = drill(fra, &args).spawn().expect("run isthmus");
-    wait_until("hold", PATIENCE, async || is_at(fra, "hold").await).await;
+    wait_until("hold", TIMEOUT, async || is_at(fra, "hold").await).await;
     ams.kill().await;
     let output = running.wait_with_output().await.expect("it ends");
     assert_eq!(output.status.code(), Some(1), "{}", said(&output));
     ams.start().await;
     nothing_is_left(&fleet, "peer").await;
     let mut last = (1, "has not been cleaned up yet".to_owned());
-    wait_until("both sites forget the canary", PATIENCE, async || {
+    wait_until("both sites forget the canary", TIMEOUT, async || {
         if last.1.contains("has not been cleaned up yet") {
             last = ended(fra, &["run", "--peer", "ams", "--duration", "1s"]).await;
         }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 /// Longer than anything here takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// What every live drill here is asked for by.
 const LIVE: [&str; 9] = ["run", "--peer", "ams", "--scope", "live", "--rule", "orders-a", "--confirm", "orders-a"];
 
@@ -34,7 +34,7 @@ async fn sites_where(more: &str) -> Fleet {
     let fleet = Fleet::write_as(&["fra", "ams"], 4, Shape { ways, relays: false }).await;
     rewrite_rule(&fleet.sites[0], "a", OBJECTIVE, &format!("{more}{OBJECTIVE}"));
     let_drill(&fleet).await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     fleet
 }
 
@@ -51,7 +51,7 @@ async fn held(site: &Site, prefix: &str) -> BTreeSet<String> {
 async fn nothing_is_left(fleet: &Fleet, word: &str) {
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     for site in [fra, ams] {
-        wait_until("the drill's objects are gone", PATIENCE, async || {
+        wait_until("the drill's objects are gone", TIMEOUT, async || {
             held(site, "a/isthmus-drill/").await.is_empty() && held(site, "b/isthmus-drill/").await.is_empty()
         })
         .await;
@@ -60,10 +60,10 @@ async fn nothing_is_left(fleet: &Fleet, word: &str) {
         for rule in ["a", "b"] {
             let key = format!("{rule}/{word}-from-{}", from.name);
             let id = from.s3().put(&key, Bytes::from("after the drill")).await.expect("an acked put");
-            wait_until("every link goes on", PATIENCE, async || to.s3().is_listed(&key, &id).await).await;
+            wait_until("every link goes on", TIMEOUT, async || to.s3().is_listed(&key, &id).await).await;
         }
     }
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
 }
 
 async fn verified_equal(site: &Site) {
@@ -101,7 +101,7 @@ async fn a_live_partition_counts_what_users_wrote_and_touches_no_other_rule() {
     let writing = users(fra, 16 << 10, stop.clone());
     let run = drill(fra, &[&LIVE[..], &["--duration", "64s", "--deadline", "3m", "-o", "json"]].concat());
     let running = tokio::spawn(async move { { run }.output().await.expect("run isthmus") });
-    wait_until("the link is cut", PATIENCE, async || is_at(fra, "hold").await).await;
+    wait_until("the link is cut", TIMEOUT, async || is_at(fra, "hold").await).await;
     stop.cancel();
     let acked = writing.await.expect("no panic");
     let (here, there) = (held(fra, "a/users/").await, held(ams, "a/users/").await);
@@ -173,12 +173,12 @@ async fn a_live_site_loss_and_switchover_turn_clients_away_at_the_door_for_their
     let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     fra.s3().put("a/first", Bytes::from("x")).await.expect("an acked put");
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     for (kind, away) in [("site-loss", [true, true]), ("switchover", [true, false])] {
         assert_eq!(turned_away(fra, "a/before").await, [false, false]);
         let run = drill(fra, &[&LIVE[..], &["--type", kind, "--duration", "5s", "--deadline", "2m"]].concat());
         let running = tokio::spawn(async move { { run }.output().await.expect("run isthmus") });
-        wait_until("the peer serves", PATIENCE, async || is_at(fra, "hold").await).await;
+        wait_until("the peer serves", TIMEOUT, async || is_at(fra, "hold").await).await;
         assert_eq!(turned_away(fra, "a/during").await, away, "{kind}");
         assert_eq!(turned_away(ams, "a/there").await, [false, false], "{kind}: the peer serves");
         assert!(is_at(fra, "hold").await, "the drill was not looked at in time");
@@ -212,7 +212,7 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_isthmus"));
     command.args(["suspend", "--rule", "orders-b", "--socket"]).arg(fra.socket());
     assert!(command.status().await.expect("run isthmus").success());
-    wait_until("it is suspended", PATIENCE, async || {
+    wait_until("it is suspended", TIMEOUT, async || {
         ended(fra, &[&["run", "--peer", "ams"], &of("orders-b")[..]].concat())
             .await
             .1
@@ -223,7 +223,7 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
     // And at the peer: what leads back is looked at there.
     rewrite_rule(fra, "a", BRAKE, OBJECTIVE);
     rewrite_rule(ams, "a", OBJECTIVE, BRAKE);
-    wait_until("the brake there is too quick", PATIENCE, async || {
+    wait_until("the brake there is too quick", TIMEOUT, async || {
         let (code, text) =
             ended(fra, &[&["run", "--peer", "ams", "--duration", "1s"], &of("orders-a")[..]].concat()).await;
         code == 1 && text.contains("prepare: the peer rejected the request: the brake of rule orders-a")
@@ -245,7 +245,7 @@ async fn a_live_drill_whose_driver_is_killed_ends_at_both_sites_and_leaves_no_ob
     {
         let args = [&LIVE[..], &["--type", kind, "--duration", "6s", "--deadline", "16s"]].concat();
         let (mut running, mut began) = (drill(fra, &args).spawn().expect("run isthmus"), Instant::now());
-        wait_until(step, PATIENCE, async || {
+        wait_until(step, TIMEOUT, async || {
             if let Some(status) = running.try_wait().expect("look at it") {
                 // Until both sites have forgotten the one before they take part in no other.
                 assert_eq!(status.code(), Some(1), "refused, or nothing");

@@ -1,9 +1,9 @@
 //! Tests drives that are wiped, corrupted or restored from an older copy, under load and between crashes. Acknowledged
 //! writes must survive, and the site must heal automatically.
-use crate::dice::Dice;
 use crate::kills;
 use crate::load::{Load, Settings};
 use crate::oracle::Oracle;
+use crate::rng::Rng;
 use crate::site::{Fleet, LOOK, Site};
 use crate::view::{View, nothing};
 use std::fs;
@@ -72,24 +72,24 @@ async fn healed(site: &Site) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acked_writes_survive_lost_drives_and_kills() {
-    let (mut dice, _replay) = Dice::of("acked_writes_survive_lost_drives", 0xd15c);
+    let (mut rng, _replay) = Rng::of("acked_writes_survive_lost_drives", 0xd15c);
     let fleet = Fleet::start(&["fra"], DRIVES).await;
     let (site, oracle) = (&fleet.sites[0], Arc::new(Oracle::default()));
     for round in 0..kills(3) {
-        let mut load = Load::start(0, site, &oracle, LOAD, &mut dice);
-        tokio::time::sleep(Duration::from_millis(dice.range(300, 1000))).await;
-        let (first, how) = (dice.index(DRIVES), dice.range(0, 3));
-        let lost: Vec<usize> = (0..=dice.index(PARITY - 1)).map(|n| (first + n) % DRIVES).collect();
+        let mut load = Load::start(0, site, &oracle, LOAD, &mut rng);
+        tokio::time::sleep(Duration::from_millis(rng.range(300, 1000))).await;
+        let (first, how) = (rng.index(DRIVES), rng.range(0, 3));
+        let lost: Vec<usize> = (0..=rng.index(PARITY - 1)).map(|n| (first + n) % DRIVES).collect();
         println!("round {round}: drives {lost:?} in way {how}");
         // A drive that runs is only wiped: nobody puts an old copy under a running process, or writes into its log.
-        let is_running = how == 0 && dice.chance(50);
+        let is_running = how == 0 && rng.chance(50);
         if !is_running {
             // What was acked last may be on 5 drives when the process dies, of which one may be lost.
             if lost.len() > 1 {
                 load.stop().await;
                 healed(site).await;
                 site.kill().await;
-                load = Load::start(0, site, &oracle, LOAD, &mut dice);
+                load = Load::start(0, site, &oracle, LOAD, &mut rng);
             } else {
                 site.kill().await;
             }
@@ -98,8 +98,8 @@ async fn acked_writes_survive_lost_drives_and_kills() {
         if !is_running {
             site.start().await;
         }
-        tokio::time::sleep(Duration::from_millis(dice.range(0, 1500))).await;
-        if dice.chance(50) {
+        tokio::time::sleep(Duration::from_millis(rng.range(0, 1500))).await;
+        if rng.chance(50) {
             site.kill().await;
             site.start().await;
         }

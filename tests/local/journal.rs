@@ -1,8 +1,8 @@
 //! Tests that losing the journal or restoring an old copy neither loses versions nor brings back deleted ones.
-use crate::dice::Dice;
 use crate::load::{Load, Settings};
 use crate::mesh::{alike, silent};
 use crate::oracle::Oracle;
+use crate::rng::Rng;
 use crate::site::{Fleet, LOOK};
 use std::fs;
 use std::path::Path;
@@ -34,9 +34,9 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Clients of all sites write until so many more changes were acked.
-async fn write_some(fleet: &Fleet, oracle: &Arc<Oracle>, more: u64, dice: &mut Dice) {
+async fn write_some(fleet: &Fleet, oracle: &Arc<Oracle>, more: u64, rng: &mut Rng) {
     let enough = oracle.counts().acked + more;
-    let loads: Vec<_> = (0..).zip(&fleet.sites).map(|(i, s)| Load::start(i, s, oracle, LOAD, dice)).collect();
+    let loads: Vec<_> = (0..).zip(&fleet.sites).map(|(i, s)| Load::start(i, s, oracle, LOAD, rng)).collect();
     let acked = async {
         while oracle.counts().acked < enough {
             tokio::time::sleep(LOOK).await;
@@ -49,18 +49,18 @@ async fn write_some(fleet: &Fleet, oracle: &Arc<Oracle>, more: u64, dice: &mut D
 }
 
 async fn converges_with(journal: Journal, seed: u64) {
-    let (mut dice, _replay) = Dice::of("journal::", seed);
+    let (mut rng, _replay) = Rng::of("journal::", seed);
     let fleet = Fleet::start(&["fra", "ams", "waw"], 4).await;
     let oracle = Arc::new(Oracle::default());
     let site = &fleet.sites[0];
     let old = site.dir.join("old-journal");
-    write_some(&fleet, &oracle, 150, &mut dice).await;
+    write_some(&fleet, &oracle, 150, &mut rng).await;
     fleet.drained(DRAIN).await;
     site.stop().await;
     copy(&site.dir, &old);
     site.start().await;
     // What is deleted from here on is what an old cursor will read again.
-    write_some(&fleet, &oracle, 250, &mut dice).await;
+    write_some(&fleet, &oracle, 250, &mut rng).await;
     fleet.drained(DRAIN).await;
     site.kill().await;
     match journal {
@@ -68,7 +68,7 @@ async fn converges_with(journal: Journal, seed: u64) {
         Journal::Old => copy(&old, &site.dir),
     }
     site.start().await;
-    write_some(&fleet, &oracle, 150, &mut dice).await;
+    write_some(&fleet, &oracle, 150, &mut rng).await;
     fleet.drained(DRAIN).await;
     let views = alike(&fleet, &oracle).await;
     println!("{} versions, {:?}", views[0].versions(), oracle.counts());

@@ -25,7 +25,7 @@ const SMALL: usize = 30;
 /// How much more memory a site may take for it than it had: the pieces under way, what of each is cut into shards, and
 /// what the allocator keeps.
 const GROWTH_MAX: u64 = 96 * MIB;
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Bytes that differ from place to place.
 fn part(number: usize) -> Bytes {
@@ -44,7 +44,7 @@ async fn layout(site: &Site, key: &str, id: &str, parts: usize) -> Vec<(Option<i
 }
 
 async fn until(what: &str, mut fact: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !fact().await {
         assert!(Instant::now() < deadline, "in vain: {what}");
         tokio::time::sleep(LOOK).await;
@@ -83,7 +83,7 @@ async fn a_large_object_goes_on_where_a_cut_and_kills_of_both_ends_stopped_it() 
     let size = MIB * std::env::var("LARGE_MIB").map_or(SIZE_MIB, |n| n.parse().expect("LARGE_MIB is a number"));
     let fleet = Fleet::start(&["ams", "fra"], 4).await;
     let (ams, fra, line) = (&fleet.sites[0], &fleet.sites[1], &fleet.proxies[0]);
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     let count = (size as usize).div_ceil(PART_BYTES);
     let mut parts: Vec<Bytes> = (0..count).map(part).collect();
     let last = &mut parts[count - 1];
@@ -133,7 +133,7 @@ async fn a_large_object_goes_on_where_a_cut_and_kills_of_both_ends_stopped_it() 
     ams.kill().await;
     ams.start().await;
     line.set(Fault::None);
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
 
     let read = fra.s3().read("large", &id).await.expect("it is there");
     assert_eq!(read, hex(&whole.finalize()));

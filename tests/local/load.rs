@@ -1,7 +1,7 @@
 //! A continuous S3 workload: puts of all sizes, overwrites, deletes, tagging, multipart uploads and reads. The clients
 //! keep running through crashes and report every result to the oracle.
-use crate::dice::Dice;
 use crate::oracle::{Gone, Oracle};
+use crate::rng::Rng;
 use crate::s3::{Miss, S3, Tags, sha256};
 use crate::site::Site;
 use bytes::Bytes;
@@ -37,11 +37,11 @@ pub struct Load {
 
 impl Load {
     /// Starts clients of site number `place`.
-    pub fn start(place: usize, site: &Arc<Site>, oracle: &Arc<Oracle>, settings: Settings, dice: &mut Dice) -> Load {
+    pub fn start(place: usize, site: &Arc<Site>, oracle: &Arc<Oracle>, settings: Settings, rng: &mut Rng) -> Load {
         let stop = CancellationToken::new();
         let clients = (0..settings.clients).map(|number| {
             let client =
-                Client { place, number, site: site.clone(), oracle: oracle.clone(), settings, dice: dice.fork() };
+                Client { place, number, site: site.clone(), oracle: oracle.clone(), settings, rng: rng.fork() };
             tokio::spawn(client.run(stop.clone()))
         });
         Load { clients: clients.collect(), stop }
@@ -62,7 +62,7 @@ struct Client {
     site: Arc<Site>,
     oracle: Arc<Oracle>,
     settings: Settings,
-    dice: Dice,
+    rng: Rng,
 }
 
 impl Client {
@@ -78,7 +78,7 @@ impl Client {
 
     /// One operation; whether it was answered.
     async fn once(&mut self, s3: &S3) -> bool {
-        match self.dice.range(0, 100) {
+        match self.rng.range(0, 100) {
             0..56 => self.put(s3).await,
             56..62 => self.upload(s3).await,
             62..70 => self.delete(s3).await,
@@ -90,20 +90,20 @@ impl Client {
 
     fn key(&mut self) -> String {
         let prefix = self.settings.prefix;
-        match self.dice.chance(50) {
-            true => format!("{prefix}shared/{}", self.dice.range(0, SHARED_KEYS)),
-            false => format!("{prefix}own/{}/{}/{}", self.place, self.number, self.dice.range(0, 12)),
+        match self.rng.chance(50) {
+            true => format!("{prefix}shared/{}", self.rng.range(0, SHARED_KEYS)),
+            false => format!("{prefix}own/{}/{}/{}", self.place, self.number, self.rng.range(0, 12)),
         }
     }
 
     fn size(&mut self) -> usize {
-        let most = match self.dice.range(0, 100) {
+        let most = match self.rng.range(0, 100) {
             0..50 => 4 << 10,
             50..88 => 64 << 10,
             88..98 => 512 << 10,
             _ => 3 << 20,
         };
-        self.dice.index(most)
+        self.rng.index(most)
     }
 
     async fn put(&mut self, s3: &S3) -> bool {
@@ -138,7 +138,7 @@ impl Client {
     /// Deletes a version for good, of its own site or of another one once it is here: what is not here is deleted
     /// without effect, as in S3.
     async fn purge(&mut self, s3: &S3) -> bool {
-        let Some(version) = self.oracle.some_version(|n| self.dice.index(n)) else { return true };
+        let Some(version) = self.oracle.some_version(|n| self.rng.index(n)) else { return true };
         if version.site != self.place && !s3.is_listed(&version.key, &version.id).await {
             return true;
         }
@@ -149,7 +149,7 @@ impl Client {
     }
 
     async fn tag(&mut self, s3: &S3) -> bool {
-        let Some(version) = self.oracle.some_version(|n| self.dice.index(n)) else { return true };
+        let Some(version) = self.oracle.some_version(|n| self.rng.index(n)) else { return true };
         if version.body.is_none() {
             return true;
         }
@@ -164,7 +164,7 @@ impl Client {
 
     /// What this site acked is readable here, at once, whatever was killed in between.
     async fn read(&mut self, s3: &S3) -> bool {
-        let Some(version) = self.oracle.some_version(|n| self.dice.index(n)) else { return true };
+        let Some(version) = self.oracle.some_version(|n| self.rng.index(n)) else { return true };
         let Some(body) = version.body.filter(|_| version.site == self.place) else { return true };
         match s3.read(&version.key, &version.id).await {
             Ok(read) => assert_eq!(read, body, "{} {} at {}", version.key, version.id, self.site.name),

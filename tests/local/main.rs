@@ -7,7 +7,7 @@ mod bad_input;
 mod behind;
 mod brokers;
 mod collector;
-mod dice;
+mod commands;
 mod documents;
 mod drill;
 mod drill_live;
@@ -30,13 +30,13 @@ mod proxy;
 mod refill;
 mod replicas;
 mod replication_status;
+mod rng;
 mod s3;
 mod shape;
 mod site;
 mod tiers;
 mod topologies;
 mod trace;
-mod verbs;
 mod view;
 
 /// Runs of kills in a test of the suite, or what `KILLS` says.

@@ -1,10 +1,10 @@
 //! Tests three sites in a full mesh with concurrent writes, crashes, pauses and network faults. Afterwards all sites
 //! must have identical versions, including every acknowledged write, and replication must go idle.
-use crate::dice::Dice;
 use crate::kills;
 use crate::load::{Load, Settings};
 use crate::oracle::Oracle;
 use crate::proxy::Fault;
+use crate::rng::Rng;
 use crate::s3::Miss;
 use crate::site::{BUCKET, Fleet, Site};
 use crate::view::{View, nothing};
@@ -24,32 +24,32 @@ const BITE: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_sites_converge_after_kills_pauses_and_a_bad_network() {
-    let (mut dice, _replay) = Dice::of("three_sites_converge", 0x3517);
+    let (mut rng, _replay) = Rng::of("three_sites_converge", 0x3517);
     let fleet = Fleet::start(&NAMES, 4).await;
     let oracle = Arc::new(Oracle::default());
     let loads: Vec<_> =
-        (0..).zip(&fleet.sites).map(|(i, site)| Load::start(i, site, &oracle, LOAD, &mut dice)).collect();
-    let honest = Honest::start(&fleet, &oracle, dice.fork());
+        (0..).zip(&fleet.sites).map(|(i, site)| Load::start(i, site, &oracle, LOAD, &mut rng)).collect();
+    let honest = Honest::start(&fleet, &oracle, rng.fork());
 
     let most = kills(30);
     let (mut killed, mut paused, mut faults, mut bitten) = (0, 0, 0, [0; Fault::KINDS.len()]);
     while killed < most {
-        if dice.chance(50) {
+        if rng.chance(50) {
             fleet.heal();
         }
-        if dice.chance(60) {
-            let (proxy, kind) = (dice.index(fleet.proxies.len()), faults % bitten.len());
-            let fault = Fault::of_kind(kind, &mut dice);
+        if rng.chance(60) {
+            let (proxy, kind) = (rng.index(fleet.proxies.len()), faults % bitten.len());
+            let fault = Fault::of_kind(kind, &mut rng);
             bitten[kind] += u64::from(fleet.proxies[proxy].bite(fault, BITE).await);
             faults += 1;
         }
-        tokio::time::sleep(Duration::from_millis(dice.range(0, 1500))).await;
-        let site = &fleet.sites[dice.index(fleet.sites.len())];
-        if dice.chance(20) {
-            pause(site, &mut dice).await;
+        tokio::time::sleep(Duration::from_millis(rng.range(0, 1500))).await;
+        let site = &fleet.sites[rng.index(fleet.sites.len())];
+        if rng.chance(20) {
+            pause(site, &mut rng).await;
             paused += 1;
         } else {
-            killed += kill(site, most - killed, &mut dice).await;
+            killed += kill(site, most - killed, &mut rng).await;
         }
     }
     fleet.heal();
@@ -71,13 +71,13 @@ async fn three_sites_converge_after_kills_pauses_and_a_bad_network() {
 }
 
 /// Kills a site, perhaps again while it starts; so many kills.
-async fn kill(site: &Site, most: u64, dice: &mut Dice) -> u64 {
+async fn kill(site: &Site, most: u64, rng: &mut Rng) -> u64 {
     let mut killed = 1;
     site.kill().await;
-    tokio::time::sleep(Duration::from_millis(dice.range(0, 1000))).await;
-    while killed < most && dice.chance(35) {
+    tokio::time::sleep(Duration::from_millis(rng.range(0, 1000))).await;
+    while killed < most && rng.chance(35) {
         site.spawn();
-        tokio::time::sleep(Duration::from_millis(dice.range(0, 600))).await;
+        tokio::time::sleep(Duration::from_millis(rng.range(0, 600))).await;
         site.kill().await;
         killed += 1;
     }
@@ -86,9 +86,9 @@ async fn kill(site: &Site, most: u64, dice: &mut Dice) -> u64 {
 }
 
 /// Stops a site in its tracks, sometimes for longer than its peers have patience.
-async fn pause(site: &Site, dice: &mut Dice) {
+async fn pause(site: &Site, rng: &mut Rng) {
     site.signal("-STOP").await;
-    tokio::time::sleep(Duration::from_millis(dice.range(300, 5500))).await;
+    tokio::time::sleep(Duration::from_millis(rng.range(300, 5500))).await;
     site.signal("-CONT").await;
 }
 
@@ -138,13 +138,13 @@ struct Honest {
 }
 
 impl Honest {
-    fn start(fleet: &Fleet, oracle: &Arc<Oracle>, mut dice: Dice) -> Honest {
+    fn start(fleet: &Fleet, oracle: &Arc<Oracle>, mut rng: Rng) -> Honest {
         let stop = CancellationToken::new();
         let (token, sites, oracle) = (stop.clone(), fleet.sites.clone(), oracle.clone());
         let task = tokio::spawn(async move {
             let mut looks = 0;
             while !token.is_cancelled() {
-                let at = dice.index(sites.len());
+                let at = rng.index(sites.len());
                 looks += look(&sites, at, &oracle).await;
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }

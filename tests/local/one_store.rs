@@ -1,8 +1,8 @@
 //! Tests that a single site, killed repeatedly under load, keeps every acknowledged write.
-use crate::dice::Dice;
 use crate::kills;
 use crate::load::{Load, Settings, body};
 use crate::oracle::Oracle;
+use crate::rng::Rng;
 use crate::s3::{Miss, Said, sha256};
 use crate::site::Fleet;
 use crate::view::{View, nothing};
@@ -13,20 +13,20 @@ const LOAD: Settings = Settings { clients: 8, pause: Duration::from_millis(5), p
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acked_writes_survive_kills_under_load_and_while_recovering() {
-    let (mut dice, _replay) = Dice::of("acked_writes_survive_kills", 0xdead);
+    let (mut rng, _replay) = Rng::of("acked_writes_survive_kills", 0xdead);
     let fleet = Fleet::start(&["fra"], 8).await;
     let (site, oracle) = (&fleet.sites[0], Arc::new(Oracle::default()));
     let mut killed = 0;
     let most = kills(12);
     while killed < most {
-        let load = Load::start(0, site, &oracle, LOAD, &mut dice);
-        tokio::time::sleep(Duration::from_millis(dice.range(200, 1500))).await;
+        let load = Load::start(0, site, &oracle, LOAD, &mut rng);
+        tokio::time::sleep(Duration::from_millis(rng.range(200, 1500))).await;
         site.kill().await;
         killed += 1;
         // Half of the time it dies again while it recovers.
-        while killed < most && dice.chance(50) {
+        while killed < most && rng.chance(50) {
             site.spawn();
-            tokio::time::sleep(Duration::from_millis(dice.range(0, 400))).await;
+            tokio::time::sleep(Duration::from_millis(rng.range(0, 400))).await;
             site.kill().await;
             killed += 1;
         }
@@ -43,12 +43,12 @@ async fn acked_writes_survive_kills_under_load_and_while_recovering() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upload_killed_in_complete_has_one_outcome_and_can_be_completed_again() {
-    let (mut dice, _replay) = Dice::of("an_upload_killed_in_complete", 0xc0de);
+    let (mut rng, _replay) = Rng::of("an_upload_killed_in_complete", 0xc0de);
     let fleet = Fleet::start(&["fra"], 4).await;
     let (site, oracle) = (&fleet.sites[0], Oracle::default());
     for round in 0..kills(6) {
         let key = format!("upload/{round}");
-        let parts = [body(5 << 20), body(usize::try_from(dice.range(1, 300_000)).expect("small"))];
+        let parts = [body(5 << 20), body(usize::try_from(rng.range(1, 300_000)).expect("small"))];
         let hash = sha256(&parts.concat());
         let s3 = site.s3();
         let upload = s3.upload(&key, &parts).await.expect("nothing fails before the kill");
@@ -57,7 +57,7 @@ async fn an_upload_killed_in_complete_has_one_outcome_and_can_be_completed_again
             let (s3, key, upload) = (s3.clone(), key.clone(), upload.clone());
             async move { s3.complete(&key, &upload).await }
         });
-        tokio::time::sleep(Duration::from_millis(dice.range(0, 25))).await;
+        tokio::time::sleep(Duration::from_millis(rng.range(0, 25))).await;
         site.kill().await;
         let said = completing.await.expect("the client does not panic");
         site.start().await;
@@ -87,14 +87,14 @@ async fn complete_again(fleet: &Fleet, key: &str, upload: &crate::s3::Upload, ha
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deletes_of_versions_survive_kills() {
-    let (mut dice, _replay) = Dice::of("deletes_of_versions_survive_kills", 0xde1e);
+    let (mut rng, _replay) = Rng::of("deletes_of_versions_survive_kills", 0xde1e);
     let fleet = Fleet::start(&["fra"], 4).await;
     let (site, oracle) = (&fleet.sites[0], Arc::new(Oracle::default()));
     for round in 0..kills(4) {
         let s3 = site.s3();
         let mut written = Vec::new();
         for place in 0..40 {
-            let (key, body) = (format!("delete/{round}/{}", place % 10), body(dice.index(9000)));
+            let (key, body) = (format!("delete/{round}/{}", place % 10), body(rng.index(9000)));
             let hash = sha256(&body);
             let began = oracle.put_begins(&key, &hash);
             let said = s3.put(&key, body).await;
@@ -111,7 +111,7 @@ async fn deletes_of_versions_survive_kills() {
                 })
             })
             .collect();
-        tokio::time::sleep(Duration::from_millis(dice.range(2, 60))).await;
+        tokio::time::sleep(Duration::from_millis(rng.range(2, 60))).await;
         site.kill().await;
         for task in deleting {
             task.await.expect("the client does not panic");

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::Instant;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What fra's page asks for.
 const TOKEN: &str = "a-token-of-the-tests";
@@ -30,7 +30,7 @@ async fn get(site: &Site, path: &str, token: &str) -> (String, String) {
 }
 
 async fn until_it_says(site: &Site, what: &[&str]) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let (_, body) = get(site, "/", TOKEN).await;
         let missing: Vec<_> = what.iter().filter(|what| !body.contains(**what)).collect();
@@ -51,7 +51,7 @@ async fn the_page_shows_what_waits_to_who_may_know_it_and_a_peer_go_and_come_bac
     fra.start().await;
     ams.start().await;
     fra.s3().put("a-key-that-is-there", Bytes::from("x")).await.expect("an acked put");
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     until_it_says(fra, &["<strong>HEALTHY</strong>", "Lag to peers: ams 0.", "<td>orders</td>"]).await;
 
     let began = Instant::now();
@@ -87,7 +87,7 @@ async fn the_page_shows_what_waits_to_who_may_know_it_and_a_peer_go_and_come_bac
     fra.start().await;
     until_it_says(fra, &["<strong>HEALTHY</strong>", "<code>isthmus explain 'orders/&lt;img src=x"]).await;
     rewrite(ams, "rules/peer-fra.yaml", "bucket: orders,", "bucket: orders, prefix: public/,");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     // The grant takes effect within a moment; what came before is taken.
     while fra.status().await.is_ok_and(|r| r.links.iter().all(|l| l.parked_versions == 0)) {
         fra.s3().put(KEY, Bytes::from("w")).await.expect("an acked put");
@@ -116,7 +116,7 @@ async fn in_a_browser(site: &Site, what: &[&str]) {
     command.args(["--headless", "--no-sandbox", "--disable-gpu", "--enable-logging=stderr", "--window-size=400,900"]);
     command.arg(format!("--user-data-dir={}", site.dir.join("chromium").display())).arg("--dump-dom");
     command.arg(format!("http://any:{TOKEN}@{}/", site.door().expect("it runs").admin)).kill_on_drop(true);
-    let Ok(ran) = tokio::time::timeout(PATIENCE, command.output()).await.expect("it ends") else {
+    let Ok(ran) = tokio::time::timeout(TIMEOUT, command.output()).await.expect("it ends") else {
         println!("SKIPPED: chromium is not installed (Debian: apt-get install chromium)");
         return;
     };

@@ -1,6 +1,6 @@
 //! A TCP proxy between two sites, one per direction, that can drop, stall, delay, throttle or reset connections. It
 //! works on bytes and does not parse frames.
-use crate::dice::Dice;
+use crate::rng::Rng;
 use crate::site::Door;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -35,14 +35,14 @@ impl Fault {
     pub const KINDS: [&str; 6] = ["cut", "deaf there", "deaf here", "delay", "slow", "reset"];
 
     /// One of this kind, by its place in [`Fault::KINDS`].
-    pub fn of_kind(kind: usize, dice: &mut Dice) -> Fault {
+    pub fn of_kind(kind: usize, rng: &mut Rng) -> Fault {
         match kind {
             0 => Fault::Cut,
             1 => Fault::DeafThere,
             2 => Fault::DeafHere,
-            3 => Fault::Delay(Duration::from_millis(dice.range(20, 300))),
-            4 => Fault::Slow(dice.range(20_000, 400_000)),
-            _ => Fault::ResetAfter(dice.range(500, 200_000)),
+            3 => Fault::Delay(Duration::from_millis(rng.range(20, 300))),
+            4 => Fault::Slow(rng.range(20_000, 400_000)),
+            _ => Fault::ResetAfter(rng.range(500, 200_000)),
         }
     }
 }

@@ -14,14 +14,14 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::Instant;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Both sites remember within this time how far a store has come.
 const REMEMBERED: Duration = Duration::from_secs(9);
 /// More than one answer of a peer holds.
 const LARGE: usize = 3 << 20;
 
 async fn until(what: &str, mut fact: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !fact().await {
         assert!(Instant::now() < deadline, "in vain: {what}");
         tokio::time::sleep(LOOK).await;
@@ -111,7 +111,7 @@ async fn a_site_on_empty_drives_gets_everything_back_with_and_without_its_journa
     for round in ["journal", "neither"] {
         let first = write(fra, round).await;
         write(ams, round).await;
-        fleet.drained(PATIENCE).await;
+        fleet.drained(TIMEOUT).await;
         fra.stop().await;
         // Deletes of what the other site wrote, made while that is away.
         ams.s3().delete(&format!("fra/{round}/0")).await.expect("acked");
@@ -148,7 +148,7 @@ async fn a_site_set_back_to_an_older_copy_of_its_drives_gets_the_rest_back() {
     let (fra, ams) = (&fleet.sites[0], &fleet.sites[1]);
     let first = write(fra, "before").await;
     write(ams, "before").await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     fra.stop().await;
     let (drives, copy) = (fra.dir.join("drives"), fra.dir.join("copy"));
     let copied = Command::new("cp").arg("-r").args([&drives, &copy]).status().await.expect("run cp");
@@ -160,7 +160,7 @@ async fn a_site_set_back_to_an_older_copy_of_its_drives_gets_the_rest_back() {
     // What the copy still shows is deleted since, by both sites.
     fra.s3().purge("fra/before/twice", &first).await.expect("acked");
     fra.s3().delete("fra/before/0").await.expect("acked");
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     tokio::time::sleep(REMEMBERED).await;
     fra.stop().await;
     ams.s3().delete("fra/before/1").await.expect("acked");
@@ -182,7 +182,7 @@ async fn a_peer_that_may_write_nothing_brings_nothing_back_until_it_may() {
     fra.start().await;
     ams.start().await;
     write(fra, "one-way").await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     fra.stop().await;
     let expected = View::read(&ams.s3(), &Oracle::default(), "").await;
     fs::remove_dir_all(fra.dir.join("drives")).expect("empty the drives");

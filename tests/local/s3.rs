@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// A request that takes longer has an unknown outcome.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a client knows of a request that was not done.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ pub struct S3 {
 
 impl S3 {
     pub fn new(addr: SocketAddr) -> S3 {
-        let patience = TimeoutConfig::builder().operation_timeout(PATIENCE).build();
+        let patience = TimeoutConfig::builder().operation_timeout(TIMEOUT).build();
         let config = aws_sdk_s3::Config::builder()
             .behavior_version(BehaviorVersion::latest())
             .http_client(aws_smithy_http_client::Builder::new().build_http())

@@ -1,9 +1,9 @@
 //! Tests other topologies: a five-site mesh, a relay, one-way fan-out by prefix, and a site that joins and leaves a
 //! running mesh.
-use crate::dice::Dice;
 use crate::load::{Load, Settings};
 use crate::mesh::{alike, silent};
 use crate::oracle::Oracle;
+use crate::rng::Rng;
 use crate::shape::{Shape, Way};
 use crate::site::{Fleet, LOOK};
 use bytes::Bytes;
@@ -27,8 +27,8 @@ async fn more(oracle: &Oracle, operations: u64) {
 }
 
 /// Clients on the sites of these places.
-fn loads(fleet: &Fleet, places: std::ops::Range<usize>, oracle: &Arc<Oracle>, dice: &mut Dice) -> Vec<Load> {
-    places.map(|i| Load::start(i, &fleet.sites[i], oracle, LOAD, dice)).collect()
+fn loads(fleet: &Fleet, places: std::ops::Range<usize>, oracle: &Arc<Oracle>, rng: &mut Rng) -> Vec<Load> {
+    places.map(|i| Load::start(i, &fleet.sites[i], oracle, LOAD, rng)).collect()
 }
 
 async fn stop(loads: Vec<Load>) {
@@ -39,9 +39,9 @@ async fn stop(loads: Vec<Load>) {
 
 /// Kills and restarts the sites of these places, one after the other, while clients write everywhere; then every site
 /// holds the same and sends nothing more.
-async fn converges_over_restarts(fleet: Fleet, dice: &mut Dice, restarts: &[usize]) {
+async fn converges_over_restarts(fleet: Fleet, rng: &mut Rng, restarts: &[usize]) {
     let oracle = Arc::new(Oracle::default());
-    let clients = loads(&fleet, 0..fleet.sites.len(), &oracle, dice);
+    let clients = loads(&fleet, 0..fleet.sites.len(), &oracle, rng);
     for place in restarts {
         more(&oracle, BEFORE).await;
         fleet.sites[*place].kill().await;
@@ -61,31 +61,31 @@ async fn settles(fleet: &Fleet, oracle: &Oracle) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_sites_that_all_know_each_other_converge() {
-    let (mut dice, _replay) = Dice::of("five_sites", 0x5517);
+    let (mut rng, _replay) = Rng::of("five_sites", 0x5517);
     let fleet = Fleet::start(&["fra", "ams", "waw", "lon", "par"], 4).await;
-    converges_over_restarts(fleet, &mut dice, &[3, 4]).await;
+    converges_over_restarts(fleet, &mut rng, &[3, 4]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_site_in_the_middle_relays_between_sites_without_a_link() {
-    let (mut dice, _replay) = Dice::of("relay", 0x3e1a);
+    let (mut rng, _replay) = Rng::of("relay", 0x3e1a);
     let fleet = Fleet::start_as(&["fra", "ams", "waw"], 4, Shape::relay(3)).await;
-    converges_over_restarts(fleet, &mut dice, &[1, 1, 1]).await;
+    converges_over_restarts(fleet, &mut rng, &[1, 1, 1]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_site_joins_a_running_mesh_with_all_there_is_and_leaves_it() {
-    let (mut dice, _replay) = Dice::of("joins_and_leaves", 0x101e);
+    let (mut rng, _replay) = Rng::of("joins_and_leaves", 0x101e);
     let mut fleet = Fleet::write_as(&["fra", "ams", "waw"], 4, Shape::mesh(0..2)).await;
     let oracle = Arc::new(Oracle::default());
     fleet.sites[0].start().await;
     fleet.sites[1].start().await;
-    let first = loads(&fleet, 0..2, &oracle, &mut dice);
+    let first = loads(&fleet, 0..2, &oracle, &mut rng);
     more(&oracle, BEFORE).await;
 
     fleet.reshape(Shape::mesh(0..3)).await;
     fleet.sites[2].start().await;
-    let joined = loads(&fleet, 2..3, &oracle, &mut dice);
+    let joined = loads(&fleet, 2..3, &oracle, &mut rng);
     more(&oracle, BEFORE).await;
     stop(joined).await;
     stop(first).await;
@@ -95,7 +95,7 @@ async fn a_site_joins_a_running_mesh_with_all_there_is_and_leaves_it() {
     fleet.reshape(Shape::mesh(0..2)).await;
     fleet.drained(HEAL).await;
     fleet.sites[2].kill().await;
-    let rest = loads(&fleet, 0..2, &oracle, &mut dice);
+    let rest = loads(&fleet, 0..2, &oracle, &mut rng);
     more(&oracle, BEFORE).await;
     stop(rest).await;
     settles(&fleet, &oracle).await;

@@ -13,7 +13,7 @@ use std::net::TcpListener;
 use std::time::{Duration, Instant};
 use storage_engine::clock::{Clock, SystemClock};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const KEY: &str = "a-key-that-nobody-shows";
 
 /// The whole way of a change, as the two sites tell it, behind the name of its request.
@@ -103,12 +103,12 @@ async fn change(fleet: &Fleet, site: &Site, version: &str) -> [(&'static str, St
     let request = client.put_object_tagging().bucket(BUCKET).key(KEY).version_id(version).tagging(tags);
     request.customize().mutate_request(tagged).send().await.expect("tags");
     // Of two changes of a version that wait together only one is pushed.
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     let request = client.delete_object().bucket(BUCKET).key(KEY);
     request.customize().mutate_request(marked).send().await.expect("a delete marker");
     let request = client.delete_object().bucket(BUCKET).key(KEY).version_id(version);
     request.customize().mutate_request(purged).send().await.expect("a version that is gone");
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     let [tagged, marked, purged] = traces.map(|(trace, _)| trace);
     [("PutObjectTagging", tagged), ("DeleteObject", marked), ("DeleteObject", purged)]
 }
@@ -125,19 +125,19 @@ fn brought(shown: &str, op: &str) -> u64 {
 async fn guard(fleet: &Fleet, site: &Site) -> [(&'static str, String); 2] {
     let (client, key) = (site.s3().client, "guarded");
     let version = put(site, key, 10, Some(traceparent(8, false).1)).await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     let traces = [9, 10].map(|number| traceparent(number, true));
     let [held, retained] = traces.clone().map(|(_, header)| with(Some(header)));
     let hold = ObjectLockLegalHold::builder().status(ObjectLockLegalHoldStatus::On).build();
     let request = client.put_object_legal_hold().bucket(BUCKET).key(key).version_id(&version).legal_hold(hold);
     request.customize().mutate_request(held).send().await.expect("a hold");
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     let until = DateTime::from_secs((SystemClock.now_millis() / 1000 + 3600).cast_signed());
     let retention = ObjectLockRetention::builder().mode(ObjectLockRetentionMode::Governance).retain_until_date(until);
     let request = client.put_object_retention().bucket(BUCKET).key(key).version_id(&version);
     let request = request.retention(retention.build());
     request.customize().mutate_request(retained).send().await.expect("a retention");
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     let [held, retained] = traces.map(|(trace, _)| trace);
     [("PutObjectLegalHold", held), ("PutObjectRetention", retained)]
 }
@@ -148,7 +148,7 @@ async fn refused(from: &Site, to: &Site) {
     let text = fs::read_to_string(&grant).expect("a grant");
     fs::write(&grant, text.replace("bucket: orders,", "bucket: orders, prefix: public/,")).expect("a smaller one");
     let (trace, header) = traceparent(7, true);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         put(from, "refused", 10, Some(header.clone())).await;
         let log = fs::read_to_string(to.dir.join("log")).expect("a log");
@@ -180,11 +180,11 @@ async fn one_trace_leads_from_the_put_to_the_version_at_the_other_site() {
     ams.set("OTEL_BSP_SCHEDULE_DELAY", "600000");
     fra.start().await;
     ams.start().await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
 
     let (sampled, header) = traceparent(1, true);
     let version = put(fra, KEY, 10, Some(header)).await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     // A later version in the same bucket would leave its own.
     let shown = fra.metrics().await;
     for of in ["isthmus_link_commit_to_ack_seconds_bucket", "isthmus_store_request_seconds_bucket"] {
@@ -194,7 +194,7 @@ async fn one_trace_leads_from_the_put_to_the_version_at_the_other_site() {
     let (unsampled, header) = traceparent(2, false);
     put(fra, "not-sampled", 10, Some(header)).await;
     put(fra, "without-a-trace", 10, None).await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     assert!(shown.contains(r#"isthmus_trace_spans_total{site="fra",result="dropped"} 0"#), "{shown}");
 
     let before = fra.metrics().await;
@@ -211,9 +211,9 @@ async fn one_trace_leads_from_the_put_to_the_version_at_the_other_site() {
     fleet.proxies[0].set(Fault::ResetAfter(200_000));
     put(fra, "broken", 4 << 20, Some(header)).await;
     let is_push = |span: &Span| span.trace == broken && span.name == "link.push";
-    let first = collector.until(PATIENCE, "failed push", |span| is_push(span) && span.is_failure).await;
+    let first = collector.until(TIMEOUT, "failed push", |span| is_push(span) && span.is_failure).await;
     fleet.heal();
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     refused(fra, ams).await;
     for site in [fra, ams] {
         assert!(site.stop().await.success(), "a clean end");
@@ -276,7 +276,7 @@ async fn a_version_that_failed_stays_in_its_trace_over_a_restart() {
         site.set("OTEL_BSP_SCHEDULE_DELAY", "50");
         site.start().await;
     }
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     let grant = ams.dir.join("rules/peer-fra.yaml");
     let whole = fs::read_to_string(&grant).expect("a grant");
     fs::write(&grant, whole.replace("bucket: orders,", "bucket: orders, prefix: public/,")).expect("a smaller one");
@@ -294,8 +294,8 @@ async fn a_version_that_failed_stays_in_its_trace_over_a_restart() {
     fs::write(&grant, whole).expect("the grant of before");
     fra.start().await;
     let is_later = |span: &Span| is_push(span) && !tried.contains(&span.id) && !span.is_failure;
-    let later = collector.until(PATIENCE, "a push of the next life", is_later).await;
-    fleet.drained(PATIENCE).await;
+    let later = collector.until(TIMEOUT, "a push of the next life", is_later).await;
+    fleet.drained(TIMEOUT).await;
     for site in [fra, ams] {
         assert!(site.stop().await.success(), "a clean end");
     }
@@ -321,10 +321,10 @@ async fn a_collector_that_is_away_stops_nothing_and_without_one_nothing_is_expor
         site.start().await;
     }
     let dropped = regex::Regex::new(r#"isthmus_trace_spans_total\{site="fra",result="dropped"\} [1-9]"#).expect("one");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     for number in 0.. {
         put(fra, &format!("{number}"), 10, None).await;
-        fleet.drained(PATIENCE).await;
+        fleet.drained(TIMEOUT).await;
         if number > 2 && dropped.is_match(&fra.metrics().await) {
             break;
         }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// Requests under way at once, per site.
 const AT_ONCE: usize = 8;
 /// A site with all its drives answers within this time; a 503 while unacked writes are settled is not final.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One version as S3 shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl View {
     /// Reads every version of a site whose key begins so. A delete that nobody was told of may take effect between
     /// the list and the read; then everything is read again.
     pub async fn read(s3: &S3, oracle: &Oracle, prefix: &str) -> View {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             match View::read_once(s3, oracle, prefix).await {
                 Ok(view) => return view,
@@ -101,7 +101,7 @@ pub fn nothing(what: &str, wrong: &[String]) {
 /// # Errors
 /// What does not exist.
 async fn surely<T, F: Future<Output = Said<T>>>(what: &str, mut ask: impl FnMut() -> F) -> Result<T, String> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         match ask().await {
             Ok(answer) => return Ok(answer),

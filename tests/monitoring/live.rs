@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Longer than any fact here takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 /// Place of the site that is cut off.
 const AMS: usize = 1;
 /// Oldest that "everything is there" may be when it is scraped: measured every 2 s at the latest, scraped every second,
@@ -131,7 +131,7 @@ fn drill(site: &Site) -> Child {
 
 /// Asks until there is no complaint; the last one is what the test fails with.
 async fn until(what: &str, mut complaint: impl AsyncFnMut() -> Option<String>) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while let Some(said) = complaint().await {
         assert!(Instant::now() < deadline, "in vain: {what}: {said}");
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -238,7 +238,7 @@ async fn panels_and_alerts_show_a_partition_as_its_clients_see_it() {
     assert!(seen.is_some_and(|step| step > 0.0), "steps of the drill were scraped: {seen:?}");
     assert_eq!(firing(&prometheus).await, BTreeSet::new());
     let baseline = stop(writers).await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
 
     // Partition: everything begins after the cut, so that what must wait is known to the version.
     let cut_at = now();
@@ -278,7 +278,7 @@ async fn panels_and_alerts_show_a_partition_as_its_clients_see_it() {
     println!("heal: every lag below 5 s after {:?}", healed.elapsed());
     every_panel_answers(&prometheus, "heal", &[]).await;
     let heal = stop(writers).await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     until_is(&prometheus, "sum(isthmus_link_backlog_versions)", 0.0).await;
     assert!(prometheus.query("sum(isthmus_link_backlog_bytes) > 0", now()).await.expect("a query").is_empty());
     for (place, site) in fleet.sites.iter().enumerate() {

@@ -2,9 +2,6 @@
 //! that exist. `boards` tests the dashboards, and `live` tests both with real processes.
 mod boards;
 mod catalogue;
-#[path = "../local/dice.rs"]
-#[allow(dead_code)] // what starts sites is shared with the tests of real processes, which need more of it
-mod dice;
 #[path = "../local/documents.rs"]
 mod documents;
 mod live;
@@ -14,6 +11,9 @@ mod prometheus;
 #[path = "../local/proxy.rs"]
 #[allow(dead_code)]
 mod proxy;
+#[path = "../local/rng.rs"]
+#[allow(dead_code)] // what starts sites is shared with the tests of real processes, which need more of it
+mod rng;
 #[path = "../local/s3.rs"]
 #[allow(dead_code)]
 mod s3;

@@ -14,7 +14,7 @@ use isthmus::replicator::send::claim::{Claims, Terms};
 use isthmus::report::LinkVerify;
 use isthmus::report::job::JobRequest;
 use isthmus::rule::refs::Refs;
-use isthmus::rule::watch_folder::{self, Snapshot};
+use isthmus::rule::watch_directory::{self, Snapshot};
 use isthmus::store::Store;
 use isthmus::telemetry::metrics::Metrics;
 use std::fs;
@@ -129,7 +129,7 @@ impl Folder {
     /// The documents of a site as they are now.
     #[track_caller]
     pub fn read(&self, site: &str) -> watch::Sender<Snapshot> {
-        let snapshot = watch_folder::read(&self.of(site), None).snapshot;
+        let snapshot = watch_directory::read(&self.of(site), None).snapshot;
         assert!(snapshot.problems.is_empty(), "{:?}", snapshot.problems);
         watch::Sender::new(snapshot)
     }

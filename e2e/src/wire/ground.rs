@@ -4,7 +4,7 @@ use super::net::PORT;
 use super::store::BUCKET;
 use isthmus::certificate;
 use isthmus::rule::refs::Refs;
-use isthmus::rule::watch_folder::{self, Snapshot};
+use isthmus::rule::watch_directory::{self, Snapshot};
 use std::path::PathBuf;
 use storage_engine::identity::IdentityFiles;
 
@@ -67,7 +67,7 @@ impl Ground {
 
     /// The documents of a site in a group of `count`.
     pub fn documents(&self, count: usize, site: &str) -> Snapshot {
-        watch_folder::read(&self.folder(count, site), None).snapshot
+        watch_directory::read(&self.folder(count, site), None).snapshot
     }
 
     pub fn refs(&self) -> Refs {

@@ -17,7 +17,7 @@ use isthmus::replicator::receive::SiteReceiver;
 use isthmus::replicator::resources::SiteResources;
 use isthmus::replicator::send::claim::{Claims, Terms};
 use isthmus::rule::refs::Refs;
-use isthmus::rule::watch_folder::Snapshot;
+use isthmus::rule::watch_directory::Snapshot;
 use isthmus::telemetry::metrics::Metrics;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

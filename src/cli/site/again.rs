@@ -3,7 +3,7 @@
 use super::lines::{Typed, quoted};
 use super::{ACCESS_KEY_VARIABLE, Args, S3_PORT, SECRET_KEY_VARIABLE, given_drives};
 use crate::config;
-use crate::rule::watch_folder;
+use crate::rule::watch_directory;
 use std::path::{Path, PathBuf};
 
 /// Compares the options with the site's configuration. An invalid configuration is reported later, at startup.
@@ -22,7 +22,7 @@ pub fn check(args: &Args, dir: &Path, file: &Path, typed: &Typed) -> Result<(), 
     }
     let go_on = |option: &str| format!("To start the site unchanged, run: {}", typed.without(option));
 
-    let documents = watch_folder::read(&settings.replicator.rules_dir, None);
+    let documents = watch_directory::read(&settings.replicator.rules_dir, None);
     let site = documents.snapshot.rules.own_site(settings.replicator.site_name.as_deref()).ok();
     if let (Some(name), Some(site)) = (&args.name, site)
         && *name != site.site_id

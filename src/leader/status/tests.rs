@@ -2,7 +2,7 @@
 use super::replication::View;
 use super::*;
 use crate::report::{ConditionReport, LinkReport, OtherCertificate, PeerReport, SiteReport, Validity};
-use crate::rule::watch_folder::Snapshot;
+use crate::rule::watch_directory::Snapshot;
 use crate::rule::watch_kube::Judge;
 use crate::rule::watch_kube::mock::{Mock, specs};
 use crate::rule::{Problem, RuleSet};

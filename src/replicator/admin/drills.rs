@@ -1,7 +1,7 @@
 //! Admin socket routes that start, show and abort failover drills. A drill that fails its preflight checks returns a
 //! report, not an HTTP error.
+use super::commands::Refused;
 use super::requests::answer;
-use super::verbs::Refused;
 use crate::drill::report::Report;
 use crate::drill::{Direction, Load, Objectives, Plan, Type, confirmed};
 use crate::replicator::Replicator;

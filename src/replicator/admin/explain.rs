@@ -1,6 +1,6 @@
 //! Implements `isthmus explain` for an object: shows the replication state of each version and why it has not reached a
 //! peer. It queries the links and the peers, and reports "unknown" if neither can tell.
-use super::verbs::Refused;
+use super::commands::Refused;
 use crate::link::project::Projection;
 use crate::link::reconcile::{Item, KeyRange, RangeQuestion};
 use crate::link::{Reason, RowState, VersionStatus};

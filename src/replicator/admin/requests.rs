@@ -1,7 +1,7 @@
 //! HTTP handlers for CLI commands on the admin socket. They take query parameters and return JSON. A rejected command
 //! gets a human-readable message, with status 404 for an unknown name or 503 for a temporary failure.
 use super::PAGE;
-use super::verbs::Refused;
+use super::commands::Refused;
 use crate::link::{ROWS_MAX, RetryRequest};
 use crate::replicator::Replicator;
 use crate::report::DroppedConsumer;

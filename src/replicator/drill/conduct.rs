@@ -14,7 +14,7 @@ use crate::drill::{Cut, Direction, Fence, Plan, Type, place};
 use crate::peer::client;
 use crate::peer::frame::drill::{Act, DrillAsk, DrillState};
 use crate::peer::frame::reconcile::Answer;
-use crate::replicator::admin::verbs::Refused;
+use crate::replicator::admin::commands::Refused;
 use crate::report::lateness::Judged;
 use crate::report::{LastDrill, LinkReport};
 use std::path::PathBuf;

@@ -5,7 +5,7 @@ use super::conduct::DrillPeer;
 use crate::drill::{Direction, Plan};
 use crate::peer::client::{Drilling, Error};
 use crate::peer::frame::drill::Act;
-use crate::replicator::admin::verbs::Refused;
+use crate::replicator::admin::commands::Refused;
 use crate::rule::FarDoc;
 use std::sync::Arc;
 use std::time::Duration;

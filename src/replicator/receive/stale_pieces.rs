@@ -1,6 +1,6 @@
 //! A cancel-safe background task that removes the chunks of abandoned large transfers. An interrupted transfer normally
 //! resumes within minutes; one that is interrupted for days starts again from the beginning.
-use crate::rule::watch_folder::Snapshot;
+use crate::rule::watch_directory::Snapshot;
 use crate::store::Store;
 use std::collections::BTreeSet;
 use std::sync::Arc;

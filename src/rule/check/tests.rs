@@ -1,6 +1,6 @@
 //! Tests offline validation: each kind of mistake is found, and the result matches that of a running process.
 use super::*;
-use crate::rule::watch_folder;
+use crate::rule::watch_directory;
 use std::collections::BTreeSet;
 use tempfile::TempDir;
 
@@ -221,7 +221,7 @@ fn a_folder_is_judged_as_the_process_judges_it() {
         let dir = TempDir::new().unwrap();
         let at = |file: &str| dir.path().join(file);
         texts.iter().for_each(|t| std::fs::write(at(&t.file), &t.text).unwrap());
-        let process = watch_folder::read(dir.path(), None).snapshot;
+        let process = watch_directory::read(dir.path(), None).snapshot;
         let whole = |t: Text| Text { file: at(&t.file).display().to_string(), ..t };
         let mut texts: Vec<Text> = texts.into_iter().map(whole).collect();
         texts.sort_by(|a, b| a.file.cmp(&b.file));

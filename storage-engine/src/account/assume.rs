@@ -1,6 +1,6 @@
 //! Issues temporary credentials to users and web identities, and resolves the credentials of a request to a user.
 use super::issuer::{self, Subject, TokenError};
-use super::made::{Made, Secret};
+use super::managed::{ManagedAccounts, Secret};
 use super::roster::Roster;
 use super::session::{PREFIX, Session, SessionOwner};
 use super::{Accounts, entropy};
@@ -115,9 +115,9 @@ impl Accounts {
         let source = source.ok_or_else(|| AssumeError::Denied("the access key or issuer has been removed".into()))?;
         if self.now().mint.is_none() {
             let secret = entropy::secret_key();
-            let with_secret = |made: &Made| {
+            let with_secret = |made: &ManagedAccounts| {
                 let secret = made.session_secret.clone().unwrap_or_else(|| Secret(secret.clone()));
-                Ok((Made { session_secret: Some(secret), ..made.clone() }, ()))
+                Ok((ManagedAccounts { session_secret: Some(secret), ..made.clone() }, ()))
             };
             self.change_made(with_secret).await?;
         }

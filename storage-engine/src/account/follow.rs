@@ -1,7 +1,7 @@
 //! Applies accounts that are replicated from another store. Pure.
 //!
 //! They never replace a local account. A name conflict skips only that account, so that revocations still take effect.
-use super::made::Made;
+use super::managed::ManagedAccounts;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -10,17 +10,17 @@ use std::collections::btree_map::Entry;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Followed {
-    /// [`Made::id`] of its accounts.
+    /// [`ManagedAccounts::id`] of its accounts.
     pub id: Option<String>,
     /// Those that were left out because their names are taken here: a sentence each.
     pub left_out: Vec<String>,
 }
 
-impl Made {
+impl ManagedAccounts {
     /// Puts the accounts of a peer in the place of those it had before.
     ///
     /// A peer that lost its drives has deleted nobody, and its clients work here. What it had becomes this store's own.
-    pub(super) fn follow(&mut self, peer: &str, theirs: Made) {
+    pub(super) fn follow(&mut self, peer: &str, theirs: ManagedAccounts) {
         let known = self.followed.get(peer).and_then(|followed| followed.id.as_ref());
         let mut change = Change { peer, adopts: known.is_some() && known != theirs.id.as_ref(), left_out: Vec::new() };
         change.replace("user", &mut self.users, theirs.users, |user| &mut user.from);
@@ -32,7 +32,7 @@ impl Made {
     /// Removes the accounts of all peers but these.
     pub(super) fn follow_only(&mut self, peers: &[String]) {
         for (peer, Followed { id, .. }) in self.followed.clone().into_iter().filter(|(peer, _)| !peers.contains(peer)) {
-            self.follow(&peer, Made { id, ..Made::default() });
+            self.follow(&peer, ManagedAccounts { id, ..ManagedAccounts::default() });
             self.followed.remove(&peer);
         }
     }
@@ -75,12 +75,12 @@ impl Change<'_> {
 mod tests {
     use super::*;
 
-    fn made(id: &str, users: &[&str]) -> Made {
+    fn made(id: &str, users: &[&str]) -> ManagedAccounts {
         let users = users.iter().map(|name| (name.to_string(), Default::default())).collect();
-        Made { id: Some(id.into()), users, ..Made::default() }
+        ManagedAccounts { id: Some(id.into()), users, ..ManagedAccounts::default() }
     }
 
-    fn users(made: &Made) -> Vec<(&str, Option<&str>)> {
+    fn users(made: &ManagedAccounts) -> Vec<(&str, Option<&str>)> {
         made.users.iter().map(|(name, user)| (&name[..], user.from.as_deref())).collect()
     }
 
@@ -97,9 +97,9 @@ mod tests {
     #[test]
     fn the_users_of_a_peer_that_lost_its_drives_stay() {
         let mut here = made("here", &[]);
-        here.follow("fra", Made::default());
+        here.follow("fra", ManagedAccounts::default());
         here.follow("fra", made("first", &["bob"]));
-        here.follow("fra", Made::default());
+        here.follow("fra", ManagedAccounts::default());
         here.follow("fra", made("second", &["eve"]));
         assert_eq!(users(&here), [("bob", None), ("eve", Some("peer fra"))]);
     }

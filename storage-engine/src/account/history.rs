@@ -3,7 +3,7 @@
 //! Buckets, ACLs and bucket policies refer to users by name, so the store remembers the names that were removed. When
 //! such a name appears again, [`History`] decides whether the same user has returned, and otherwise records the moment
 //! from which the name means the new user. `recreated` applies that moment to stored references.
-use super::made::{Made, MadeUser};
+use super::managed::{ManagedAccounts, ManagedUser};
 use super::recreated::Moment;
 use super::roster::Declaration;
 use base64::Engine;
@@ -54,7 +54,7 @@ struct Identity {
 }
 
 impl Identity {
-    fn of(user: &MadeUser) -> Identity {
+    fn of(user: &ManagedUser) -> Identity {
         let keys = user.keys.iter().rev().take(KEYS_MAX);
         Identity {
             source: digest(&[user.from.as_deref().unwrap_or_default()]),
@@ -110,7 +110,7 @@ impl History {
     }
 }
 
-impl Made {
+impl ManagedAccounts {
     /// Records the users that the configuration has contained since `since`.
     ///
     /// A store that has only ever had administrators records nothing: ownership and grants add nothing to their permissions.
@@ -133,7 +133,7 @@ impl Made {
     }
 
     /// Records the users that were added, replaced or removed since `before`.
-    pub(super) fn record_changes(&mut self, before: &Made, now: Moment) {
+    pub(super) fn record_changes(&mut self, before: &ManagedAccounts, now: Moment) {
         let after = self.identities();
         self.history.record(&before.identities(), &after, now);
     }
@@ -151,15 +151,20 @@ impl Made {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::account::{MadeKey, Secret};
+    use crate::account::{ManagedKey, Secret};
 
     /// A user `bob` with this source, ID and secret.
-    fn bob(from: Option<&str>, id: Option<&str>, secret: &str) -> Option<MadeUser> {
-        let key = MadeKey { access_key: "bob".into(), secret_key: Secret(secret.into()), ..MadeKey::default() };
-        Some(MadeUser { from: from.map(Into::into), id: id.map(Into::into), keys: vec![key], ..MadeUser::default() })
+    fn bob(from: Option<&str>, id: Option<&str>, secret: &str) -> Option<ManagedUser> {
+        let key = ManagedKey { access_key: "bob".into(), secret_key: Secret(secret.into()), ..ManagedKey::default() };
+        Some(ManagedUser {
+            from: from.map(Into::into),
+            id: id.map(Into::into),
+            keys: vec![key],
+            ..ManagedUser::default()
+        })
     }
 
-    fn set(made: &mut Made, name: &str, user: Option<MadeUser>, millis: u64) {
+    fn set(made: &mut ManagedAccounts, name: &str, user: Option<ManagedUser>, millis: u64) {
         let before = made.clone();
         made.users.remove(name);
         made.users.extend(user.map(|user| (name.to_owned(), user)));
@@ -187,7 +192,7 @@ mod tests {
                 Some(2),
             ),
         ] {
-            let mut made = Made::default();
+            let mut made = ManagedAccounts::default();
             (0..).zip(states).for_each(|(millis, user)| set(&mut made, "bob", user, millis));
             assert_eq!(made.history.recreated.get("bob").map(|since| since.millis), recreated_at, "{case}");
         }
@@ -195,10 +200,10 @@ mod tests {
 
     #[test]
     fn a_removal_that_was_forgotten_still_prevents_inheritance() {
-        let mut made = Made::default();
+        let mut made = ManagedAccounts::default();
         set(&mut made, "bob", bob(None, Some("1"), "a"), 0);
         set(&mut made, "bob", None, 1);
-        made.users.extend((0..REMOVED_MAX).map(|n| (n.to_string(), MadeUser::default())));
+        made.users.extend((0..REMOVED_MAX).map(|n| (n.to_string(), ManagedUser::default())));
         let before = made.clone();
         made.users.clear();
         made.record_changes(&before, Moment { millis: 2, hlc: 0 });

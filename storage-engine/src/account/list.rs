@@ -1,5 +1,5 @@
 //! Lists users, groups and policies without their secrets. Pure.
-use super::made::{Made, MadeUser};
+use super::managed::{ManagedAccounts, ManagedUser};
 use super::roster::Declaration;
 use crate::access::{self, Declared, DeclaredUser, Users};
 use crate::config::User;
@@ -92,7 +92,7 @@ impl AccountList {
 }
 
 /// Everything that is declared or was made, without secrets. `place`: where people change what is declared.
-pub fn list(declared: &Declaration, made: &Made, place: &str) -> AccountList {
+pub fn list(declared: &Declaration, made: &ManagedAccounts, place: &str) -> AccountList {
     let place = || Some(place.to_owned());
     let declared_user = |user: &User| ListedUser {
         name: user.name.clone(),
@@ -112,7 +112,7 @@ pub fn list(declared: &Declaration, made: &Made, place: &str) -> AccountList {
             })
             .collect(),
     };
-    let made_user = |(name, user): (&String, &MadeUser)| ListedUser {
+    let made_user = |(name, user): (&String, &ManagedUser)| ListedUser {
         name: name.clone(),
         declared_in: user.from.clone(),
         disabled: user.disabled,

@@ -2,7 +2,7 @@
 //!
 //! An open connection depends on the [`Credentials`] that opened it. A scheduled job depends on the [`Principal`] that
 //! set it up, so it survives key rotation and the end of a session.
-use super::made::Secret;
+use super::managed::Secret;
 use super::roster::Roster;
 use super::session::SessionOwner;
 use crate::access::User;

@@ -2,10 +2,10 @@
 //!
 //! The configuration wins a name conflict. A managed user with a missing policy or group is left out entirely, because
 //! the missing policy may have held a Deny.
-use super::made::{Made, MadeUser, Secret};
+use super::commands::{AccountRequest, Holder};
+use super::managed::{ManagedAccounts, ManagedUser, Secret};
 use super::recreated::RecreatedUsers;
 use super::session::{Mint, PREFIX};
-use super::verbs::{AccountRequest, Holder};
 use crate::access::{Owner, Policy, Users, canned_policies};
 use crate::config::{AccessKey, Group, PolicySettings, Settings, User, WebIdentity, users_of};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,7 @@ impl Declaration {
     }
 
     /// Why a verb may not do this; `None`: it is not about what is declared here. `place`: where people change it.
-    pub fn forbids(&self, request: &AccountRequest, made: &Made, place: &str) -> Option<String> {
+    pub fn forbids(&self, request: &AccountRequest, made: &ManagedAccounts, place: &str) -> Option<String> {
         let (what, name) = match request {
             AccountRequest::List
             | AccountRequest::Export
@@ -114,7 +114,7 @@ impl Roster {
     ///
     /// # Errors
     /// One sentence for each problem of what is declared. Those of what was made are in [`misfits`](Self::misfits).
-    pub fn new(declared: &Declaration, made: &Made) -> Result<Roster, Vec<String>> {
+    pub fn new(declared: &Declaration, made: &ManagedAccounts) -> Result<Roster, Vec<String>> {
         let mut fitting = Fitting::of(declared);
         fitting.add(made);
         let Fitting { users, groups, policies, secrets, misfits } = fitting;
@@ -186,7 +186,7 @@ impl Fitting {
         Fitting { users, groups, policies, secrets, misfits: Vec::new() }
     }
 
-    fn add(&mut self, made: &Made) {
+    fn add(&mut self, made: &ManagedAccounts) {
         self.misfits.extend(made.followed.values().flat_map(|peer| peer.left_out.clone()));
         let twice = |what: &str, name: &str| {
             format!(
@@ -235,7 +235,7 @@ impl Fitting {
         }
     }
 
-    fn add_user(&mut self, name: &str, user: &MadeUser) {
+    fn add_user(&mut self, name: &str, user: &ManagedUser) {
         let mut keys = Vec::new();
         for key in user.keys.iter().filter(|key| !key.disabled) {
             let access_key = &key.access_key;

@@ -2,7 +2,7 @@
 //!
 //! The secret key is derived from the access key and a secret of the store. The session token holds the owner, expiry and
 //! session policy under an HMAC. Nothing is stored per session, so sessions survive restarts.
-use super::made::Secret;
+use super::managed::Secret;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit, Mac};

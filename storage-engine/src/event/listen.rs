@@ -2,9 +2,9 @@
 //!
 //! The [`Audience`] is asked before each event is sent and once per [`CHECK_INTERVAL`], so a client that has lost its
 //! access receives nothing further and is disconnected.
+use super::changes::DeliveryCursor;
 use super::message::{Context, record};
-use super::news::Told;
-use super::{EventBook, SendRule};
+use super::{EventRegistry, SendRule};
 use crate::feed::Cursor;
 use crate::object::{Bucket, Error, Objects, Versioning};
 use crate::record::BucketId;
@@ -62,7 +62,7 @@ impl Audience for Trusted {
     }
 }
 
-impl EventBook {
+impl EventRegistry {
     /// JSON lines about the changes in these buckets from now on, until the store stops or all of them are deleted.
     ///
     /// # Errors
@@ -77,7 +77,7 @@ impl EventBook {
         self.listen_for(Arc::new(Trusted), objects, Some(buckets), region, wanted).await
     }
 
-    /// Like [`EventBook::listen`], for a client that needs authorization. Without `buckets`, it follows every present and
+    /// Like [`EventRegistry::listen`], for a client that needs authorization. Without `buckets`, it follows every present and
     /// future bucket that the client may receive.
     ///
     /// # Errors
@@ -239,7 +239,7 @@ impl Shared {
             Some(since) => (since, None),
             None => (self.objects.clock_reading(), Some(self.objects.head(&bucket.name).await?)),
         };
-        let told = Told::nothing_since(since);
+        let told = DeliveryCursor::nothing_since(since);
         let reader = FeedReader { shared: self.clone(), bucket, cursor, told, lines: VecDeque::new() };
         Ok(stream::unfold(reader, FeedReader::next).boxed())
     }
@@ -261,7 +261,7 @@ struct FeedReader {
     shared: Arc<Shared>,
     bucket: Bucket,
     cursor: Option<Cursor>,
-    told: Told,
+    told: DeliveryCursor,
     lines: VecDeque<Bytes>,
 }
 

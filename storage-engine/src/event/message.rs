@@ -1,7 +1,7 @@
 //! Builds the JSON of an event: S3's record, and the two top-level fields that MinIO adds. Pure.
 //!
 //! The change feed does not record who made a change, so the identity fields are present but empty.
-use super::news::News;
+use super::changes::VersionChange;
 use crate::version::{Version, VersionKind};
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ pub struct Context<'a> {
 }
 
 /// The message about an event that matched the rule `rule_id`.
-pub fn message(context: &Context<'_>, rule_id: &str, version: &Version, news: &News) -> EventMessage {
+pub fn message(context: &Context<'_>, rule_id: &str, version: &Version, news: &VersionChange) -> EventMessage {
     let name = news.name.as_str();
     let record = record(context, rule_id, version, news, name);
     let key = format!("{}/{}", context.bucket, version.key);
@@ -36,7 +36,7 @@ pub fn message(context: &Context<'_>, rule_id: &str, version: &Version, news: &N
 }
 
 /// The record about an event.
-pub fn record(context: &Context<'_>, rule_id: &str, version: &Version, news: &News, name: &str) -> Value {
+pub fn record(context: &Context<'_>, rule_id: &str, version: &Version, news: &VersionChange, name: &str) -> Value {
     let at = i64::try_from(news.at.millis()).ok().and_then(|at| jiff::Timestamp::from_millisecond(at).ok());
     let mut object = json!({
         "key": form_encode(&version.key),

@@ -3,8 +3,8 @@
 //! The sender is a registered consumer of the change feed and commits its cursor once a second. After a crash it resumes from
 //! that cursor and repeats the later events. While the target fails, events stay in the store and are retried with exponential
 //! backoff.
+use super::changes::{DeliveryCursor, VersionChange};
 use super::message::{Context, EventMessage, message};
-use super::news::{News, Told};
 use super::{Notifications, consumer_of};
 use crate::feed::{Cursor, FeedEvent};
 use crate::object::{Bucket, Error, Objects, Versioning};
@@ -60,14 +60,14 @@ pub(super) struct Sender {
 /// Where it is in the feed.
 struct Place {
     cursor: Option<Cursor>,
-    told: Told,
+    told: DeliveryCursor,
     /// When it was kept last; `None`: nothing has changed since.
     kept_at: Instant,
     is_kept: bool,
 }
 
 /// What is to be told of one key, in order.
-type KeyNews = VecDeque<(Arc<Version>, News)>;
+type KeyChanges = VecDeque<(Arc<Version>, VersionChange)>;
 
 impl Sender {
     /// Tells until `stop`, or until the bucket is gone. It may be dropped at any time; what was sent last comes again.
@@ -123,7 +123,7 @@ impl Sender {
             match self.objects.consumer(&self.bucket.name, &consumer_of(&self.receiver.name)).await {
                 Ok(held) => {
                     let held = held?;
-                    let told = Told::from_note(held.note.as_deref().unwrap_or_default());
+                    let told = DeliveryCursor::from_note(held.note.as_deref().unwrap_or_default());
                     return Some(Place { cursor: held.cursor, told, kept_at: Instant::now(), is_kept: true });
                 }
                 Err(Error::NoSuchBucket(_)) => return None,
@@ -144,7 +144,7 @@ impl Sender {
     /// Tells of these changes until the receiver has taken all. `false`: it was stopped before.
     async fn tell(&self, events: &[FeedEvent], place: &mut Place, stop: &CancellationToken) -> bool {
         let here = self.objects.origin();
-        let mut by_key: BTreeMap<&str, KeyNews> = BTreeMap::new();
+        let mut by_key: BTreeMap<&str, KeyChanges> = BTreeMap::new();
         for event in events {
             let version = Arc::new(event.version.clone());
             let news = place.told.news(&version, here).into_iter();
@@ -153,15 +153,15 @@ impl Sender {
         }
         // A version that was changed again comes with its last change, and brings the earlier ones.
         by_key.values_mut().for_each(|news| news.make_contiguous().sort_by_key(|(_, news)| news.at));
-        let mut waiting: Vec<KeyNews> = by_key.into_values().filter(|news| !news.is_empty()).collect();
+        let mut waiting: Vec<KeyChanges> = by_key.into_values().filter(|news| !news.is_empty()).collect();
         let mut pause = PAUSE.0;
         let told = Mutex::new(&mut place.told);
         while !waiting.is_empty() {
-            let count = |waiting: &[KeyNews]| waiting.iter().map(VecDeque::len).sum::<usize>();
+            let count = |waiting: &[KeyChanges]| waiting.iter().map(VecDeque::len).sum::<usize>();
             let before = count(&waiting);
             let refused: Mutex<Option<String>> = Mutex::default();
             let is_refused = AtomicBool::new(false);
-            let one = async |mut news: KeyNews| {
+            let one = async |mut news: KeyChanges| {
                 while let Some((version, first)) = news.front().filter(|_| !is_refused.load(Ordering::Relaxed)) {
                     match self.tell_one(version, first).await {
                         Ok(()) => {
@@ -197,7 +197,7 @@ impl Sender {
         true
     }
 
-    async fn tell_one(&self, version: &Version, news: &News) -> Result<(), String> {
+    async fn tell_one(&self, version: &Version, news: &VersionChange) -> Result<(), String> {
         let rules = self.rules.borrow().clone();
         let Some(rule) = rules.rule(&self.receiver.name, news.name, &version.key) else { return Ok(()) };
         let context = Context {

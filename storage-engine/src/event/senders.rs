@@ -1,6 +1,6 @@
 //! Runs one sender for each pair of bucket and notification target that is configured and allowed.
 use super::sender::{Receiver, Sender};
-use super::{CONSUMERS, EventBook, EventReceiver, Notifications};
+use super::{CONSUMERS, EventReceiver, EventRegistry, Notifications};
 use crate::config::EventReceiverSettings;
 use crate::object::{Bucket, Error, Objects};
 use crate::record::BucketId;
@@ -20,7 +20,7 @@ const STOP_MAX: Duration = Duration::from_secs(5);
 /// The senders of a store.
 pub struct EventSenders {
     objects: Objects,
-    book: Arc<EventBook>,
+    book: Arc<EventRegistry>,
     receivers: BTreeMap<String, Receiver>,
     region: Arc<str>,
     first_user: Arc<str>,
@@ -36,7 +36,7 @@ impl EventSenders {
     /// `connections`: the way to each receiver of the settings, by name.
     pub fn new(
         objects: Objects,
-        book: Arc<EventBook>,
+        book: Arc<EventRegistry>,
         settings: &[EventReceiverSettings],
         connections: &BTreeMap<String, Arc<dyn EventReceiver>>,
         (region, first_user): (&str, &str),

@@ -1,6 +1,6 @@
+use super::changes::{DeliveryCursor, VersionChange, all_of};
 use super::message::{Context, message};
 use super::name::EventName;
-use super::news::{News, Told, all_of};
 use super::*;
 use crate::config::{EventReceiverSettings, ReceiverKind, Webhook};
 use crate::object::fixture::{Set, body};
@@ -110,10 +110,11 @@ fn what_happened_to_a_version_has_the_name_that_s3_gives_it() {
 #[test]
 fn nothing_is_told_twice_that_is_known_and_nothing_is_left_out_that_may_be_new() {
     let here = Origin::new("here");
-    let names = |told: &Told, version: &Version| told.news(version, &here).iter().map(|n| n.name).collect::<Vec<_>>();
+    let names =
+        |told: &DeliveryCursor, version: &Version| told.news(version, &here).iter().map(|n| n.name).collect::<Vec<_>>();
     let tags = |version: Version, at| Version { tags: Some(Tags::new(stamp(at), BTreeMap::new())), ..version };
     let object = |at| born("k", at, VersionKind::Object);
-    let mut told = Told::nothing_since(Hlc::from_millis(1_000));
+    let mut told = DeliveryCursor::nothing_since(Hlc::from_millis(1_000));
     assert_eq!(names(&told, &tags(object(900), 2_000)), [EventName::TagsDeleted], "it was there before the receiver");
     assert_eq!(names(&told, &tags(object(1_500), 2_000)), [EventName::CreatedPut, EventName::TagsDeleted]);
     assert_eq!(names(&told, &object(900)), [], "a drive was late");
@@ -124,9 +125,9 @@ fn nothing_is_told_twice_that_is_known_and_nothing_is_left_out_that_may_be_new()
     assert_eq!(names(&told, &object(1_500)), [], "the feed may show it again");
     assert_eq!(names(&told, &tags(object(1_500), 2_000)), [EventName::TagsDeleted]);
     // After a start only the places are known.
-    let young = News { at: Hlc::from_millis(500_000), ..created };
+    let young = VersionChange { at: Hlc::from_millis(500_000), ..created };
     told.note(VersionId::NULL, &young, &here);
-    let told = Told::from_note(&told.to_note());
+    let told = DeliveryCursor::from_note(&told.to_note());
     assert_eq!(names(&told, &tags(object(1_500), 500_100)), [EventName::TagsDeleted], "it was told long ago");
     assert_eq!(names(&told, &tags(object(499_000), 500_100)).len(), 2, "it may have come late");
     assert_eq!(names(&told, &object(1_600)), [EventName::CreatedPut], "why else would the feed show it?");
@@ -195,7 +196,7 @@ fn receivers(names: &[&str]) -> Vec<EventReceiverSettings> {
 /// Runs the senders of a process until `done` holds, and stops them; `is_killed`: without any of their last words.
 async fn run_until(
     objects: &Objects,
-    book: &Arc<EventBook>,
+    book: &Arc<EventRegistry>,
     listeners: &[(&str, &Arc<Listener>)],
     is_killed: bool,
     done: impl AsyncFn() -> bool,
@@ -237,7 +238,7 @@ async fn events_outlive_refusals_and_crashes_and_come_in_order() {
     let (good, bad) = (Arc::new(Listener::default()), Arc::new(Listener::default()));
     let both = [("good", &good), ("bad", &bad)];
     bad.refuses.store(true, Ordering::Relaxed);
-    let book = Arc::new(EventBook::new(&receivers(&["good", "bad"])));
+    let book = Arc::new(EventRegistry::new(&receivers(&["good", "bad"])));
     objects.create_bucket("logs", Versioning::Enabled).await.unwrap();
     put(&objects, "logs", "before").await;
     book.set_rules(&objects, "logs", &all_to(&["good", "bad"])).await.unwrap();
@@ -254,7 +255,7 @@ async fn events_outlive_refusals_and_crashes_and_come_in_order() {
 
     // The process died, and the next one finds everything in the store.
     let objects = set.start();
-    let book = Arc::new(EventBook::new(&receivers(&["good", "bad"])));
+    let book = Arc::new(EventRegistry::new(&receivers(&["good", "bad"])));
     bad.refuses.store(false, Ordering::Relaxed);
     let mut versions = Vec::new();
     for _ in 0..20 {
@@ -276,7 +277,7 @@ async fn events_outlive_refusals_and_crashes_and_come_in_order() {
     // After a stop it goes on where it was.
     let objects = set.start();
     put(&objects, "logs", "c").await;
-    run_until(&objects, &Arc::new(EventBook::new(&receivers(&["good", "bad"]))), &both, false, async || {
+    run_until(&objects, &Arc::new(EventRegistry::new(&receivers(&["good", "bad"]))), &both, false, async || {
         [&good, &bad].iter().all(|l| l.keys().last().is_some_and(|key| key == "c"))
     })
     .await;
@@ -288,7 +289,7 @@ async fn what_came_from_another_site_is_told_there_unless_a_receiver_wants_it_he
     let objects = Set::new().start();
     let (own, all) = (Arc::new(Listener::default()), Arc::new(Listener::default()));
     let names = ["own", "every-site"];
-    let book = Arc::new(EventBook::new(&receivers(&names)));
+    let book = Arc::new(EventRegistry::new(&receivers(&names)));
     objects.create_bucket("logs", Versioning::Enabled).await.unwrap();
     book.set_rules(&objects, "logs", &all_to(&names)).await.unwrap();
     let id = VersionId::from_bytes([9; 16]);
@@ -315,7 +316,7 @@ async fn a_receiver_that_nobody_names_any_more_holds_nothing_back() {
     let objects = Set::new().start();
     let listener = Arc::new(Listener::default());
     listener.refuses.store(true, Ordering::Relaxed);
-    let book = Arc::new(EventBook::new(&receivers(&["one"])));
+    let book = Arc::new(EventRegistry::new(&receivers(&["one"])));
     objects.create_bucket("logs", Versioning::Unversioned).await.unwrap();
     book.set_rules(&objects, "logs", &all_to(&["one"])).await.unwrap();
     put(&objects, "logs", "a").await;

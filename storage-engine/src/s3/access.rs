@@ -1,19 +1,19 @@
 //! Authorization of S3 requests: which actions a request needs, and whether its sender may perform them.
 //!
-//! s3s calls [`Guard`] once it knows the operation and the signer. By then every option of the request is a header (`detour.rs`,
+//! s3s calls [`Authorizer`] once it knows the operation and the signer. By then every option of the request is a header (`detour.rs`,
 //! `html_form.rs`). An operation that needs further decisions, such as one per key to delete, asks the [`Sender`] that is left in the
 //! request's extensions.
 mod facts;
 pub(super) mod needs;
-mod options;
 pub mod ongoing;
+mod options;
 
 use super::audit::CopySource;
 use super::auth::{self, RequestLabels, SessionToken};
 use super::document::XmlBody;
-use super::door::version_id;
-use super::html_form::FormUpload;
 use super::error;
+use super::handler::version_id;
+use super::html_form::FormUpload;
 use super::request_metrics::CountedRequest;
 use super::rules::{BucketRules, HeldPolicy, KnownRules};
 use super::text::has_parameter;
@@ -74,7 +74,7 @@ impl Signed {
 
 /// Authorizes each request against user policies, the bucket policy and ACLs.
 #[derive(Clone)]
-pub struct Guard {
+pub struct Authorizer {
     pub accounts: Arc<Accounts>,
     pub book: Arc<KnownRules>,
     pub objects: Objects,
@@ -259,7 +259,7 @@ fn permit_with_new<'a>(request: &AccessRequest<'a>, terms: Terms<'a>, is_at_home
 }
 
 #[async_trait::async_trait]
-impl S3Access for Guard {
+impl S3Access for Authorizer {
     async fn check(&self, context: &mut S3AccessContext<'_>) -> S3Result<()> {
         let signed = match self.is_second {
             true => context.extensions_mut().get::<Signed>().cloned(),
@@ -291,7 +291,7 @@ struct Case<'a> {
     seen: Vec<SeenVersion>,
 }
 
-impl Guard {
+impl Authorizer {
     async fn permit_all(
         &self,
         operation: &str,

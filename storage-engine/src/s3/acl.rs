@@ -5,8 +5,8 @@
 //! Source: Amazon S3 User Guide, "Access control list (ACL) overview" and "Controlling ownership of objects and disabling
 //! ACLs for your bucket".
 use super::access::sender;
-use super::door::{FrontDoor, owner, traced, version_id};
 use super::error::custom;
+use super::handler::{S3Handler, owner, traced, version_id};
 use super::rules::BucketRules;
 use crate::access::acl::{GRANTS_MAX, Grant, Grantee, PRIVATE, Permission};
 use crate::access::{Acl, Ownership, Users};
@@ -181,15 +181,15 @@ fn check_block(list: &Acl, rules: &BucketRules) -> S3Result<()> {
 /// 400 if the ACL is invalid or the bucket has ACLs disabled. 403 if the caller may not set an ACL, or public ACLs are
 /// blocked.
 pub fn of_new_object(
-    door: &FrontDoor,
+    handler: &S3Handler,
     extensions: &Extensions,
     headers: &HeaderMap,
     (bucket, key): (&str, &str),
 ) -> S3Result<Option<String>> {
     let sender = sender(extensions)?;
-    let asked = in_headers(headers, &door.accounts.now().users)?;
+    let asked = in_headers(headers, &handler.accounts.now().users)?;
     let rules = sender.rules()?;
-    let bucket_owner = door.owner_of(rules);
+    let bucket_owner = handler.owner_of(rules);
     if !rules.has_lists() {
         let check = |list| check_uncounted(&list, bucket_owner, sender.is_open_to_all(bucket, key));
         return asked.map_or(Ok(()), check).map(|()| None);
@@ -217,13 +217,13 @@ impl NewBucketAccess {
     ///
     /// # Errors
     /// 400 if an ACL is given although the ownership setting disables ACLs.
-    pub fn of(door: &FrontDoor, asked: Option<ObjectOwnership>, headers: &HeaderMap) -> S3Result<NewBucketAccess> {
+    pub fn of(handler: &S3Handler, asked: Option<ObjectOwnership>, headers: &HeaderMap) -> S3Result<NewBucketAccess> {
         let named = |name: ObjectOwnership| {
             let invalid = || s3_error!(InvalidArgument, "Invalid x-amz-object-ownership header: {}", name.as_str());
             Ownership::named(name.as_str()).ok_or_else(invalid)
         };
-        let ownership = asked.map_or(Ok(door.ownership), named)?;
-        let list = in_headers(headers, &door.accounts.now().users)?;
+        let ownership = asked.map_or(Ok(handler.ownership), named)?;
+        let list = in_headers(headers, &handler.accounts.now().users)?;
         let is_private = |list: &Acl| check_uncounted(list, "", false).is_ok();
         if ownership == Ownership::Enforced {
             return if list.as_ref().is_none_or(is_private) {
@@ -236,12 +236,12 @@ impl NewBucketAccess {
     }
 
     /// Stores the ownership and ACL of the new bucket, which is private until then.
-    pub async fn set(self, door: &FrontDoor, bucket: &str) -> S3Result<()> {
+    pub async fn set(self, handler: &S3Handler, bucket: &str) -> S3Result<()> {
         if self.ownership != Ownership::Enforced {
-            door.set_rule(bucket, DocumentKind::Ownership, Some(self.ownership.name().into())).await?;
+            handler.set_rule(bucket, DocumentKind::Ownership, Some(self.ownership.name().into())).await?;
         }
         if let Some(list) = self.list {
-            door.set_rule(bucket, DocumentKind::Acl, Some(list.to_text())).await?;
+            handler.set_rule(bucket, DocumentKind::Acl, Some(list.to_text())).await?;
         }
         Ok(())
     }
@@ -263,27 +263,27 @@ fn asked(headers: &HeaderMap, document: Option<AccessControlPolicy>, current: &s
 }
 
 pub async fn bucket(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetBucketAclInput>,
 ) -> S3Result<S3Response<GetBucketAclOutput>> {
-    let rules = door.rules(&request.input.bucket).await?;
-    let whose = door.owner_of(&rules);
+    let rules = handler.rules(&request.input.bucket).await?;
+    let whose = handler.owner_of(&rules);
     let list = rules.acl.clone().filter(|_| rules.has_lists()).unwrap_or_else(private);
     let grants = Some(shown(&list, whose, whose));
     Ok(S3Response::new(GetBucketAclOutput { grants, owner: Some(owner(whose)) }))
 }
 
 pub async fn set_bucket(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutBucketAclInput>,
 ) -> S3Result<S3Response<PutBucketAclOutput>> {
     let S3Request { input, headers, .. } = request;
-    let rules = door.rules(&input.bucket).await?;
-    let whose = door.owner_of(&rules);
-    let list = asked(&headers, input.access_control_policy, whose, &door.accounts.now().users)?;
+    let rules = handler.rules(&input.bucket).await?;
+    let whose = handler.owner_of(&rules);
+    let list = asked(&headers, input.access_control_policy, whose, &handler.accounts.now().users)?;
     if rules.has_lists() {
         check_block(&list, &rules)?;
-        door.set_rule(&input.bucket, DocumentKind::Acl, Some(list.to_text())).await?;
+        handler.set_rule(&input.bucket, DocumentKind::Acl, Some(list.to_text())).await?;
     } else {
         check_uncounted(&list, whose, false)?;
     }
@@ -291,13 +291,13 @@ pub async fn set_bucket(
 }
 
 pub async fn object(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetObjectAclInput>,
 ) -> S3Result<S3Response<GetObjectAclOutput>> {
     let S3Request { input, extensions, .. } = request;
-    let opened = door.open_seen(&extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
-    let rules = door.rules(&input.bucket).await?;
-    let (bucket_owner, whose) = (door.owner_of(&rules), door.owner_of_version(&rules, opened.version()));
+    let opened = handler.open_seen(&extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    let rules = handler.rules(&input.bucket).await?;
+    let (bucket_owner, whose) = (handler.owner_of(&rules), handler.owner_of_version(&rules, opened.version()));
     let list = match &opened.version().access {
         Some(_) if rules.has_lists() => rules.acl_of(opened.version()).into_owned(),
         _ => private(),
@@ -307,15 +307,15 @@ pub async fn object(
 }
 
 pub async fn set_object(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutObjectAclInput>,
 ) -> S3Result<S3Response<PutObjectAclOutput>> {
     let S3Request { input, headers, extensions, .. } = request;
     let traced = traced("PutObjectAcl", &input.bucket, &input.key, &headers, &extensions);
-    let opened = door.open_seen(&extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
-    let rules = door.rules(&input.bucket).await?;
-    let (bucket_owner, whose) = (door.owner_of(&rules), door.owner_of_version(&rules, opened.version()));
-    let list = asked(&headers, input.access_control_policy, &whose, &door.accounts.now().users)?;
+    let opened = handler.open_seen(&extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    let rules = handler.rules(&input.bucket).await?;
+    let (bucket_owner, whose) = (handler.owner_of(&rules), handler.owner_of_version(&rules, opened.version()));
+    let list = asked(&headers, input.access_control_policy, &whose, &handler.accounts.now().users)?;
     if !rules.has_lists() {
         let is_public = sender(&extensions)?.is_open_to_all(&input.bucket, &input.key);
         check_uncounted(&list, bucket_owner, is_public)?;
@@ -324,16 +324,16 @@ pub async fn set_object(
     check_block(&list, &rules)?;
     let text = Acl { owner: rules.acl_of(opened.version()).owner.clone(), ..list }.to_text();
     let by_id = version_id(input.version_id.as_deref())?.is_some();
-    let setting = door.objects.set_access(&input.bucket, opened.version(), text, traced.traceparent());
-    traced.follow(setting, |id| Some(*id)).await.map_err(|e| door.fail_by_id(e, by_id))?;
+    let setting = handler.objects.set_access(&input.bucket, opened.version(), text, traced.traceparent());
+    traced.follow(setting, |id| Some(*id)).await.map_err(|e| handler.fail_by_id(e, by_id))?;
     Ok(S3Response::new(PutObjectAclOutput::default()))
 }
 
 pub async fn ownership(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetBucketOwnershipControlsInput>,
 ) -> S3Result<S3Response<GetBucketOwnershipControlsOutput>> {
-    let ownership = door.rules(&request.input.bucket).await?.ownership;
+    let ownership = handler.rules(&request.input.bucket).await?.ownership;
     if ownership == Ownership::Unsaid {
         let why = "The bucket ownership controls were not found";
         return Err(custom("OwnershipControlsNotFoundError", StatusCode::NOT_FOUND, why));
@@ -344,7 +344,7 @@ pub async fn ownership(
 }
 
 pub async fn set_ownership(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutBucketOwnershipControlsInput>,
 ) -> S3Result<S3Response<PutBucketOwnershipControlsOutput>> {
     let input = request.input;
@@ -353,21 +353,21 @@ pub async fn set_ownership(
     };
     let ownership = Ownership::named(rule.object_ownership.as_str())
         .ok_or_else(|| s3_error!(MalformedXML, "Unknown ObjectOwnership value: {}.", rule.object_ownership.as_str()))?;
-    let rules = door.rules(&input.bucket).await?;
-    let is_private = |list: &Acl| check_uncounted(list, door.owner_of(&rules), false).is_ok();
+    let rules = handler.rules(&input.bucket).await?;
+    let is_private = |list: &Acl| check_uncounted(list, handler.owner_of(&rules), false).is_ok();
     if ownership == Ownership::Enforced && rules.has_lists() && !rules.acl.as_ref().is_none_or(is_private) {
         return Err(acl_with_enforced_owner());
     }
-    door.set_rule(&input.bucket, DocumentKind::Ownership, Some(ownership.name().into())).await?;
+    handler.set_rule(&input.bucket, DocumentKind::Ownership, Some(ownership.name().into())).await?;
     Ok(S3Response::new(PutBucketOwnershipControlsOutput::default()))
 }
 
 pub async fn clear_ownership(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<DeleteBucketOwnershipControlsInput>,
 ) -> S3Result<S3Response<DeleteBucketOwnershipControlsOutput>> {
     // As in S3 lists count from now on. The document stays, without a word, because a bucket that has none enforces its owner.
     let unsaid = Ownership::Unsaid.name().to_owned();
-    door.set_rule(&request.input.bucket, DocumentKind::Ownership, Some(unsaid)).await?;
+    handler.set_rule(&request.input.bucket, DocumentKind::Ownership, Some(unsaid)).await?;
     Ok(S3Response::new(DeleteBucketOwnershipControlsOutput::default()))
 }

@@ -1,7 +1,7 @@
 //! S3 bucket operations: create, delete, head, list and versioning.
 use super::access::sender;
 use super::acl::NewBucketAccess;
-use super::door::{FrontDoor, owner, timestamp};
+use super::handler::{S3Handler, owner, timestamp};
 use super::listen;
 use crate::object::{DocumentKind, Error, Versioning};
 use s3s::dto::{
@@ -18,67 +18,70 @@ const REGION_WITHOUT_NAME: &str = "us-east-1";
 const NO_REGION: &str = "aws-global";
 
 pub async fn create(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<CreateBucketInput>,
 ) -> S3Result<S3Response<CreateBucketOutput>> {
     let S3Request { input, headers, extensions, .. } = request;
     let wanted = input.create_bucket_configuration.and_then(|c| c.location_constraint);
     if let Some(wanted) = wanted
-        && !["", NO_REGION, &door.region].contains(&wanted.as_str())
+        && !["", NO_REGION, &handler.region].contains(&wanted.as_str())
     {
         return Err(s3_error!(
             IllegalLocationConstraintException,
             "The location constraint must be this store's region, {}.",
-            door.region
+            handler.region
         ));
     }
-    let access = NewBucketAccess::of(door, input.object_ownership, &headers)?;
+    let access = NewBucketAccess::of(handler, input.object_ownership, &headers)?;
     let sender = sender(&extensions)?;
-    let owner = sender.name().unwrap_or(&door.first_user);
+    let owner = sender.name().unwrap_or(&handler.first_user);
     let is_locked = input.object_lock_enabled_for_bucket == Some(true);
     let tags = super::create_tags::of(&extensions)?;
     if !tags.is_empty() {
         sender.may_with_new_bucket("s3:PutBucketTagging", &input.bucket)?;
     }
-    match door.objects.create_bucket_of(owner, &input.bucket, is_locked).await {
+    match handler.objects.create_bucket_of(owner, &input.bucket, is_locked).await {
         Ok(_) => {
-            access.set(door, &input.bucket).await?;
+            access.set(handler, &input.bucket).await?;
             if !tags.is_empty() {
                 let tags = Some(super::text::query(&tags));
-                let set = door.objects.set_bucket_document(&input.bucket, DocumentKind::Tags, tags).await;
-                set.map_err(|e| door.fail(e))?;
+                let set = handler.objects.set_bucket_document(&input.bucket, DocumentKind::Tags, tags).await;
+                set.map_err(|e| handler.fail(e))?;
             }
         }
-        Err(Error::BucketExists) if !sender.may_use(&*door.rules(&input.bucket).await?, &input.bucket) => {
+        Err(Error::BucketExists) if !sender.may_use(&*handler.rules(&input.bucket).await?, &input.bucket) => {
             let why = "The requested bucket name is not available: another user owns it. Select a different name.";
             return Err(s3_error!(BucketAlreadyExists, "{why}"));
         }
         // As in S3's oldest region, so that tools may create what they need without looking.
-        Err(Error::BucketExists) if &*door.region == REGION_WITHOUT_NAME => {}
-        Err(error) => return Err(door.fail(error)),
+        Err(Error::BucketExists) if &*handler.region == REGION_WITHOUT_NAME => {}
+        Err(error) => return Err(handler.fail(error)),
     }
     let location = Some(format!("/{}", input.bucket));
     Ok(S3Response::new(CreateBucketOutput { location }))
 }
 
 pub async fn delete(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<DeleteBucketInput>,
 ) -> S3Result<S3Response<DeleteBucketOutput>> {
-    door.objects.delete_bucket(&request.input.bucket).await.map_err(|e| door.fail(e))?;
-    door.metrics.filters.forget(&request.input.bucket, None);
+    handler.objects.delete_bucket(&request.input.bucket).await.map_err(|e| handler.fail(e))?;
+    handler.metrics.filters.forget(&request.input.bucket, None);
     Ok(S3Response::new(DeleteBucketOutput::default()))
 }
 
-pub async fn head(door: &FrontDoor, request: S3Request<HeadBucketInput>) -> S3Result<S3Response<HeadBucketOutput>> {
-    door.objects.bucket(&request.input.bucket).await.map_err(|e| door.unread(e))?;
-    let bucket_region = Some(door.region.to_string());
+pub async fn head(handler: &S3Handler, request: S3Request<HeadBucketInput>) -> S3Result<S3Response<HeadBucketOutput>> {
+    handler.objects.bucket(&request.input.bucket).await.map_err(|e| handler.unread(e))?;
+    let bucket_region = Some(handler.region.to_string());
     Ok(S3Response::new(HeadBucketOutput { bucket_region, ..Default::default() }))
 }
 
-pub async fn list(door: &FrontDoor, request: S3Request<ListBucketsInput>) -> S3Result<S3Response<ListBucketsOutput>> {
+pub async fn list(
+    handler: &S3Handler,
+    request: S3Request<ListBucketsInput>,
+) -> S3Result<S3Response<ListBucketsOutput>> {
     if listen::is_asked(&request.uri) {
-        return Box::pin(listen::begin(door, &request, None)).await;
+        return Box::pin(listen::begin(handler, &request, None)).await;
     }
     let S3Request { input, extensions, .. } = request;
     let sender = sender(&extensions)?;
@@ -86,39 +89,40 @@ pub async fn list(door: &FrontDoor, request: S3Request<ListBucketsInput>) -> S3R
     let after = input.continuation_token.unwrap_or_default();
     let limit = usize::try_from(input.max_buckets.unwrap_or(10_000)).ok().filter(|n| (1..=10_000).contains(n));
     let limit = limit.ok_or_else(|| s3_error!(InvalidArgument, "max-buckets must be between 1 and 10000."))?;
-    let mut all = door.objects.buckets().await.map_err(|e| door.unread(e))?;
-    let recreated = door.accounts.now().recreated.clone();
+    let mut all = handler.objects.buckets().await.map_err(|e| handler.unread(e))?;
+    let recreated = handler.accounts.now().recreated.clone();
     all.iter_mut().for_each(|b| b.owner = recreated.owner(b));
     all.retain(|b| b.name.starts_with(&prefix) && b.name > after && sender.sees(b));
     all.sort_by(|a, b| a.name.cmp(&b.name));
     let continuation_token = if all.len() > limit { Some(all[limit - 1].name.clone()) } else { None };
     let shown = all.into_iter().take(limit).map(|b| Bucket {
-        bucket_region: Some(door.region.to_string()),
+        bucket_region: Some(handler.region.to_string()),
         creation_date: Some(timestamp(b.created_millis)),
         name: Some(b.name),
     });
     Ok(S3Response::new(ListBucketsOutput {
         buckets: Some(shown.collect()),
         continuation_token,
-        owner: Some(owner(sender.name().unwrap_or(&door.first_user))),
+        owner: Some(owner(sender.name().unwrap_or(&handler.first_user))),
         prefix: input.prefix,
     }))
 }
 
 pub async fn location(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetBucketLocationInput>,
 ) -> S3Result<S3Response<GetBucketLocationOutput>> {
-    door.objects.bucket(&request.input.bucket).await.map_err(|e| door.unread(e))?;
-    let named = (&*door.region != REGION_WITHOUT_NAME).then(|| BucketLocationConstraint::from(door.region.to_string()));
+    handler.objects.bucket(&request.input.bucket).await.map_err(|e| handler.unread(e))?;
+    let named =
+        (&*handler.region != REGION_WITHOUT_NAME).then(|| BucketLocationConstraint::from(handler.region.to_string()));
     Ok(S3Response::new(GetBucketLocationOutput { location_constraint: named }))
 }
 
 pub async fn versioning(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetBucketVersioningInput>,
 ) -> S3Result<S3Response<GetBucketVersioningOutput>> {
-    let bucket = door.objects.bucket(&request.input.bucket).await.map_err(|e| door.unread(e))?;
+    let bucket = handler.objects.bucket(&request.input.bucket).await.map_err(|e| handler.unread(e))?;
     let status = match bucket.versioning {
         Versioning::Unversioned => None,
         Versioning::Enabled => Some(BucketVersioningStatus::from_static(BucketVersioningStatus::ENABLED)),
@@ -128,7 +132,7 @@ pub async fn versioning(
 }
 
 pub async fn set_versioning(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutBucketVersioningInput>,
 ) -> S3Result<S3Response<PutBucketVersioningOutput>> {
     let input = request.input;
@@ -146,10 +150,10 @@ pub async fn set_versioning(
             ));
         }
     };
-    let done = door.objects.set_versioning(&input.bucket, state).await;
+    let done = handler.objects.set_versioning(&input.bucket, state).await;
     done.map_err(|error| match error {
         Error::Conflict(why) => s3_error!(InvalidBucketState, "{why}"),
-        other => door.fail(other),
+        other => handler.fail(other),
     })?;
     Ok(S3Response::new(PutBucketVersioningOutput::default()))
 }

@@ -1,7 +1,7 @@
 //! PutBucketCors, GetBucketCors and DeleteBucketCors. `preflight.rs` applies the configuration to browser requests.
 //!
 //! Source: Amazon S3 API Reference, PutBucketCors; User Guide, "Elements of a CORS configuration".
-use super::door::FrontDoor;
+use super::handler::S3Handler;
 use super::text::{from_xml, to_xml};
 use crate::object::DocumentKind;
 use s3s::dto::{
@@ -15,34 +15,37 @@ const RULES_MAX: usize = 100;
 const METHODS: [&str; 5] = ["GET", "PUT", "HEAD", "POST", "DELETE"];
 
 pub async fn get(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetBucketCorsInput>,
 ) -> S3Result<S3Response<GetBucketCorsOutput>> {
-    let held =
-        door.objects.bucket_document(&request.input.bucket, DocumentKind::Cors).await.map_err(|e| door.unread(e))?;
+    let held = handler
+        .objects
+        .bucket_document(&request.input.bucket, DocumentKind::Cors)
+        .await
+        .map_err(|e| handler.unread(e))?;
     let none = || s3_error!(NoSuchCORSConfiguration, "The CORS configuration does not exist.");
     let held: CORSConfiguration = from_xml(&held.ok_or_else(none)?)?;
     Ok(S3Response::new(GetBucketCorsOutput { cors_rules: Some(held.cors_rules) }))
 }
 
 pub async fn set(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutBucketCorsInput>,
 ) -> S3Result<S3Response<PutBucketCorsOutput>> {
     let input = request.input;
     check(&input.cors_configuration)?;
     let text = to_xml(&input.cors_configuration)?;
-    let done = door.objects.set_bucket_document(&input.bucket, DocumentKind::Cors, Some(text)).await;
-    done.map_err(|e| door.fail(e))?;
+    let done = handler.objects.set_bucket_document(&input.bucket, DocumentKind::Cors, Some(text)).await;
+    done.map_err(|e| handler.fail(e))?;
     Ok(S3Response::new(PutBucketCorsOutput::default()))
 }
 
 pub async fn clear(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<DeleteBucketCorsInput>,
 ) -> S3Result<S3Response<DeleteBucketCorsOutput>> {
-    let done = door.objects.set_bucket_document(&request.input.bucket, DocumentKind::Cors, None).await;
-    done.map_err(|e| door.fail(e))?;
+    let done = handler.objects.set_bucket_document(&request.input.bucket, DocumentKind::Cors, None).await;
+    done.map_err(|e| handler.fail(e))?;
     Ok(S3Response::new(DeleteBucketCorsOutput::default()))
 }
 

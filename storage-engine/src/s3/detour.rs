@@ -4,7 +4,7 @@
 //! route: options in the query become headers (`options.rs`), XML bodies are read and verified (`document.rs`), headers that S3
 //! tolerates are corrected (`lenient.rs`), and event listeners become listings (`listen.rs`). They continue in the inner s3s service,
 //! which verifies no signature. Only this route and forms (`html_form.rs`) can reach the inner service.
-use super::access::{Guard, Signed};
+use super::access::{Authorizer, Signed};
 use super::auth::is_of_signature;
 use super::document::{carries_document, in_one_piece};
 use super::text::query_decode;
@@ -26,7 +26,7 @@ pub struct NamedBucket(pub String);
 /// The route from the outer s3s service to the inner one.
 pub struct Detour {
     pub inner: S3Service,
-    pub guard: Guard,
+    pub guard: Authorizer,
 }
 
 #[async_trait::async_trait]

@@ -3,8 +3,8 @@
 //!
 //! Source: Amazon S3 User Guide, "Protecting data with server-side encryption"; API Reference, PutBucketEncryption.
 use super::access::Connection;
-use super::door::FrontDoor;
 use super::error::custom;
+use super::handler::S3Handler;
 use crate::object::OpenedVersion;
 use crate::object::bucket::state::DefaultEncryption;
 use crate::seal::CustomerKey;
@@ -52,7 +52,7 @@ pub(super) use show_key;
 /// # Errors
 /// 400 with the words of S3; also if the connection is not encrypted, unless the settings allow that.
 pub fn given_key(
-    door: &FrontDoor,
+    handler: &S3Handler,
     extensions: &Extensions,
     headers: &HeaderMap,
     prefix: &str,
@@ -67,7 +67,7 @@ pub fn given_key(
         S3Error::with_message(S3ErrorCode::InvalidArgument, format!("{why} {what}."))
     };
     let is_encrypted = extensions.get::<Connection>().is_some_and(|connection| connection.is_encrypted);
-    if !is_encrypted && !door.takes_keys_over_http {
+    if !is_encrypted && !handler.takes_keys_over_http {
         return Err(s3_error!(
             InvalidRequest,
             "Requests specifying Server Side Encryption with Customer provided keys must be made over a secure connection."
@@ -135,7 +135,7 @@ pub fn check_header(method: &Method, headers: &HeaderMap) -> S3Result<()> {
 /// # Errors
 /// 400 `InvalidArgument` for what S3 does not know; 501 if the store has no keys.
 pub fn asked(
-    door: &FrontDoor,
+    handler: &S3Handler,
     headers: &HeaderMap,
     algorithm: Option<&ServerSideEncryption>,
     key: Option<&GivenKey>,
@@ -147,14 +147,14 @@ pub fn asked(
     }
     let name = headers.get(KEY_ID).map(|name| name.to_str().unwrap_or_default());
     match (algorithm, name) {
-        (Some(algorithm), name) => by_algorithm(door, algorithm, name),
+        (Some(algorithm), name) => by_algorithm(handler, algorithm, name),
         (None, None) => Ok(None),
         (None, Some(_)) => Err(not_applicable()),
     }
 }
 
 fn by_algorithm(
-    door: &FrontDoor,
+    handler: &S3Handler,
     algorithm: &ServerSideEncryption,
     name: Option<&str>,
 ) -> S3Result<Option<Encryption>> {
@@ -163,7 +163,7 @@ fn by_algorithm(
         (ServerSideEncryption::AES256, Some(_)) => Err(not_applicable()),
         (ServerSideEncryption::AWS_KMS, Some(name)) if !name.is_empty() => Ok(Some(Encryption::by_key(name))),
         (ServerSideEncryption::AWS_KMS, _) => {
-            let newest = door.objects.keys().newest().map_err(|e| door.fail(e.into()))?;
+            let newest = handler.objects.keys().newest().map_err(|e| handler.fail(e.into()))?;
             Ok(Some(Encryption::by_key(&newest)))
         }
         (ServerSideEncryption::AWS_KMS_DSSE, _) => {
@@ -197,10 +197,10 @@ pub fn shown_key(encryption: Option<&Encryption>) -> Option<String> {
 }
 
 pub async fn get(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetBucketEncryptionInput>,
 ) -> S3Result<S3Response<GetBucketEncryptionOutput>> {
-    let bucket = door.objects.bucket(&request.input.bucket).await.map_err(|e| door.unread(e))?;
+    let bucket = handler.objects.bucket(&request.input.bucket).await.map_err(|e| handler.unread(e))?;
     let held = bucket.encryption.ok_or_else(|| {
         let (code, why) = (
             "ServerSideEncryptionConfigurationNotFoundError",
@@ -223,7 +223,7 @@ pub async fn get(
 }
 
 pub async fn set(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutBucketEncryptionInput>,
 ) -> S3Result<S3Response<PutBucketEncryptionOutput>> {
     let input = request.input;
@@ -231,16 +231,16 @@ pub async fn set(
     let [rule] = &input.server_side_encryption_configuration.rules[..] else { return Err(malformed()) };
     let wanted = rule.apply_server_side_encryption_by_default.as_ref().ok_or_else(malformed)?;
     let name = wanted.kms_master_key_id.as_deref();
-    let encryption = by_algorithm(door, &wanted.sse_algorithm, name)?.ok_or_else(malformed)?;
+    let encryption = by_algorithm(handler, &wanted.sse_algorithm, name)?.ok_or_else(malformed)?;
     let default = DefaultEncryption { encryption, uses_bucket_key: rule.bucket_key_enabled.unwrap_or(false) };
-    door.objects.set_encryption(&input.bucket, Some(default)).await.map_err(|e| door.fail(e))?;
+    handler.objects.set_encryption(&input.bucket, Some(default)).await.map_err(|e| handler.fail(e))?;
     Ok(S3Response::new(PutBucketEncryptionOutput::default()))
 }
 
 pub async fn clear(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<DeleteBucketEncryptionInput>,
 ) -> S3Result<S3Response<DeleteBucketEncryptionOutput>> {
-    door.objects.set_encryption(&request.input.bucket, None).await.map_err(|e| door.fail(e))?;
+    handler.objects.set_encryption(&request.input.bucket, None).await.map_err(|e| handler.fail(e))?;
     Ok(S3Response::new(DeleteBucketEncryptionOutput::default()))
 }

@@ -9,7 +9,7 @@ mod writer;
 pub use writer::InventoryWriter;
 
 use super::access::sender;
-use super::door::FrontDoor;
+use super::handler::S3Handler;
 use super::named;
 use crate::object::{DocumentKind, Error};
 use author::Author;
@@ -63,21 +63,21 @@ pub(super) fn destinations(text: Option<&str>) -> Vec<String> {
 }
 
 pub async fn get(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<dto::GetBucketInventoryConfigurationInput>,
 ) -> S3Result<S3Response<dto::GetBucketInventoryConfigurationOutput>> {
     let input = request.input;
-    let held = named::one(door, &input.bucket, KIND, &input.id).await?;
+    let held = named::one(handler, &input.bucket, KIND, &input.id).await?;
     Ok(S3Response::new(dto::GetBucketInventoryConfigurationOutput {
         inventory_configuration: Some(shown(input.id, held)),
     }))
 }
 
 pub async fn list(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<dto::ListBucketInventoryConfigurationsInput>,
 ) -> S3Result<S3Response<dto::ListBucketInventoryConfigurationsOutput>> {
-    let all = named::all(door, &request.input.bucket, KIND).await?;
+    let all = named::all(handler, &request.input.bucket, KIND).await?;
     Ok(S3Response::new(dto::ListBucketInventoryConfigurationsOutput {
         inventory_configuration_list: Some(all.into_iter().map(|(id, held)| shown(id, held)).collect()),
         is_truncated: Some(false),
@@ -86,42 +86,42 @@ pub async fn list(
 }
 
 pub async fn set(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<dto::PutBucketInventoryConfigurationInput>,
 ) -> S3Result<S3Response<dto::PutBucketInventoryConfigurationOutput>> {
-    let author = Some(Author::of(door, &request)?);
+    let author = Some(Author::of(handler, &request)?);
     let dto::PutBucketInventoryConfigurationInput { bucket, id, inventory_configuration: asked, .. } = request.input;
     named::check_id(&id, &asked.id)?;
     let mut inventory = Inventory { author, ..read(asked)? };
     let to = &inventory.destination;
-    inventory.destination_id = match door.objects.bucket(to).await {
+    inventory.destination_id = match handler.objects.bucket(to).await {
         Err(Error::NoSuchBucket(_)) => {
             return Err(s3_error!(InvalidArgument, "The destination bucket {to} does not exist; create it first."));
         }
-        found => found.map_err(|e| door.unread(e))?.id.0,
+        found => found.map_err(|e| handler.unread(e))?.id.0,
     };
     // The store writes the files, but only where the sender could.
-    let rules = door.rules(to).await?;
+    let rules = handler.rules(to).await?;
     sender(&request.extensions)?.may_under(Some(&rules), "s3:PutObject", to, &inventory.folder(&bucket, &id))?;
-    if inventory.destination_owner.as_ref().is_some_and(|owner| owner != door.owner_of(&rules)) {
+    if inventory.destination_owner.as_ref().is_some_and(|owner| owner != handler.owner_of(&rules)) {
         return Err(s3_error!(
             InvalidArgument,
             "AccountId does not match the owner of bucket {to}; correct or omit it."
         ));
     }
     if inventory.is_encrypted {
-        door.objects.keys().check().map_err(|e| door.fail(e.into()))?;
+        handler.objects.keys().check().map_err(|e| handler.fail(e.into()))?;
     }
-    named::set(door, &bucket, KIND, &id, inventory).await?;
+    named::set(handler, &bucket, KIND, &id, inventory).await?;
     Ok(S3Response::new(Default::default()))
 }
 
 pub async fn clear(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<dto::DeleteBucketInventoryConfigurationInput>,
 ) -> S3Result<S3Response<dto::DeleteBucketInventoryConfigurationOutput>> {
     let input = request.input;
-    named::remove(door, &input.bucket, KIND, &input.id).await?;
+    named::remove(handler, &input.bucket, KIND, &input.id).await?;
     Ok(S3Response::new(Default::default()))
 }
 

@@ -2,7 +2,7 @@
 //! `object/lifecycle.rs` applies the rules.
 //!
 //! Source: Amazon S3 API Reference, PutBucketLifecycleConfiguration; User Guide, "Lifecycle configuration elements".
-use super::door::{FrontDoor, timestamp};
+use super::handler::{S3Handler, timestamp};
 use super::text::{from_xml, percent_encode, to_xml};
 use crate::entropy;
 use crate::lifecycle::{Lifecycle, TransitionMinimum, check_unique_tags};
@@ -21,14 +21,14 @@ const RULES_MAX: usize = 1_000;
 const ID_CHARS_MAX: usize = 255;
 
 pub async fn get(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetBucketLifecycleConfigurationInput>,
 ) -> S3Result<S3Response<GetBucketLifecycleConfigurationOutput>> {
-    let held = door.objects.bucket_document(&request.input.bucket, DocumentKind::Lifecycle).await;
+    let held = handler.objects.bucket_document(&request.input.bucket, DocumentKind::Lifecycle).await;
     let none = || s3_error!(NoSuchLifecycleConfiguration, "The lifecycle configuration does not exist.");
-    let xml = held.map_err(|e| door.unread(e))?.ok_or_else(none)?;
+    let xml = held.map_err(|e| handler.unread(e))?.ok_or_else(none)?;
     let held: BucketLifecycleConfiguration = from_xml(&xml)?;
-    let minimum = TransitionMinimum::read(&xml).map_err(|why| door.fail(Error::Corrupt(why)))?;
+    let minimum = TransitionMinimum::read(&xml).map_err(|why| handler.fail(Error::Corrupt(why)))?;
     Ok(S3Response::new(GetBucketLifecycleConfigurationOutput {
         rules: Some(held.rules),
         transition_default_minimum_object_size: minimum.map(|minimum| minimum.name().to_owned().into()),
@@ -36,7 +36,7 @@ pub async fn get(
 }
 
 pub async fn set(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutBucketLifecycleConfigurationInput>,
 ) -> S3Result<S3Response<PutBucketLifecycleConfigurationOutput>> {
     let input = request.input;
@@ -45,7 +45,7 @@ pub async fn set(
     let header = input.transition_default_minimum_object_size;
     let minimum = header.as_ref().map(|value| TransitionMinimum::parse(value.as_str())).transpose();
     let minimum = minimum.map_err(|why| s3_error!(InvalidArgument, "{why}"))?;
-    check_new(door, &asked)?;
+    check_new(handler, &asked)?;
     for rule in asked.rules.iter_mut().filter(|rule| rule.id.as_ref().is_none_or(String::is_empty)) {
         rule.id = Some(entropy::id().as_simple().to_string());
     }
@@ -53,32 +53,32 @@ pub async fn set(
     if let Some(minimum) = minimum {
         xml = minimum.add_to(&xml);
     }
-    let done = door.objects.set_bucket_document(&input.bucket, DocumentKind::Lifecycle, Some(xml)).await;
-    done.map_err(|e| door.fail(e))?;
+    let done = handler.objects.set_bucket_document(&input.bucket, DocumentKind::Lifecycle, Some(xml)).await;
+    done.map_err(|e| handler.fail(e))?;
     Ok(S3Response::new(PutBucketLifecycleConfigurationOutput { transition_default_minimum_object_size: header }))
 }
 
 /// Validates a configuration that is about to be set in this store.
-pub(super) fn check_new(door: &FrontDoor, asked: &BucketLifecycleConfiguration) -> S3Result<()> {
+pub(super) fn check_new(handler: &S3Handler, asked: &BucketLifecycleConfiguration) -> S3Result<()> {
     check(asked)?;
     asked.rules.iter().try_for_each(check_filter)?;
     check_unique_tags(asked).map_err(|why| s3_error!(InvalidRequest, "{why}"))?;
     let rules = Lifecycle::of(asked.clone()).map_err(Error::Invalid);
-    rules.and_then(|rules| door.objects.check_tiers(&rules)).map_err(|e| door.fail(e))
+    rules.and_then(|rules| handler.objects.check_tiers(&rules)).map_err(|e| handler.fail(e))
 }
 
 pub async fn clear(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<DeleteBucketLifecycleInput>,
 ) -> S3Result<S3Response<DeleteBucketLifecycleOutput>> {
-    let done = door.objects.set_bucket_document(&request.input.bucket, DocumentKind::Lifecycle, None).await;
-    done.map_err(|e| door.fail(e))?;
+    let done = handler.objects.set_bucket_document(&request.input.bucket, DocumentKind::Lifecycle, None).await;
+    done.map_err(|e| handler.fail(e))?;
     Ok(S3Response::new(DeleteBucketLifecycleOutput::default()))
 }
 
 /// `x-amz-expiration` of the latest version of a key; `None`: no rule takes it.
-pub async fn expiration(door: &FrontDoor, bucket: &str, version: &Version) -> Option<String> {
-    let (at, rule) = door.objects.expiry(bucket, version).await?;
+pub async fn expiration(handler: &S3Handler, bucket: &str, version: &Version) -> Option<String> {
+    let (at, rule) = handler.objects.expiry(bucket, version).await?;
     let mut date = Vec::new();
     timestamp(at).format(TimestampFormat::HttpDate, &mut date).ok()?;
     Some(format!("expiry-date=\"{}\", rule-id=\"{}\"", String::from_utf8(date).ok()?, percent_encode(&rule)))

@@ -4,7 +4,7 @@ mod rows;
 
 pub use rows::ListRows;
 
-use super::door::{FrontDoor, version_id};
+use super::handler::{S3Handler, version_id};
 use super::listen;
 use super::rules::BucketRules;
 use super::text::{is_beyond_xml, percent_encode};
@@ -64,27 +64,27 @@ impl Names {
 }
 
 /// One page; with `limit` 0 it only checks that the bucket exists.
-async fn page(door: &FrontDoor, bucket: &str, list: ListQuery) -> S3Result<ListPage> {
+async fn page(handler: &S3Handler, bucket: &str, list: ListQuery) -> S3Result<ListPage> {
     if list.limit == 0 {
-        door.objects.bucket(bucket).await.map_err(|e| door.unread(e))?;
+        handler.objects.bucket(bucket).await.map_err(|e| handler.unread(e))?;
         return Ok(ListPage::default());
     }
     super::budget::reserve(super::budget::Need::LISTING).await?;
-    door.objects.list(bucket, list).await.map_err(|e| door.unread(e))
+    handler.objects.list(bucket, list).await.map_err(|e| handler.unread(e))
 }
 
 /// Whose the versions of a bucket are.
 struct Owners<'a> {
-    door: &'a FrontDoor,
+    handler: &'a S3Handler,
     rules: Arc<BucketRules>,
 }
 
 impl Owners<'_> {
-    async fn of_bucket<'a>(door: &'a FrontDoor, bucket: &str) -> S3Result<Owners<'a>> {
-        Ok(Owners { door, rules: door.rules(bucket).await? })
+    async fn of_bucket<'a>(handler: &'a S3Handler, bucket: &str) -> S3Result<Owners<'a>> {
+        Ok(Owners { handler, rules: handler.rules(bucket).await? })
     }
     fn of(&self, entry: &ListEntry) -> Cow<'_, str> {
-        self.door.owner_of_version(&self.rules, &entry.version)
+        self.handler.owner_of_version(&self.rules, &entry.version)
     }
 }
 
@@ -99,19 +99,19 @@ fn wanted(prefix: Option<&String>, delimiter: Option<&String>, after: Option<Str
 }
 
 pub async fn objects(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<ListObjectsInput>,
 ) -> S3Result<S3Response<ListObjectsOutput>> {
     if listen::is_asked(&request.uri) {
-        return Box::pin(listen::begin(door, &request, Some(&request.input.bucket))).await;
+        return Box::pin(listen::begin(handler, &request, Some(&request.input.bucket))).await;
     }
     let input = request.input;
     let names = Names::new(input.encoding_type.as_ref())?;
     let limit = limit(input.max_keys, "max-keys")?;
     let list = wanted(input.prefix.as_ref(), input.delimiter.as_ref(), input.marker.clone(), limit);
-    let page = page(door, &input.bucket, list).await?;
+    let page = page(handler, &input.bucket, list).await?;
     let names = names.that_fit(&page);
-    let owners = Owners::of_bucket(door, &input.bucket).await?;
+    let owners = Owners::of_bucket(handler, &input.bucket).await?;
     // Without a delimiter clients continue from the last key they got, and S3 returns no marker.
     let next = page.next.as_ref().filter(|_| input.delimiter.is_some());
     Ok(ListRows::of_objects(&page, &names, Some(&owners)).within(ListObjectsOutput {
@@ -130,7 +130,7 @@ pub async fn objects(
 }
 
 pub async fn objects_v2(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<ListObjectsV2Input>,
 ) -> S3Result<S3Response<ListObjectsV2Output>> {
     let input = request.input;
@@ -141,10 +141,10 @@ pub async fn objects_v2(
         _ => input.start_after.clone(),
     };
     let list = wanted(input.prefix.as_ref(), input.delimiter.as_ref(), after, limit);
-    let page = page(door, &input.bucket, list).await?;
+    let page = page(handler, &input.bucket, list).await?;
     let names = names.that_fit(&page);
     let rows = page.entries.len() + page.common_prefixes.len();
-    let owners = Owners::of_bucket(door, &input.bucket).await?;
+    let owners = Owners::of_bucket(handler, &input.bucket).await?;
     let with_owner = Some(&owners).filter(|_| input.fetch_owner == Some(true));
     Ok(ListRows::of_objects(&page, &names, with_owner).within(ListObjectsV2Output {
         name: Some(input.bucket),
@@ -164,7 +164,7 @@ pub async fn objects_v2(
 }
 
 pub async fn versions(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<ListObjectVersionsInput>,
 ) -> S3Result<S3Response<ListObjectVersionsOutput>> {
     let input = request.input;
@@ -179,9 +179,9 @@ pub async fn versions(
         })?;
         marker.version = Some(id);
     }
-    let page = page(door, &input.bucket, list).await?;
+    let page = page(handler, &input.bucket, list).await?;
     let names = names.that_fit(&page);
-    let owners = Owners::of_bucket(door, &input.bucket).await?;
+    let owners = Owners::of_bucket(handler, &input.bucket).await?;
     Ok(ListRows::of_versions(&page, &names, &owners).within(ListObjectVersionsOutput {
         common_prefixes: names.prefixes(&page.common_prefixes),
         delete_markers: None,

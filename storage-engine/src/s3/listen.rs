@@ -4,7 +4,7 @@
 //! `s3s` rejects that parameter, so it is renamed. `s3s` then routes the request as a listing, and the response body is
 //! replaced with the event stream.
 use super::access::ongoing::{self, RequestContext};
-use super::door::FrontDoor;
+use super::handler::S3Handler;
 use super::text::{has_parameter, query_pairs};
 use crate::access::User;
 use crate::account::Credentials;
@@ -54,23 +54,23 @@ pub fn is_asked(uri: &Uri) -> bool {
 /// # Errors
 /// 400 for an invalid query; 403 if the sender may not list every key below the requested prefix of `bucket`.
 pub async fn begin<I, O: Default>(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: &S3Request<I>,
     bucket: Option<&str>,
 ) -> S3Result<S3Response<O>> {
     let wanted = wanted(&request.uri)?;
-    let (credentials, context) = ongoing::capture(door, request)?;
+    let (credentials, context) = ongoing::capture(handler, request)?;
     let user_agent = request.headers.get(USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let client = Arc::new(Client { door: door.clone(), credentials, context, is_mc: is_mc(user_agent) });
+    let client = Arc::new(Client { handler: handler.clone(), credentials, context, is_mc: is_mc(user_agent) });
     let mut buckets = None;
     if let Some(name) = bucket {
-        if !client.may_receive(name).await.map_err(|e| door.unread(e))? {
+        if !client.may_receive(name).await.map_err(|e| handler.unread(e))? {
             return Err(s3_error!(AccessDenied, "Listening requires s3:ListBucket without a delimiter or max-keys."));
         }
-        buckets = Some(vec![door.objects.bucket(name).await.map_err(|e| door.unread(e))?]);
+        buckets = Some(vec![handler.objects.bucket(name).await.map_err(|e| handler.unread(e))?]);
     }
-    let events = door.events.listen_for(client, &door.objects, buckets, &door.region, wanted).await;
-    let events = events.map_err(|e| door.unread(e))?;
+    let events = handler.events.listen_for(client, &handler.objects, buckets, &handler.region, wanted).await;
+    let events = events.map_err(|e| handler.unread(e))?;
     let mut response = S3Response::new(O::default());
     response.extensions.insert(Heard(Arc::new(Mutex::new(Some(events)))));
     Ok(response)
@@ -78,7 +78,7 @@ pub async fn begin<I, O: Default>(
 
 /// An S3 client that listens.
 struct Client {
-    door: FrontDoor,
+    handler: S3Handler,
     /// `None`: the client is anonymous.
     credentials: Option<Credentials>,
     context: RequestContext,
@@ -89,7 +89,7 @@ impl Client {
     /// The client's user at this moment: `Some(None)` if it is anonymous, `None` if its credentials are no longer valid.
     fn user(&self) -> Option<Option<Arc<User>>> {
         let Some(credentials) = &self.credentials else { return Some(None) };
-        self.door.accounts.now().holder(credentials, self.door.objects.now_millis()).map(Some)
+        self.handler.accounts.now().holder(credentials, self.handler.objects.now_millis()).map(Some)
     }
 }
 
@@ -101,7 +101,7 @@ impl Audience for Client {
 
     async fn may_receive(&self, bucket: &str) -> Result<bool, Error> {
         let Some(user) = self.user() else { return Ok(false) };
-        self.context.allows(&self.door, user.as_deref(), "s3:ListBucket", (bucket, None)).await
+        self.context.allows(&self.handler, user.as_deref(), "s3:ListBucket", (bucket, None)).await
     }
 
     /// `mc` URL-decodes exactly those keys that contain `%2F`, and would copy or delete `a/b` in place of `a%2Fb`. It gets

@@ -3,7 +3,7 @@
 //!
 //! Source of errors and messages: Amazon S3 API Reference, PutObjectLockConfiguration, PutObjectRetention.
 use super::access::sender;
-use super::door::{FrontDoor, timestamp, traced, version_id};
+use super::handler::{S3Handler, timestamp, traced, version_id};
 use crate::object::bucket::lock::{DefaultRetention, Period};
 use crate::object::{BucketLock, Error, OpenedVersion, Protection};
 use crate::version::guard::{Retention, RetentionMode};
@@ -81,10 +81,10 @@ pub fn millis(date: &Timestamp) -> S3Result<u64> {
 }
 
 pub async fn bucket(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetObjectLockConfigurationInput>,
 ) -> S3Result<S3Response<GetObjectLockConfigurationOutput>> {
-    let bucket = door.objects.bucket(&request.input.bucket).await.map_err(|e| door.unread(e))?;
+    let bucket = handler.objects.bucket(&request.input.bucket).await.map_err(|e| handler.unread(e))?;
     let none = || {
         let why = "Object Lock configuration does not exist for this bucket.";
         s3_error!(ObjectLockConfigurationNotFoundError, "{why}")
@@ -112,7 +112,7 @@ pub async fn bucket(
 }
 
 pub async fn set_bucket(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutObjectLockConfigurationInput>,
 ) -> S3Result<S3Response<PutObjectLockConfigurationOutput>> {
     let input = request.input;
@@ -134,10 +134,10 @@ pub async fn set_bucket(
             Some(DefaultRetention { mode, period: period(rule.days, rule.years).ok_or_else(malformed)?? })
         }
     };
-    let done = door.objects.set_lock(&input.bucket, BucketLock { default_retention: default }).await;
+    let done = handler.objects.set_lock(&input.bucket, BucketLock { default_retention: default }).await;
     done.map_err(|error| match error {
         Error::Conflict(why) => s3_error!(InvalidBucketState, "{why}"),
-        other => door.fail(other),
+        other => handler.fail(other),
     })?;
     Ok(S3Response::new(PutObjectLockConfigurationOutput::default()))
 }
@@ -154,11 +154,11 @@ fn period(days: Option<i32>, years: Option<i32>) -> Option<S3Result<Period>> {
 }
 
 pub async fn retention(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetObjectRetentionInput>,
 ) -> S3Result<S3Response<GetObjectRetentionOutput>> {
     let input = request.input;
-    let opened = open_locked(door, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    let opened = open_locked(handler, &input.bucket, &input.key, input.version_id.as_deref()).await?;
     let retention = opened.version().guards().retention().ok_or_else(unguarded)?;
     Ok(S3Response::new(GetObjectRetentionOutput {
         retention: Some(ObjectLockRetention {
@@ -169,7 +169,7 @@ pub async fn retention(
 }
 
 pub async fn set_retention(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutObjectRetentionInput>,
 ) -> S3Result<S3Response<PutObjectRetentionOutput>> {
     let S3Request { input, headers, extensions, .. } = request;
@@ -188,18 +188,18 @@ pub async fn set_retention(
     let id = version_id(input.version_id.as_deref())?;
     let (bucket, key) = (&input.bucket, &input.key);
     let bypass = sender(&extensions)?.bypasses(input.bypass_governance_retention, bucket, key);
-    let retaining = door.objects.set_retention_for(bucket, key, id, asked, bypass, traced.traceparent());
+    let retaining = handler.objects.set_retention_for(bucket, key, id, asked, bypass, traced.traceparent());
     let retained = traced.follow(retaining, |version| Some(*version)).await;
-    retained.map_err(|e| door.fail_by_id(e, id.is_some()))?;
+    retained.map_err(|e| handler.fail_by_id(e, id.is_some()))?;
     Ok(S3Response::new(PutObjectRetentionOutput::default()))
 }
 
 pub async fn hold(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetObjectLegalHoldInput>,
 ) -> S3Result<S3Response<GetObjectLegalHoldOutput>> {
     let input = request.input;
-    let opened = open_locked(door, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    let opened = open_locked(handler, &input.bucket, &input.key, input.version_id.as_deref()).await?;
     let guards = opened.version().guards();
     if !guards.was_held() {
         return Err(unguarded());
@@ -210,7 +210,7 @@ pub async fn hold(
 }
 
 pub async fn set_hold(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutObjectLegalHoldInput>,
 ) -> S3Result<S3Response<PutObjectLegalHoldOutput>> {
     let S3Request { input, headers, extensions, .. } = request;
@@ -222,17 +222,17 @@ pub async fn set_hold(
         _ => return Err(s3_error!(MalformedXML, "The legal hold status must be ON or OFF.")),
     };
     let id = version_id(input.version_id.as_deref())?;
-    let holding = door.objects.set_hold_for(&input.bucket, &input.key, id, on, traced.traceparent());
+    let holding = handler.objects.set_hold_for(&input.bucket, &input.key, id, on, traced.traceparent());
     let held = traced.follow(holding, |version| Some(*version)).await;
-    held.map_err(|e| door.fail_by_id(e, id.is_some()))?;
+    held.map_err(|e| handler.fail_by_id(e, id.is_some()))?;
     Ok(S3Response::new(PutObjectLegalHoldOutput::default()))
 }
 
 /// Opens a version of a bucket with object lock.
-async fn open_locked(door: &FrontDoor, bucket: &str, key: &str, id: Option<&str>) -> S3Result<OpenedVersion> {
-    let held = door.objects.bucket(bucket).await.map_err(|e| door.unread(e))?;
-    held.require_lock().map_err(|e| door.unread(e))?;
-    door.open(bucket, key, id).await
+async fn open_locked(handler: &S3Handler, bucket: &str, key: &str, id: Option<&str>) -> S3Result<OpenedVersion> {
+    let held = handler.objects.bucket(bucket).await.map_err(|e| handler.unread(e))?;
+    held.require_lock().map_err(|e| handler.unread(e))?;
+    handler.open(bucket, key, id).await
 }
 
 fn unguarded() -> s3s::S3Error {

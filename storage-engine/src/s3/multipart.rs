@@ -1,8 +1,8 @@
 //! Multipart uploads: create, upload and copy parts, complete, abort, and list.
 use super::access::{sender, write_options};
 use super::checksum::{self, named_checksums, show_checksums};
-use super::door::{FrontDoor, owner, timestamp, traced};
 use super::encryption::GivenKey;
+use super::handler::{S3Handler, owner, timestamp, traced};
 use super::list::{Names, limit};
 use super::read::{self, birth};
 use super::write::{bytes_of, conditions, content_headers, metadata, source, source_holds, uploaded_body};
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const PARTS_MAX: u16 = 10_000;
 
 pub async fn create(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<CreateMultipartUploadInput>,
 ) -> S3Result<S3Response<CreateMultipartUploadOutput>> {
     let S3Request { input, headers, extensions, .. } = request;
@@ -30,24 +30,24 @@ pub async fn create(
     let traced = traced("CreateMultipartUpload", &input.bucket, &input.key, &headers, &extensions);
     let checksum = upload_checksum(input.checksum_algorithm.as_ref(), input.checksum_type.as_ref())?;
     let checksum_type = checksum.as_ref().map(checksum_type);
-    let key = encryption::given_key(door, &extensions, &headers, encryption::OF_OBJECT)?;
+    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
     let mut content = content_headers!(input, headers);
     storage_class::set(&mut content, input.storage_class.as_ref())?;
     let put = NewObject {
         headers: content,
         metadata: metadata(input.metadata)?,
         tags: tag::from_header(input.tagging.as_deref())?,
-        access: acl::of_new_object(door, &extensions, &headers, (&input.bucket, &input.key))?,
+        access: acl::of_new_object(handler, &extensions, &headers, (&input.bucket, &input.key))?,
         writer: sender(&extensions)?.name().map(str::to_owned),
         protection: lock::asked!(input)?,
-        encryption: encryption::asked(door, &headers, input.server_side_encryption.as_ref(), key.as_ref())?,
+        encryption: encryption::asked(handler, &headers, input.server_side_encryption.as_ref(), key.as_ref())?,
         expect: with_key(BodyClaims::default(), key.as_ref()),
         traceparent: traced.traceparent(),
         ..NewObject::default()
     };
     let upload =
-        door.objects.create_upload_with(&input.bucket, &input.key, put, checksum, Some(write_options(&headers)));
-    let upload = upload.await.map_err(|e| door.fail(e))?;
+        handler.objects.create_upload_with(&input.bucket, &input.key, put, checksum, Some(write_options(&headers)));
+    let upload = upload.await.map_err(|e| handler.fail(e))?;
     let mut output = CreateMultipartUploadOutput {
         bucket: Some(input.bucket),
         key: Some(input.key),
@@ -96,16 +96,16 @@ fn checksum_type(checksum: &UploadChecksum) -> ChecksumType {
 }
 
 pub async fn upload_part(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<UploadPartInput>,
 ) -> S3Result<S3Response<UploadPartOutput>> {
     let S3Request { input, headers, trailing_headers, extensions, .. } = request;
     let number = part_number(input.part_number)?;
     let (expect, body) = uploaded_body(input.body, &headers, trailing_headers, &extensions)?;
-    let key = encryption::given_key(door, &extensions, &headers, encryption::OF_OBJECT)?;
+    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
     let expect = with_key(expect, key.as_ref());
-    let done = door.objects.upload_part(&input.bucket, &input.key, &input.upload_id, number, expect, body).await;
-    let part = done.map_err(|e| door.fail(e))?;
+    let done = handler.objects.upload_part(&input.bucket, &input.key, &input.upload_id, number, expect, body).await;
+    let part = done.map_err(|e| handler.fail(e))?;
     let mut output = UploadPartOutput {
         e_tag: Some(ETag::Strong(part.etag)),
         server_side_encryption: encryption::shown(part.encryption.as_ref()),
@@ -118,16 +118,16 @@ pub async fn upload_part(
 }
 
 pub async fn upload_part_copy(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<UploadPartCopyInput>,
 ) -> S3Result<S3Response<UploadPartCopyOutput>> {
     let S3Request { input, headers, extensions, .. } = request;
     let number = part_number(input.part_number)?;
     let (bucket, key, id) = source(&input.copy_source)?;
-    let mut opened = door.open_seen(&extensions, bucket, key, id).await?;
-    let source_key = encryption::given_key(door, &extensions, &headers, encryption::OF_SOURCE)?;
+    let mut opened = handler.open_seen(&extensions, bucket, key, id).await?;
+    let source_key = encryption::given_key(handler, &extensions, &headers, encryption::OF_SOURCE)?;
     encryption::unlock(&mut opened, source_key.as_ref())?;
-    let own_key = encryption::given_key(door, &extensions, &headers, encryption::OF_OBJECT)?;
+    let own_key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
     let from = birth(&opened)?;
     let wanted = read::ReadConditions {
         if_match: input.copy_source_if_match.as_ref().map(Into::into),
@@ -147,8 +147,8 @@ pub async fn upload_part_copy(
     let expect = BodyClaims { size_bytes: Some(size_bytes), ..BodyClaims::default() };
     let expect = with_key(expect, own_key.as_ref());
     let body = bytes_of(&opened, range);
-    let done = door.objects.upload_part(&input.bucket, &input.key, &input.upload_id, number, expect, body).await;
-    let part = done.map_err(|e| door.fail(e))?;
+    let done = handler.objects.upload_part(&input.bucket, &input.key, &input.upload_id, number, expect, body).await;
+    let part = done.map_err(|e| handler.fail(e))?;
     let mut result = CopyPartResult {
         e_tag: Some(ETag::Strong(part.etag)),
         last_modified: Some(timestamp(part.modified_millis)),
@@ -187,7 +187,7 @@ fn part_number(number: i32) -> S3Result<u16> {
 }
 
 pub async fn complete(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<CompleteMultipartUploadInput>,
 ) -> S3Result<S3Response<CompleteMultipartUploadOutput>> {
     let S3Request { input, uri, headers, extensions, .. } = request;
@@ -199,19 +199,19 @@ pub async fn complete(
     }
     let parts = named.into_iter().map(part_ref).collect::<S3Result<Vec<_>>>()?;
     if input.mpu_object_size.is_some() || input.checksum_type.is_some() {
-        let held = door.objects.parts(&input.bucket, &input.key, &input.upload_id).await;
+        let held = handler.objects.parts(&input.bucket, &input.key, &input.upload_id).await;
         // An upload that has ended is answered below, with its result or as missing.
         if let Ok((upload, held)) = held {
             type_matches(input.checksum_type.as_ref(), upload.checksum.as_ref())?;
             input.mpu_object_size.map_or(Ok(()), |stated| size_matches(stated, &parts, &held))?;
         }
     }
-    let done = door.objects.complete_upload(&input.bucket, &input.key, &input.upload_id, parts, stated, conditions);
+    let done = handler.objects.complete_upload(&input.bucket, &input.key, &input.upload_id, parts, stated, conditions);
     let done = done.await;
-    let written = done.map_err(|e| door.fail(e))?;
+    let written = done.map_err(|e| handler.fail(e))?;
     let birth = written.version.birth.as_ref().ok_or_else(|| s3_error!(InternalError))?;
     let mut output = CompleteMultipartUploadOutput {
-        expiration: lifecycle::expiration(door, &input.bucket, &written.version).await,
+        expiration: lifecycle::expiration(handler, &input.bucket, &written.version).await,
         e_tag: Some(ETag::Strong(birth.etag.clone())),
         location: Some(host::url(extensions.get(), &headers, uri.path())),
         bucket: Some(input.bucket),
@@ -252,26 +252,26 @@ fn size_matches(stated: i64, named: &[PartRef], held: &[UploadedPart]) -> S3Resu
 }
 
 pub async fn abort(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<AbortMultipartUploadInput>,
 ) -> S3Result<S3Response<AbortMultipartUploadOutput>> {
     let input = request.input;
-    door.objects.abort_upload(&input.bucket, &input.key, &input.upload_id).await.map_err(|e| door.fail(e))?;
+    handler.objects.abort_upload(&input.bucket, &input.key, &input.upload_id).await.map_err(|e| handler.fail(e))?;
     Ok(S3Response::new(AbortMultipartUploadOutput::default()))
 }
 
-pub async fn parts(door: &FrontDoor, request: S3Request<ListPartsInput>) -> S3Result<S3Response<ListPartsOutput>> {
+pub async fn parts(handler: &S3Handler, request: S3Request<ListPartsInput>) -> S3Result<S3Response<ListPartsOutput>> {
     let input = request.input;
     let most = limit(input.max_parts, "max-parts")?;
     let after = input.part_number_marker.unwrap_or(0);
     super::budget::reserve(super::budget::Need::LISTING).await?;
-    let held = door.objects.parts(&input.bucket, &input.key, &input.upload_id).await;
-    let (upload, mut held) = held.map_err(|e| door.unread(e))?;
+    let held = handler.objects.parts(&input.bucket, &input.key, &input.upload_id).await;
+    let (upload, mut held) = held.map_err(|e| handler.unread(e))?;
     held.sort_by_key(|p| p.number);
     held.retain(|p| i32::from(p.number) > after);
     let shown = &held[..held.len().min(usize::try_from(most).unwrap_or_default())];
-    let rules = door.rules(&input.bucket).await?;
-    let by = upload.initiator.as_deref().unwrap_or(door.owner_of(&rules));
+    let rules = handler.rules(&input.bucket).await?;
+    let by = upload.initiator.as_deref().unwrap_or(handler.owner_of(&rules));
     let part = |p: &UploadedPart| {
         let mut part = Part {
             e_tag: Some(ETag::Strong(p.etag.clone())),
@@ -292,7 +292,7 @@ pub async fn parts(door: &FrontDoor, request: S3Request<ListPartsInput>) -> S3Re
         key: Some(input.key),
         max_parts: Some(most),
         next_part_number_marker: shown.last().map(|p| p.number.into()),
-        owner: Some(owner(&door.owner_of_upload(&rules, &upload))),
+        owner: Some(owner(&handler.owner_of_upload(&rules, &upload))),
         part_number_marker: Some(after),
         parts: Some(shown.iter().map(part).collect()),
         upload_id: Some(input.upload_id),
@@ -310,7 +310,7 @@ fn initiator(user: &str) -> Initiator {
 }
 
 pub async fn uploads(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<ListMultipartUploadsInput>,
 ) -> S3Result<S3Response<ListMultipartUploadsOutput>> {
     let input = request.input;
@@ -319,7 +319,7 @@ pub async fn uploads(
     let prefix = input.prefix.clone().unwrap_or_default();
     let delimiter = input.delimiter.clone().filter(|d| !d.is_empty());
     super::budget::reserve(super::budget::Need::LISTING).await?;
-    let all = door.objects.uploads(&input.bucket, &prefix).await.map_err(|e| door.unread(e))?;
+    let all = handler.objects.uploads(&input.bucket, &prefix).await.map_err(|e| handler.unread(e))?;
     let after = (
         input.key_marker.clone().unwrap_or_default(),
         input.upload_id_marker.clone().filter(|_| input.key_marker.is_some()),
@@ -347,15 +347,15 @@ pub async fn uploads(
     let shown: Vec<_> = rows.into_iter().take(most_rows).collect();
     let last = shown.last().map(|(row, _)| row.clone()).filter(|_| is_truncated);
     let prefixes: Vec<String> = shown.iter().filter(|(_, u)| u.is_none()).map(|((p, _), _)| p.clone()).collect();
-    let rules = door.rules(&input.bucket).await?;
-    let by = |u: &crate::object::Upload| u.initiator.clone().unwrap_or_else(|| door.owner_of(&rules).to_owned());
+    let rules = handler.rules(&input.bucket).await?;
+    let by = |u: &crate::object::Upload| u.initiator.clone().unwrap_or_else(|| handler.owner_of(&rules).to_owned());
     let upload = |u: &crate::object::Upload| MultipartUpload {
         checksum_algorithm: u.checksum.as_ref().map(checksum_algorithm),
         checksum_type: u.checksum.as_ref().map(checksum_type),
         initiated: Some(timestamp(u.initiated_millis)),
         initiator: Some(initiator(&by(u))),
         key: Some(names.write(&u.key)),
-        owner: Some(owner(&door.owner_of_upload(&rules, u))),
+        owner: Some(owner(&handler.owner_of_upload(&rules, u))),
         upload_id: Some(u.id.clone()),
         ..Default::default()
     };

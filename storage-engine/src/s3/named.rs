@@ -1,7 +1,7 @@
 //! Bucket configurations that are addressed by an ID: inventories and request metrics. All configurations of one type
 //! are stored together as JSON.
-use super::door::FrontDoor;
 use super::error::custom;
+use super::handler::S3Handler;
 use crate::object::DocumentKind;
 use hyper::StatusCode;
 use s3s::{S3Result, s3_error};
@@ -20,16 +20,16 @@ pub fn read<T: DeserializeOwned>(text: Option<&str>) -> BTreeMap<String, T> {
 }
 
 pub async fn all<T: DeserializeOwned>(
-    door: &FrontDoor,
+    handler: &S3Handler,
     bucket: &str,
     kind: DocumentKind,
 ) -> S3Result<BTreeMap<String, T>> {
-    Ok(read(door.objects.bucket_document(bucket, kind).await.map_err(|e| door.unread(e))?.as_deref()))
+    Ok(read(handler.objects.bucket_document(bucket, kind).await.map_err(|e| handler.unread(e))?.as_deref()))
 }
 
-pub async fn one<T: DeserializeOwned>(door: &FrontDoor, bucket: &str, kind: DocumentKind, id: &str) -> S3Result<T> {
+pub async fn one<T: DeserializeOwned>(handler: &S3Handler, bucket: &str, kind: DocumentKind, id: &str) -> S3Result<T> {
     let absent = || custom("NoSuchConfiguration", StatusCode::NOT_FOUND, "The specified configuration does not exist.");
-    all(door, bucket, kind).await?.remove(id).ok_or_else(absent)
+    all(handler, bucket, kind).await?.remove(id).ok_or_else(absent)
 }
 
 /// Validates a configuration ID, and checks that the query string and the request body agree on it.
@@ -48,26 +48,32 @@ pub fn check_id(id: &str, in_document: &str) -> S3Result<()> {
     }
 }
 
-pub async fn set(door: &FrontDoor, bucket: &str, kind: DocumentKind, id: &str, value: impl Serialize) -> S3Result<()> {
-    if all::<Value>(door, bucket, kind).await?.keys().filter(|other| *other != id).count() >= COUNT_MAX {
+pub async fn set(
+    handler: &S3Handler,
+    bucket: &str,
+    kind: DocumentKind,
+    id: &str,
+    value: impl Serialize,
+) -> S3Result<()> {
+    if all::<Value>(handler, bucket, kind).await?.keys().filter(|other| *other != id).count() >= COUNT_MAX {
         let why = format!("A bucket can have at most {COUNT_MAX} configurations of this type. Delete one first.");
         return Err(custom("TooManyConfigurations", StatusCode::BAD_REQUEST, why));
     }
     let value = json!(value);
-    change(door, bucket, kind, id, Some(value)).await
+    change(handler, bucket, kind, id, Some(value)).await
 }
 
-pub async fn remove(door: &FrontDoor, bucket: &str, kind: DocumentKind, id: &str) -> S3Result<()> {
-    one::<Value>(door, bucket, kind, id).await?;
-    change(door, bucket, kind, id, None).await
+pub async fn remove(handler: &S3Handler, bucket: &str, kind: DocumentKind, id: &str) -> S3Result<()> {
+    one::<Value>(handler, bucket, kind, id).await?;
+    change(handler, bucket, kind, id, None).await
 }
 
-async fn change(door: &FrontDoor, bucket: &str, kind: DocumentKind, id: &str, value: Option<Value>) -> S3Result<()> {
+async fn change(handler: &S3Handler, bucket: &str, kind: DocumentKind, id: &str, value: Option<Value>) -> S3Result<()> {
     let edit = |text: Option<&str>| {
         let mut all = read::<Value>(text);
         all.remove(id);
         all.extend(value.clone().map(|value| (id.to_owned(), value)));
         Some(json!(all).to_string())
     };
-    door.book.change(&door.objects, bucket, kind, &edit).await.map_err(|e| door.fail(e))
+    handler.book.change(&handler.objects, bucket, kind, &edit).await.map_err(|e| handler.fail(e))
 }

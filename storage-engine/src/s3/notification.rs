@@ -2,7 +2,7 @@
 //!
 //! Source: Amazon S3 API Reference, PutBucketNotificationConfiguration; User Guide, "Configuring event notifications using
 //! object key name filtering".
-use super::door::FrontDoor;
+use super::handler::S3Handler;
 use crate::entropy;
 use crate::event::{Destination, Notifications, SendRule};
 use s3s::dto::{
@@ -19,10 +19,10 @@ const RULES_MAX: usize = 100;
 const ID_CHARS_MAX: usize = 255;
 
 pub async fn get(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetBucketNotificationConfigurationInput>,
 ) -> S3Result<S3Response<GetBucketNotificationConfigurationOutput>> {
-    let held = door.events.rules(&door.objects, &request.input.bucket).await.map_err(|e| door.unread(e))?;
+    let held = handler.events.rules(&handler.objects, &request.input.bucket).await.map_err(|e| handler.unread(e))?;
     let mut output = GetBucketNotificationConfigurationOutput::default();
     for rule in held.rules {
         let SendRule { id, destination, arn, events, prefix, suffix } = rule;
@@ -47,7 +47,7 @@ pub async fn get(
 }
 
 pub async fn set(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutBucketNotificationConfigurationInput>,
 ) -> S3Result<S3Response<PutBucketNotificationConfigurationOutput>> {
     let input = request.input;
@@ -59,11 +59,11 @@ pub async fn set(
     if rules.rules.iter().any(|rule| rule.id.chars().count() > ID_CHARS_MAX) {
         return Err(invalid(format!("A notification ID can have at most {ID_CHARS_MAX} characters.")));
     }
-    rules.check(&door.events.targets_of(&input.bucket)).map_err(|why| invalid(why.to_string()))?;
+    rules.check(&handler.events.targets_of(&input.bucket)).map_err(|why| invalid(why.to_string()))?;
     for rule in rules.rules.iter_mut().filter(|rule| rule.id.is_empty()) {
         rule.id = entropy::id().as_simple().to_string();
     }
-    door.events.set_rules(&door.objects, &input.bucket, &rules).await.map_err(|e| door.fail(e))?;
+    handler.events.set_rules(&handler.objects, &input.bucket, &rules).await.map_err(|e| handler.fail(e))?;
     Ok(S3Response::new(PutBucketNotificationConfigurationOutput::default()))
 }
 

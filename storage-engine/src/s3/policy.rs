@@ -1,7 +1,7 @@
 //! The bucket policy operations: get, put, delete and status. `rules.rs` caches the parsed policy for authorization.
 //!
 //! Source: Amazon S3 API Reference, PutBucketPolicy.
-use super::door::FrontDoor;
+use super::handler::S3Handler;
 use super::rules::read_policy;
 use crate::access::Users;
 use crate::object::DocumentKind;
@@ -14,47 +14,47 @@ use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 /// Largest policy in bytes, as in S3.
 const POLICY_BYTES_MAX: usize = 20 << 10;
 pub async fn get(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetBucketPolicyInput>,
 ) -> S3Result<S3Response<GetBucketPolicyOutput>> {
     let bucket = &request.input.bucket;
-    let recreated = door.accounts.now().recreated.clone();
-    let held = recreated.read(&door.objects, bucket, DocumentKind::Policy).await.map_err(|e| door.unread(e))?;
+    let recreated = handler.accounts.now().recreated.clone();
+    let held = recreated.read(&handler.objects, bucket, DocumentKind::Policy).await.map_err(|e| handler.unread(e))?;
     let policy = held.ok_or_else(|| s3_error!(NoSuchBucketPolicy, "The bucket policy does not exist"))?;
     Ok(S3Response::new(GetBucketPolicyOutput { policy: Some(policy) }))
 }
 
 pub async fn status(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetBucketPolicyStatusInput>,
 ) -> S3Result<S3Response<GetBucketPolicyStatusOutput>> {
-    let is_public = Some(door.rules(&request.input.bucket).await?.is_public());
+    let is_public = Some(handler.rules(&request.input.bucket).await?.is_public());
     Ok(S3Response::new(GetBucketPolicyStatusOutput { policy_status: Some(PolicyStatus { is_public }) }))
 }
 
 pub async fn set(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutBucketPolicyInput>,
 ) -> S3Result<S3Response<PutBucketPolicyOutput>> {
     let input = request.input;
-    let is_public = check(&input.policy, &input.bucket, &door.accounts.now().users)?;
-    if is_public && door.rules(&input.bucket).await?.block.block_public_policy == Some(true) {
+    let is_public = check(&input.policy, &input.bucket, &handler.accounts.now().users)?;
+    if is_public && handler.rules(&input.bucket).await?.block.block_public_policy == Some(true) {
         return Err(s3_error!(
             AccessDenied,
             "Public policies are blocked by the BlockPublicPolicy setting of the bucket."
         ));
     }
-    door.set_rule(&input.bucket, DocumentKind::Policy, Some(input.policy)).await?;
+    handler.set_rule(&input.bucket, DocumentKind::Policy, Some(input.policy)).await?;
     // Reading the policy logs its warnings. If that fails, the next request to the bucket reads it.
-    let _ = door.rules(&input.bucket).await;
+    let _ = handler.rules(&input.bucket).await;
     Ok(S3Response::new(PutBucketPolicyOutput::default()))
 }
 
 pub async fn clear(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<DeleteBucketPolicyInput>,
 ) -> S3Result<S3Response<DeleteBucketPolicyOutput>> {
-    door.set_rule(&request.input.bucket, DocumentKind::Policy, None).await?;
+    handler.set_rule(&request.input.bucket, DocumentKind::Policy, None).await?;
     Ok(S3Response::new(DeleteBucketPolicyOutput::default()))
 }
 

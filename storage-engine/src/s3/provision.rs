@@ -6,7 +6,7 @@
 mod digest;
 pub mod settings;
 
-use super::door::FrontDoor;
+use super::handler::S3Handler;
 use super::{check_document, inventory, lifecycle, policy};
 use crate::account::AccountRequest;
 use crate::object::bucket::lock::{DefaultRetention, Period};
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 
 /// Answers [`ProvisionRequest`]s.
 pub struct Provisioner {
-    pub(super) door: FrontDoor,
+    pub(super) handler: S3Handler,
     /// The configured bucket of the audit log.
     pub(super) audit_bucket: Option<String>,
 }
@@ -40,7 +40,7 @@ impl Provisioner {
         match request {
             ProvisionRequest::Describe { bucket } => answer.settings = self.describe(&bucket).await?,
             ProvisionRequest::List => {
-                answer.buckets = self.door.objects.buckets().await?.into_iter().map(|bucket| bucket.name).collect();
+                answer.buckets = self.handler.objects.buckets().await?.into_iter().map(|bucket| bucket.name).collect();
                 answer.reserved = self.reserved(&answer.buckets).await?;
             }
             ProvisionRequest::Change(change) => {
@@ -55,7 +55,7 @@ impl Provisioner {
     }
 
     async fn describe(&self, name: &str) -> Result<Option<BucketSettings>, Error> {
-        let objects = &self.door.objects;
+        let objects = &self.handler.objects;
         let bucket = match objects.bucket(name).await {
             Err(Error::NoSuchBucket(_)) => return Ok(None),
             bucket => bucket?,
@@ -67,7 +67,7 @@ impl Provisioner {
             owner: Some(self.owner(&bucket)),
             default_retention: bucket.lock.and_then(|lock| lock.default_retention).map(retention_setting),
             default_encryption: bucket.encryption.as_ref().map(encryption_setting).transpose()?,
-            restricts_public_policy: self.door.book.of(objects, name).await?.block.restrict_public_buckets
+            restricts_public_policy: self.handler.book.of(objects, name).await?.block.restrict_public_buckets
                 == Some(true),
             ..BucketSettings::default()
         };
@@ -79,7 +79,7 @@ impl Provisioner {
         ];
         let values = values.iter().filter(|(_, value)| !value.is_null());
         settings.digests = values.map(|(name, value)| ((*name).to_owned(), digest::of(value))).collect();
-        let recreated = self.door.accounts.now().recreated.clone();
+        let recreated = self.handler.accounts.now().recreated.clone();
         for kind in DocumentKind::ALL {
             let Some(text) = recreated.read(objects, name, kind).await? else { continue };
             settings.digests.extend(digest::of_configuration(kind, &text).map(|(name, digest)| (name.into(), digest)));
@@ -91,24 +91,24 @@ impl Provisioner {
     }
 
     fn owner(&self, bucket: &Bucket) -> BucketOwner {
-        let recorded = self.door.accounts.now().recreated.owner(bucket);
-        let name = recorded.as_deref().unwrap_or(&self.door.first_user);
+        let recorded = self.handler.accounts.now().recreated.owner(bucket);
+        let name = recorded.as_deref().unwrap_or(&self.handler.first_user);
         BucketOwner {
             name: name.to_owned(),
             is_recorded: bucket.owner.is_some(),
-            is_first_user: name == &*self.door.first_user,
+            is_first_user: name == &*self.handler.first_user,
             is_user: self.is_user(name),
         }
     }
 
     fn is_user(&self, name: &str) -> bool {
-        self.door.accounts.now().users.by_name(name).is_some()
+        self.handler.accounts.now().users.by_name(name).is_some()
     }
 
     async fn reserved(&self, buckets: &[String]) -> Result<BTreeMap<String, String>, Error> {
         let mut reserved = BTreeMap::new();
         for bucket in buckets {
-            let text = match self.door.objects.bucket_document(bucket, DocumentKind::Inventories).await {
+            let text = match self.handler.objects.bucket_document(bucket, DocumentKind::Inventories).await {
                 Err(Error::NoSuchBucket(_)) => continue,
                 text => text?,
             };
@@ -122,7 +122,7 @@ impl Provisioner {
     /// Validates the whole change before it writes anything.
     async fn change(&self, change: &BucketChange) -> Result<(), Error> {
         let BucketChange { bucket: name, source, .. } = change;
-        let objects = &self.door.objects;
+        let objects = &self.handler.objects;
         for (kind, text) in &source.texts {
             let checked = self.check_text(change, *kind, text).await?;
             checked.map_err(|why| Error::Invalid(format!("cannot set the {} of bucket {name}: {why}", kind.name())))?;
@@ -145,7 +145,7 @@ impl Provisioner {
             }
         }
         for (kind, text) in source.texts.iter().filter(|_| !change.is_dry_run) {
-            self.door.book.change(objects, name, kind_of(*kind), &|_| Some(text.clone())).await?;
+            self.handler.book.change(objects, name, kind_of(*kind), &|_| Some(text.clone())).await?;
         }
         Ok(())
     }
@@ -157,9 +157,9 @@ impl Provisioner {
             Copyable::Cors | Copyable::Tags => check_document(kind_of(kind), text),
             Copyable::Lifecycle => check_document(DocumentKind::Lifecycle, text).and_then(|()| {
                 let parsed = super::text::from_xml(text);
-                parsed.and_then(|parsed| lifecycle::check_new(&self.door, &parsed)).map_err(message)
+                parsed.and_then(|parsed| lifecycle::check_new(&self.handler, &parsed)).map_err(message)
             }),
-            Copyable::Policy => match policy::check(text, &change.bucket, &self.door.accounts.now().users) {
+            Copyable::Policy => match policy::check(text, &change.bucket, &self.handler.accounts.now().users) {
                 Ok(true) => self.check_public_policy(change).await?.map_err(str::to_owned),
                 checked => checked.map(drop).map_err(message),
             },
@@ -169,7 +169,7 @@ impl Provisioner {
     /// A copied policy must not admit anonymous clients that either bucket keeps out.
     async fn check_public_policy(&self, change: &BucketChange) -> Result<Result<(), &'static str>, Error> {
         let block = match change.existing_id {
-            Some(_) => self.door.book.of(&self.door.objects, &change.bucket).await?.block.clone(),
+            Some(_) => self.handler.book.of(&self.handler.objects, &change.bucket).await?.block.clone(),
             None => Default::default(),
         };
         Ok(if block.block_public_policy == Some(true) {
@@ -186,12 +186,12 @@ impl Provisioner {
     fn new_owner(&self, source: &BucketSettings) -> Option<String> {
         let owner = source.owner.as_ref().filter(|owner| owner.is_recorded)?;
         let is_renamed = owner.is_first_user && !self.is_user(&owner.name);
-        Some(if is_renamed { self.door.first_user.to_string() } else { owner.name.clone() })
+        Some(if is_renamed { self.handler.first_user.to_string() } else { owner.name.clone() })
     }
 
     fn encryption_of(&self, bucket: &str, source: &BucketSettings) -> Result<Option<DefaultEncryption>, Error> {
         let Some(EncryptionSetting { key, uses_bucket_key }) = &source.default_encryption else { return Ok(None) };
-        let keys = self.door.objects.keys();
+        let keys = self.handler.objects.keys();
         let checked = keys.check().and_then(|()| key.as_deref().map_or(Ok(()), |key| keys.check_name(key)));
         checked
             .map_err(|why| Error::Invalid(format!("cannot set the default encryption of bucket {bucket}: {why}")))?;
@@ -200,7 +200,7 @@ impl Provisioner {
     }
 
     async fn fingerprints(&self, salt: &str) -> Result<Vec<Fingerprint>, Error> {
-        let FrontDoor { objects, accounts, .. } = &self.door;
+        let S3Handler { objects, accounts, .. } = &self.handler;
         let list = accounts.carry_out(AccountRequest::List).await?.accounts.unwrap_or_default();
         let master_keys: Vec<String> = objects.keys().held().keys.iter().map(|key| key.name.clone()).collect();
         Ok(digest::fingerprints(salt, (&list, &accounts.now()), &master_keys, objects.now_millis()))

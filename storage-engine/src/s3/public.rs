@@ -2,8 +2,8 @@
 //! existing ones apply.
 //!
 //! Source: Amazon S3 User Guide, "Blocking public access to your Amazon S3 storage".
-use super::door::FrontDoor;
 use super::error::custom;
+use super::handler::S3Handler;
 use super::text::{from_xml, to_xml};
 use crate::object::DocumentKind;
 use hyper::StatusCode;
@@ -14,11 +14,11 @@ use s3s::dto::{
 use s3s::{S3Request, S3Response, S3Result};
 
 pub async fn get(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetPublicAccessBlockInput>,
 ) -> S3Result<S3Response<GetPublicAccessBlockOutput>> {
-    let text = door.objects.bucket_document(&request.input.bucket, DocumentKind::PublicAccess).await;
-    let held = text.map_err(|e| door.unread(e))?.and_then(|text| from_xml(&text).ok());
+    let text = handler.objects.bucket_document(&request.input.bucket, DocumentKind::PublicAccess).await;
+    let held = text.map_err(|e| handler.unread(e))?.and_then(|text| from_xml(&text).ok());
     let none = || {
         let why = "The public access block configuration was not found";
         custom("NoSuchPublicAccessBlockConfiguration", StatusCode::NOT_FOUND, why)
@@ -27,7 +27,7 @@ pub async fn get(
 }
 
 pub async fn set(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutPublicAccessBlockInput>,
 ) -> S3Result<S3Response<PutPublicAccessBlockOutput>> {
     let asked = request.input.public_access_block_configuration;
@@ -39,14 +39,14 @@ pub async fn set(
         restrict_public_buckets: setting(asked.restrict_public_buckets),
     };
     let text = Some(to_xml(&whole)?);
-    door.set_rule(&request.input.bucket, DocumentKind::PublicAccess, text).await?;
+    handler.set_rule(&request.input.bucket, DocumentKind::PublicAccess, text).await?;
     Ok(S3Response::new(PutPublicAccessBlockOutput::default()))
 }
 
 pub async fn clear(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<DeletePublicAccessBlockInput>,
 ) -> S3Result<S3Response<DeletePublicAccessBlockOutput>> {
-    door.set_rule(&request.input.bucket, DocumentKind::PublicAccess, None).await?;
+    handler.set_rule(&request.input.bucket, DocumentKind::PublicAccess, None).await?;
     Ok(S3Response::new(DeletePublicAccessBlockOutput::default()))
 }

@@ -2,8 +2,8 @@
 use super::access::sender;
 use super::body::outgoing;
 use super::checksum::{self, show_checksums};
-use super::door::{FrontDoor, timestamp, version_id};
 use super::error::{custom, header, with_headers};
+use super::handler::{S3Handler, timestamp, version_id};
 use super::{encryption, lenient, lifecycle, lock, replication, restore, storage_class, tag};
 use crate::object::OpenedVersion;
 use crate::version::{Birth, Part};
@@ -186,10 +186,11 @@ macro_rules! describe {
     }};
 }
 
-pub async fn get(door: &FrontDoor, request: S3Request<GetObjectInput>) -> S3Result<S3Response<GetObjectOutput>> {
+pub async fn get(handler: &S3Handler, request: S3Request<GetObjectInput>) -> S3Result<S3Response<GetObjectOutput>> {
     let S3Request { input, headers, extensions, .. } = request;
-    let mut opened = open_anywhere(door, &extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
-    let key = encryption::given_key(door, &extensions, &headers, encryption::OF_OBJECT)?;
+    let mut opened =
+        open_anywhere(handler, &extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
     encryption::unlock(&mut opened, key.as_ref())?;
     let birth = birth(&opened)?;
     let conditions = ReadConditions {
@@ -204,8 +205,8 @@ pub async fn get(door: &FrontDoor, request: S3Request<GetObjectInput>) -> S3Resu
     let mut output = GetObjectOutput::default();
     describe!(output, opened, birth, span, wants_checksums(input.checksum_mode.as_ref()));
     encryption::show_key!(output, key);
-    output.expiration = expiration(door, &input.bucket, &opened).await;
-    output.replication_status = replication::status(door, &input.bucket, &opened).await;
+    output.expiration = expiration(handler, &input.bucket, &opened).await;
+    output.replication_status = replication::status(handler, &input.bucket, &opened).await;
     output.tag_count = Some(tag_count(&opened)).filter(|n| *n > 0).and_then(|n| i32::try_from(n).ok());
     output.body = Some(outgoing(&opened, span.bytes).await?);
     let mut headers = read_from(&opened);
@@ -213,10 +214,11 @@ pub async fn get(door: &FrontDoor, request: S3Request<GetObjectInput>) -> S3Resu
     Ok(S3Response::with_headers(output, headers))
 }
 
-pub async fn head(door: &FrontDoor, request: S3Request<HeadObjectInput>) -> S3Result<S3Response<HeadObjectOutput>> {
+pub async fn head(handler: &S3Handler, request: S3Request<HeadObjectInput>) -> S3Result<S3Response<HeadObjectOutput>> {
     let S3Request { input, headers, extensions, .. } = request;
-    let mut opened = open_anywhere(door, &extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
-    let key = encryption::given_key(door, &extensions, &headers, encryption::OF_OBJECT)?;
+    let mut opened =
+        open_anywhere(handler, &extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
     encryption::unlock(&mut opened, key.as_ref())?;
     let birth = birth(&opened)?;
     let conditions = ReadConditions {
@@ -231,8 +233,8 @@ pub async fn head(door: &FrontDoor, request: S3Request<HeadObjectInput>) -> S3Re
     let mut output = HeadObjectOutput::default();
     describe!(output, opened, birth, span, wants_checksums(input.checksum_mode.as_ref()));
     encryption::show_key!(output, key);
-    output.expiration = expiration(door, &input.bucket, &opened).await;
-    output.replication_status = replication::status(door, &input.bucket, &opened).await;
+    output.expiration = expiration(handler, &input.bucket, &opened).await;
+    output.replication_status = replication::status(handler, &input.bucket, &opened).await;
     output.cache_control = input.response_cache_control.or(output.cache_control);
     output.content_disposition = input.response_content_disposition.or(output.content_disposition);
     output.content_encoding = input.response_content_encoding.or(output.content_encoding);
@@ -246,12 +248,12 @@ pub async fn head(door: &FrontDoor, request: S3Request<HeadObjectInput>) -> S3Re
 }
 
 pub async fn attributes(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetObjectAttributesInput>,
 ) -> S3Result<S3Response<GetObjectAttributesOutput>> {
     let S3Request { input, headers, extensions, .. } = request;
-    let mut opened = door.open_seen(&extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
-    let key = encryption::given_key(door, &extensions, &headers, encryption::OF_OBJECT)?;
+    let mut opened = handler.open_seen(&extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
     encryption::unlock(&mut opened, key.as_ref())?;
     let birth = birth(&opened)?;
     // Clients send one header with commas or several headers; the codec only splits the latter.
@@ -304,7 +306,7 @@ fn part_page(birth: &Birth, marker: Option<i32>, most: Option<i32>) -> S3Result<
 
 /// Opens a version for reading: the one that the guard looked at, or from another store if it is not here yet.
 async fn open_anywhere(
-    door: &FrontDoor,
+    handler: &S3Handler,
     extensions: &Extensions,
     bucket: &str,
     key: &str,
@@ -314,13 +316,13 @@ async fn open_anywhere(
     if let Some(seen) = sender(extensions)?.seen(bucket, key, id) {
         return Ok(seen);
     }
-    let opened = door.objects.open_anywhere(bucket, key, id).await;
-    opened.map_err(|e| door.unread_by_id(e, id.is_some()))
+    let opened = handler.objects.open_anywhere(bucket, key, id).await;
+    opened.map_err(|e| handler.unread_by_id(e, id.is_some()))
 }
 
 /// When an object expires, if it is the latest version of its key.
-async fn expiration(door: &FrontDoor, bucket: &str, opened: &OpenedVersion) -> Option<String> {
-    if opened.is_latest { lifecycle::expiration(door, bucket, opened.version()).await } else { None }
+async fn expiration(handler: &S3Handler, bucket: &str, opened: &OpenedVersion) -> Option<String> {
+    if opened.is_latest { lifecycle::expiration(handler, bucket, opened.version()).await } else { None }
 }
 
 /// The header that says which other store a version was read from.

@@ -2,22 +2,22 @@
 //! bucket.
 //!
 //! Source: Amazon S3 API Reference, `GetBucketReplication`.
-use super::door::FrontDoor;
+use super::handler::S3Handler;
 use crate::object::{Destination, ObjectFilter, OpenedVersion};
 use s3s::{S3Error, S3Request, S3Response, S3Result, dto, s3_error};
 
 /// The value of `x-amz-replication-status`.
-pub async fn status(door: &FrontDoor, bucket: &str, opened: &OpenedVersion) -> Option<dto::ReplicationStatus> {
-    let status = door.objects.replication_status(bucket, opened).await?;
+pub async fn status(handler: &S3Handler, bucket: &str, opened: &OpenedVersion) -> Option<dto::ReplicationStatus> {
+    let status = handler.objects.replication_status(bucket, opened).await?;
     Some(dto::ReplicationStatus::from_static(status.name()))
 }
 
 pub async fn get(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<dto::GetBucketReplicationInput>,
 ) -> S3Result<S3Response<dto::GetBucketReplicationOutput>> {
-    let bucket = door.objects.bucket(&request.input.bucket).await.map_err(|e| door.unread(e))?;
-    let Some(destinations) = door.objects.destinations(&bucket.name).await.map_err(|e| door.unread(e))? else {
+    let bucket = handler.objects.bucket(&request.input.bucket).await.map_err(|e| handler.unread(e))?;
+    let Some(destinations) = handler.objects.destinations(&bucket.name).await.map_err(|e| handler.unread(e))? else {
         return Err(s3_error!(ReplicationConfigurationNotFoundError, "The replication configuration was not found."));
     };
     // The element `Role` is required, but no IAM role is involved.
@@ -27,24 +27,24 @@ pub async fn get(
 }
 
 pub async fn set(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<dto::PutBucketReplicationInput>,
 ) -> S3Result<S3Response<dto::PutBucketReplicationOutput>> {
     let advice = "Create or edit a ReplicationRule resource instead, or run `isthmus replicate`.";
-    Err(refusal(door, &request.input.bucket, advice).await)
+    Err(refusal(handler, &request.input.bucket, advice).await)
 }
 
 pub async fn clear(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<dto::DeleteBucketReplicationInput>,
 ) -> S3Result<S3Response<dto::DeleteBucketReplicationOutput>> {
-    Err(refusal(door, &request.input.bucket, "Delete the bucket's ReplicationRule resources instead.").await)
+    Err(refusal(handler, &request.input.bucket, "Delete the bucket's ReplicationRule resources instead.").await)
 }
 
-async fn refusal(door: &FrontDoor, bucket: &str, advice: &str) -> S3Error {
-    match door.objects.bucket(bucket).await {
+async fn refusal(handler: &S3Handler, bucket: &str, advice: &str) -> S3Error {
+    match handler.objects.bucket(bucket).await {
         Ok(_) => s3_error!(NotImplemented, "Replication cannot be changed through the S3 API. {advice}"),
-        Err(error) => door.unread(error),
+        Err(error) => handler.unread(error),
     }
 }
 

@@ -2,7 +2,7 @@
 //! counts are exported with the store's other metrics, where AWS would send them to CloudWatch.
 //!
 //! Source: Amazon S3 API Reference, `PutBucketMetricsConfiguration`.
-use super::door::FrontDoor;
+use super::handler::S3Handler;
 use super::named;
 use super::rules::BucketRules;
 use crate::metrics::Metrics;
@@ -58,19 +58,19 @@ fn length(headers: &HeaderMap) -> Option<u64> {
 }
 
 pub async fn get(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<dto::GetBucketMetricsConfigurationInput>,
 ) -> S3Result<S3Response<dto::GetBucketMetricsConfigurationOutput>> {
     let input = request.input;
-    let held = named::one(door, &input.bucket, KIND, &input.id).await?;
+    let held = named::one(handler, &input.bucket, KIND, &input.id).await?;
     Ok(S3Response::new(dto::GetBucketMetricsConfigurationOutput { metrics_configuration: Some(shown(input.id, held)) }))
 }
 
 pub async fn list(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<dto::ListBucketMetricsConfigurationsInput>,
 ) -> S3Result<S3Response<dto::ListBucketMetricsConfigurationsOutput>> {
-    let all = named::all(door, &request.input.bucket, KIND).await?;
+    let all = named::all(handler, &request.input.bucket, KIND).await?;
     Ok(S3Response::new(dto::ListBucketMetricsConfigurationsOutput {
         metrics_configuration_list: Some(all.into_iter().map(|(id, held)| shown(id, held)).collect()),
         is_truncated: Some(false),
@@ -79,7 +79,7 @@ pub async fn list(
 }
 
 pub async fn set(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<dto::PutBucketMetricsConfigurationInput>,
 ) -> S3Result<S3Response<dto::PutBucketMetricsConfigurationOutput>> {
     let dto::PutBucketMetricsConfigurationInput { bucket, id, metrics_configuration: asked, .. } = request.input;
@@ -89,17 +89,17 @@ pub async fn set(
         Some(dto::MetricsFilter::Prefix(prefix)) => prefix,
         Some(_) => return Err(s3_error!(NotImplemented, "Request metrics support only a prefix filter.")),
     };
-    named::set(door, &bucket, KIND, &id, prefix).await?;
+    named::set(handler, &bucket, KIND, &id, prefix).await?;
     Ok(S3Response::new(Default::default()))
 }
 
 pub async fn clear(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<dto::DeleteBucketMetricsConfigurationInput>,
 ) -> S3Result<S3Response<dto::DeleteBucketMetricsConfigurationOutput>> {
     let input = request.input;
-    named::remove(door, &input.bucket, KIND, &input.id).await?;
-    door.metrics.filters.forget(&input.bucket, Some(&input.id));
+    named::remove(handler, &input.bucket, KIND, &input.id).await?;
+    handler.metrics.filters.forget(&input.bucket, Some(&input.id));
     Ok(S3Response::new(Default::default()))
 }
 

@@ -2,7 +2,7 @@
 //! reads come from the local drives.
 //!
 //! Source: Amazon S3 API Reference, `RestoreObject`; `HeadObject`, `x-amz-restore`.
-use super::door::FrontDoor;
+use super::handler::S3Handler;
 use super::read::http_date;
 use crate::object::{ColdCopy, Restore};
 use hyper::StatusCode;
@@ -12,7 +12,7 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 const DAYS_MAX: u32 = 30_000;
 
 pub async fn begin(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<RestoreObjectInput>,
 ) -> S3Result<S3Response<RestoreObjectOutput>> {
     let RestoreObjectInput { bucket, key, version_id, restore_request, .. } = request.input;
@@ -23,7 +23,7 @@ pub async fn begin(
     let days = asked.days.and_then(|days| u32::try_from(days).ok()).filter(|days| (1..=DAYS_MAX).contains(days));
     let days =
         days.ok_or_else(|| s3_error!(InvalidArgument, "A restore request must specify Days, from 1 to {DAYS_MAX}."))?;
-    let Some(cold) = door.open(&bucket, &key, version_id.as_deref()).await?.cold else {
+    let Some(cold) = handler.open(&bucket, &key, version_id.as_deref()).await?.cold else {
         return Err(s3_error!(
             InvalidObjectState,
             "The object is not in a storage tier, so there is nothing to restore."
@@ -32,7 +32,7 @@ pub async fn begin(
     if cold.restore() == Some(Restore::Ongoing) {
         return Err(s3_error!(RestoreAlreadyInProgress, "Object restore is already in progress."));
     }
-    door.objects.restore(&cold, days).await.map_err(|e| door.fail(e))?;
+    handler.objects.restore(&cold, days).await.map_err(|e| handler.fail(e))?;
     let mut response = S3Response::new(RestoreObjectOutput::default());
     if cold.restore().is_none() {
         // The codec always answers 200; the gate puts this status in its place.

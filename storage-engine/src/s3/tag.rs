@@ -1,6 +1,6 @@
 //! The tagging operations for buckets and object versions, and the limits on tags.
-use super::door::{FrontDoor, traced, version_id};
 use super::error::{custom, header};
+use super::handler::{S3Handler, traced, version_id};
 use super::text;
 use crate::object::DocumentKind;
 use crate::trace::TracedRequest;
@@ -81,72 +81,75 @@ fn to_document(set: BTreeMap<String, String>) -> TagSet {
 }
 
 pub async fn bucket(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetBucketTaggingInput>,
 ) -> S3Result<S3Response<GetBucketTaggingOutput>> {
-    let held =
-        door.objects.bucket_document(&request.input.bucket, DocumentKind::Tags).await.map_err(|e| door.unread(e))?;
+    let held = handler
+        .objects
+        .bucket_document(&request.input.bucket, DocumentKind::Tags)
+        .await
+        .map_err(|e| handler.unread(e))?;
     let tags = held.and_then(|text| text::tags(&text)).filter(|tags| !tags.is_empty());
     let tags = tags.ok_or_else(|| s3_error!(NoSuchTagSet, "The bucket has no tags."))?;
     Ok(S3Response::new(GetBucketTaggingOutput { tag_set: to_document(tags) }))
 }
 
 pub async fn set_bucket(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutBucketTaggingInput>,
 ) -> S3Result<S3Response<PutBucketTaggingOutput>> {
     let tags = from_document(request.input.tagging, BUCKET_TAGS_MAX)?;
     let done =
-        door.objects.set_bucket_document(&request.input.bucket, DocumentKind::Tags, Some(text::query(&tags))).await;
-    done.map_err(|e| door.fail(e))?;
+        handler.objects.set_bucket_document(&request.input.bucket, DocumentKind::Tags, Some(text::query(&tags))).await;
+    done.map_err(|e| handler.fail(e))?;
     Ok(S3Response::new(PutBucketTaggingOutput::default()))
 }
 
 pub async fn clear_bucket(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<DeleteBucketTaggingInput>,
 ) -> S3Result<S3Response<DeleteBucketTaggingOutput>> {
-    let done = door.objects.set_bucket_document(&request.input.bucket, DocumentKind::Tags, None).await;
-    done.map_err(|e| door.fail(e))?;
+    let done = handler.objects.set_bucket_document(&request.input.bucket, DocumentKind::Tags, None).await;
+    done.map_err(|e| handler.fail(e))?;
     Ok(S3Response::new(DeleteBucketTaggingOutput::default()))
 }
 
 pub async fn object(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<GetObjectTaggingInput>,
 ) -> S3Result<S3Response<GetObjectTaggingOutput>> {
     let S3Request { input, extensions, .. } = request;
-    let opened = door.open_seen(&extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    let opened = handler.open_seen(&extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
     let version_id = opened.versioned.then(|| opened.version().id.to_string());
     let tags = opened.version().tags.as_ref().map(|t| t.set.clone()).unwrap_or_default();
     Ok(S3Response::new(GetObjectTaggingOutput { tag_set: to_document(tags), version_id }))
 }
 
 pub async fn set_object(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<PutObjectTaggingInput>,
 ) -> S3Result<S3Response<PutObjectTaggingOutput>> {
     let S3Request { input, headers, extensions, .. } = request;
     let traced = traced("PutObjectTagging", &input.bucket, &input.key, &headers, &extensions);
     let tags = from_document(input.tagging, OBJECT_TAGS_MAX)?;
-    let version_id = set(door, &input.bucket, &input.key, input.version_id.as_deref(), tags, traced).await?;
+    let version_id = set(handler, &input.bucket, &input.key, input.version_id.as_deref(), tags, traced).await?;
     Ok(S3Response::new(PutObjectTaggingOutput { version_id }))
 }
 
 pub async fn clear_object(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<DeleteObjectTaggingInput>,
 ) -> S3Result<S3Response<DeleteObjectTaggingOutput>> {
     let S3Request { input, headers, extensions, .. } = request;
     let traced = traced("DeleteObjectTagging", &input.bucket, &input.key, &headers, &extensions);
     let none = BTreeMap::new();
-    let version_id = set(door, &input.bucket, &input.key, input.version_id.as_deref(), none, traced).await?;
+    let version_id = set(handler, &input.bucket, &input.key, input.version_id.as_deref(), none, traced).await?;
     Ok(S3Response::new(DeleteObjectTaggingOutput { version_id }))
 }
 
 /// Replaces the tags of a version. Returns the version id to show; `None` if the bucket never had versioning.
 async fn set(
-    door: &FrontDoor,
+    handler: &S3Handler,
     bucket: &str,
     key: &str,
     id: Option<&str>,
@@ -154,9 +157,9 @@ async fn set(
     traced: TracedRequest,
 ) -> S3Result<Option<String>> {
     let id = version_id(id)?;
-    let touching = door.objects.set_tags_for(bucket, key, id, tags, traced.traceparent());
+    let touching = handler.objects.set_tags_for(bucket, key, id, tags, traced.traceparent());
     let touched = traced.follow(touching, |touched| Some(*touched)).await;
-    let touched = touched.map_err(|e| door.fail_by_id(e, id.is_some()))?;
+    let touched = touched.map_err(|e| handler.fail_by_id(e, id.is_some()))?;
     Ok((!touched.is_null() || id.is_some()).then(|| touched.to_string()))
 }
 

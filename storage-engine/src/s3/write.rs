@@ -5,7 +5,7 @@ use super::auth::RequestLabels;
 use super::body::incoming;
 use super::checksum::{self, show_checksums};
 use super::detour::Trailers;
-use super::door::{FrontDoor, KEY_BYTES_MAX, timestamp, traced, version_id};
+use super::handler::{KEY_BYTES_MAX, S3Handler, timestamp, traced, version_id};
 use super::html_form::FormUpload;
 use super::read::{self, Unmet, birth};
 use super::withheld::UnsizedBody;
@@ -69,7 +69,7 @@ pub fn uploaded_body(
     Ok((expect, body))
 }
 
-pub async fn put(door: &FrontDoor, request: S3Request<PutObjectInput>) -> S3Result<S3Response<PutObjectOutput>> {
+pub async fn put(handler: &S3Handler, request: S3Request<PutObjectInput>) -> S3Result<S3Response<PutObjectOutput>> {
     let S3Request { input, headers, trailing_headers, extensions, .. } = request;
     let form = extensions.get::<FormUpload>();
     let traced = traced("PutObject", &input.bucket, &input.key, &headers, &extensions);
@@ -79,23 +79,23 @@ pub async fn put(door: &FrontDoor, request: S3Request<PutObjectInput>) -> S3Resu
         None => content_headers!(input, headers),
     };
     storage_class::set(&mut content, input.storage_class.as_ref())?;
-    let key = encryption::given_key(door, &extensions, &headers, encryption::OF_OBJECT)?;
+    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
     expect.customer_key = key.as_ref().map(|given| given.key.clone());
     let put = NewObject {
         headers: content,
         metadata: metadata(input.metadata)?,
         tags: tag::from_header(input.tagging.as_deref())?,
-        access: acl::of_new_object(door, &extensions, &headers, (&input.bucket, &input.key))?,
+        access: acl::of_new_object(handler, &extensions, &headers, (&input.bucket, &input.key))?,
         protection: lock::asked!(input)?,
-        encryption: encryption::asked(door, &headers, input.server_side_encryption.as_ref(), key.as_ref())?,
+        encryption: encryption::asked(handler, &headers, input.server_side_encryption.as_ref(), key.as_ref())?,
         expect,
         conditions: conditions(input.if_match, input.if_none_match),
         made_by: if form.is_some() { MadeBy::FORM } else { MadeBy::UPLOAD },
         traceparent: traced.traceparent(),
         ..NewObject::default()
     };
-    let writing = std::pin::pin!(door.objects.put(&input.bucket, &input.key, put, body));
-    let written = traced.follow(writing, |w| Some(w.version.id)).await.map_err(|e| door.fail(e))?;
+    let writing = std::pin::pin!(handler.objects.put(&input.bucket, &input.key, put, body));
+    let written = traced.follow(writing, |w| Some(w.version.id)).await.map_err(|e| handler.fail(e))?;
     let birth = written.version.birth.as_ref().ok_or_else(|| s3_error!(InternalError))?;
     let mut output = PutObjectOutput {
         e_tag: Some(ETag::Strong(birth.etag.clone())),
@@ -103,7 +103,7 @@ pub async fn put(door: &FrontDoor, request: S3Request<PutObjectInput>) -> S3Resu
         server_side_encryption: encryption::shown(birth.encryption.as_ref()),
         ssekms_key_id: encryption::shown_key(birth.encryption.as_ref()),
         version_id: written.versioned.then(|| written.version.id.to_string()),
-        expiration: lifecycle::expiration(door, &input.bucket, &written.version).await,
+        expiration: lifecycle::expiration(handler, &input.bucket, &written.version).await,
         ..Default::default()
     };
     encryption::show_key!(output, key);
@@ -111,14 +111,14 @@ pub async fn put(door: &FrontDoor, request: S3Request<PutObjectInput>) -> S3Resu
     Ok(S3Response::new(output))
 }
 
-pub async fn copy(door: &FrontDoor, request: S3Request<CopyObjectInput>) -> S3Result<S3Response<CopyObjectOutput>> {
+pub async fn copy(handler: &S3Handler, request: S3Request<CopyObjectInput>) -> S3Result<S3Response<CopyObjectOutput>> {
     let S3Request { input, headers, extensions, .. } = request;
     let traced = traced("CopyObject", &input.bucket, &input.key, &headers, &extensions);
     let (bucket, key, id) = source(&input.copy_source)?;
-    let mut opened = door.open_seen(&extensions, bucket, key, id).await?;
-    let source_key = encryption::given_key(door, &extensions, &headers, encryption::OF_SOURCE)?;
+    let mut opened = handler.open_seen(&extensions, bucket, key, id).await?;
+    let source_key = encryption::given_key(handler, &extensions, &headers, encryption::OF_SOURCE)?;
     encryption::unlock(&mut opened, source_key.as_ref())?;
-    let own_key = encryption::given_key(door, &extensions, &headers, encryption::OF_OBJECT)?;
+    let own_key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
     let from = birth(&opened)?;
     let wanted = read::ReadConditions {
         if_match: input.copy_source_if_match.as_ref().map(Into::into),
@@ -152,9 +152,9 @@ pub async fn copy(door: &FrontDoor, request: S3Request<CopyObjectInput>) -> S3Re
         opened.version().tags.as_ref().map(|t| t.set.clone()).unwrap_or_default()
     };
     // As in S3 a copy does not have the ACL of its source.
-    put.access = acl::of_new_object(door, &extensions, &headers, (&input.bucket, &input.key))?;
+    put.access = acl::of_new_object(handler, &extensions, &headers, (&input.bucket, &input.key))?;
     put.protection = lock::asked!(input)?;
-    put.encryption = encryption::asked(door, &headers, input.server_side_encryption.as_ref(), own_key.as_ref())?;
+    put.encryption = encryption::asked(handler, &headers, input.server_side_encryption.as_ref(), own_key.as_ref())?;
     put.expect.customer_key = own_key.as_ref().map(|given| given.key.clone());
     put.conditions = header_conditions(&headers)?;
     put.expect.size_bytes = Some(from.size_bytes);
@@ -163,8 +163,8 @@ pub async fn copy(door: &FrontDoor, request: S3Request<CopyObjectInput>) -> S3Re
         None => from.checksums.keys().map(|name| (name.clone(), None)).collect(),
     };
     let body = bytes_of(&opened, 0..from.size_bytes);
-    let writing = door.objects.put(&input.bucket, &input.key, put, body);
-    let written = traced.follow(writing, |w| Some(w.version.id)).await.map_err(|e| door.fail(e))?;
+    let writing = handler.objects.put(&input.bucket, &input.key, put, body);
+    let written = traced.follow(writing, |w| Some(w.version.id)).await.map_err(|e| handler.fail(e))?;
     let made = written.version.birth.as_ref().ok_or_else(|| s3_error!(InternalError))?;
     let mut result = CopyObjectResult {
         e_tag: Some(ETag::Strong(made.etag.clone())),
@@ -179,7 +179,7 @@ pub async fn copy(door: &FrontDoor, request: S3Request<CopyObjectInput>) -> S3Re
         server_side_encryption: encryption::shown(made.encryption.as_ref()),
         ssekms_key_id: encryption::shown_key(made.encryption.as_ref()),
         version_id: written.versioned.then(|| written.version.id.to_string()),
-        expiration: lifecycle::expiration(door, &input.bucket, &written.version).await,
+        expiration: lifecycle::expiration(handler, &input.bucket, &written.version).await,
         ..Default::default()
     };
     encryption::show_key!(output, own_key);
@@ -187,7 +187,7 @@ pub async fn copy(door: &FrontDoor, request: S3Request<CopyObjectInput>) -> S3Re
 }
 
 pub async fn delete(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<DeleteObjectInput>,
 ) -> S3Result<S3Response<DeleteObjectOutput>> {
     let S3Request { input, extensions, headers, .. } = request;
@@ -200,8 +200,8 @@ pub async fn delete(
     };
     let bypass = sender(&extensions)?.bypasses(input.bypass_governance_retention, &input.bucket, &input.key);
     let how = DeleteOptions { conditions, bypass, traceparent: traced.traceparent() };
-    let deleting = absent_is_deleted(door.objects.delete_for(&input.bucket, &input.key, id, how));
-    let deleted = traced.follow(deleting, |deleted| deleted.version_id.or(id)).await.map_err(|e| door.fail(e))?;
+    let deleting = absent_is_deleted(handler.objects.delete_for(&input.bucket, &input.key, id, how));
+    let deleted = traced.follow(deleting, |deleted| deleted.version_id.or(id)).await.map_err(|e| handler.fail(e))?;
     Ok(S3Response::new(DeleteObjectOutput {
         delete_marker: deleted.delete_marker.then_some(true),
         version_id: deleted.version_id.or(id).map(|id| id.to_string()),
@@ -225,7 +225,7 @@ async fn absent_is_deleted(
 }
 
 pub async fn delete_many(
-    door: &FrontDoor,
+    handler: &S3Handler,
     request: S3Request<DeleteObjectsInput>,
 ) -> S3Result<S3Response<DeleteObjectsOutput>> {
     let DeleteObjectsInput { bucket, delete, bypass_governance_retention, .. } = request.input;
@@ -235,13 +235,13 @@ pub async fn delete_many(
     if delete.objects.is_empty() || delete.objects.len() > DELETE_KEYS_MAX {
         return Err(s3_error!(MalformedXML, "The request must list between 1 and 1000 objects."));
     }
-    door.objects.bucket(&bucket).await.map_err(|e| door.unread(e))?;
+    handler.objects.bucket(&bucket).await.map_err(|e| handler.unread(e))?;
     let quiet = delete.quiet.unwrap_or(false);
     let (bucket, cause) = (bucket.as_str(), &traced.traceparent());
     let one = |named: ObjectIdentifier| async move {
         let bypass = sender.bypasses(bypass_governance_retention, bucket, &named.key);
         match sender.may_delete(bucket, &named.key, named.version_id.as_deref()) {
-            Ok(reason) => (delete_named(door, bucket, &named, bypass, cause).await, reason, named),
+            Ok(reason) => (delete_named(handler, bucket, &named, bypass, cause).await, reason, named),
             Err(denied) => {
                 let reason = denied.message().unwrap_or_default().to_owned();
                 (Err(denied), reason, named)
@@ -278,7 +278,7 @@ pub async fn delete_many(
 }
 
 async fn delete_named(
-    door: &FrontDoor,
+    handler: &S3Handler,
     bucket: &str,
     named: &ObjectIdentifier,
     bypass: bool,
@@ -295,8 +295,8 @@ async fn delete_named(
         ..conditions(if_match, None)
     };
     let how = DeleteOptions { conditions, bypass, traceparent: traceparent.clone() };
-    let deleting = absent_is_deleted(door.objects.delete_for(bucket, &named.key, id, how));
-    let deleted = deleting.await.map_err(|e| door.fail(e))?;
+    let deleting = absent_is_deleted(handler.objects.delete_for(bucket, &named.key, id, how));
+    let deleted = deleting.await.map_err(|e| handler.fail(e))?;
     Ok(DeletedObject {
         delete_marker: deleted.delete_marker.then_some(true),
         delete_marker_version_id: deleted.version_id.filter(|_| deleted.delete_marker).map(|id| id.to_string()),

@@ -7,7 +7,7 @@ use crate::access::{self, AccessRequest, User};
 use crate::account::Credentials;
 use crate::object::Error;
 use crate::s3::auth::SessionToken;
-use crate::s3::door::FrontDoor;
+use crate::s3::handler::S3Handler;
 use crate::s3::text::date;
 use s3s::{S3Request, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ pub struct RequestContext(BTreeMap<String, Vec<String>>);
 ///
 /// # Errors
 /// 403 if the request has a user but its credentials are unknown.
-pub fn capture<T>(door: &FrontDoor, request: &S3Request<T>) -> S3Result<(Option<Credentials>, RequestContext)> {
+pub fn capture<T>(handler: &S3Handler, request: &S3Request<T>) -> S3Result<(Option<Credentials>, RequestContext)> {
     let sender = sender(&request.extensions)?;
     let access_key = request.credentials.as_ref().map(|credentials| &credentials.access_key);
     let access_key = access_key.or_else(|| request.extensions.get::<Signed>().map(|signed| &signed.access_key));
@@ -33,7 +33,7 @@ pub fn capture<T>(door: &FrontDoor, request: &S3Request<T>) -> S3Result<(Option<
         return Err(s3_error!(AccessDenied, "Access Denied"));
     }
     let token = request.extensions.get::<SessionToken>().map(|token| token.0.as_str());
-    let credentials = access_key.map(|access_key| door.accounts.now().credentials(access_key, token));
+    let credentials = access_key.map(|access_key| handler.accounts.now().credentials(access_key, token));
     let mut facts = (*sender.facts).clone();
     facts.retain(|key, _| !LISTING_ONLY.contains(&key.as_str()));
     Ok((credentials, RequestContext(facts)))
@@ -51,13 +51,13 @@ impl RequestContext {
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn allows(
         &self,
-        door: &FrontDoor,
+        handler: &S3Handler,
         user: Option<&User>,
         action: &str,
         (bucket, key): (&str, Option<&str>),
     ) -> Result<bool, Error> {
-        let rules = door.book.of(&door.objects, bucket).await?;
-        let (mut facts, now) = (self.0.clone(), date(door.objects.now_millis()));
+        let rules = handler.book.of(&handler.objects, bucket).await?;
+        let (mut facts, now) = (self.0.clone(), date(handler.objects.now_millis()));
         facts.insert("aws:currenttime".into(), vec![now.to_string()]);
         facts.insert("aws:epochtime".into(), vec![now.as_second().to_string()]);
         let request = AccessRequest { user, action, resource: access::resource(bucket, key), facts: &facts };

@@ -3,7 +3,7 @@ use super::Inventory;
 use crate::account::Principal;
 use crate::object::Error;
 use crate::s3::access::ongoing::{self, RequestContext};
-use crate::s3::door::FrontDoor;
+use crate::s3::handler::S3Handler;
 use crate::version::Hlc;
 use s3s::{S3Request, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
@@ -26,16 +26,16 @@ impl Author {
     ///
     /// # Errors
     /// 403 if the credentials were revoked meanwhile; 400 if the context is too large to store.
-    pub fn of<T>(door: &FrontDoor, request: &S3Request<T>) -> S3Result<Author> {
-        let (credentials, context) = ongoing::capture(door, request)?;
+    pub fn of<T>(handler: &S3Handler, request: &S3Request<T>) -> S3Result<Author> {
+        let (credentials, context) = ongoing::capture(handler, request)?;
         if context.bytes() > CONTEXT_BYTES_MAX {
             return Err(s3_error!(InvalidRequest, "The request headers are too large; shorten User-Agent or Referer."));
         }
         let principal = credentials.map(|credentials| {
-            let principal = door.accounts.now().principal(&credentials, door.objects.now_millis());
+            let principal = handler.accounts.now().principal(&credentials, handler.objects.now_millis());
             principal.ok_or_else(|| s3_error!(AccessDenied, "Access Denied"))
         });
-        Ok(Author { principal: principal.transpose()?, hlc: door.objects.clock_reading().bits(), context })
+        Ok(Author { principal: principal.transpose()?, hlc: handler.objects.clock_reading().bits(), context })
     }
 
     /// Checks that the author still has the permissions that setting the inventory required.
@@ -44,7 +44,7 @@ impl Author {
     /// [`Error::Invalid`] names what is missing. [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub(super) async fn check(
         &self,
-        door: &FrontDoor,
+        handler: &S3Handler,
         bucket: &str,
         id: &str,
         inventory: &Inventory,
@@ -53,7 +53,7 @@ impl Author {
         let refused =
             |why: &str| Error::Invalid(format!("{who} set it and {why}; set it again as another user, or delete it"));
         let user = self.principal.as_ref().map(|principal| {
-            let user = door.accounts.now().user_of(principal, Hlc::from_bits(self.hlc));
+            let user = handler.accounts.now().user_of(principal, Hlc::from_bits(self.hlc));
             user.ok_or_else(|| refused("has since been disabled or removed"))
         });
         let (user, prefix) = (user.transpose()?, inventory.folder(bucket, id));
@@ -61,7 +61,7 @@ impl Author {
             ("s3:PutInventoryConfiguration", (bucket, None)),
             ("s3:PutObject", (inventory.destination.as_str(), Some(prefix.as_str()))),
         ] {
-            if !self.context.allows(door, user.as_deref(), action, target).await? {
+            if !self.context.allows(handler, user.as_deref(), action, target).await? {
                 return Err(refused(&format!("no longer has {action} on bucket {}", target.0)));
             }
         }

@@ -7,7 +7,7 @@ use crate::lifecycle::midnight_after;
 use crate::object::blob::hex;
 use crate::object::list::PAGE_MAX;
 use crate::object::{Error, ListMarker, ListQuery, NewObject, Objects};
-use crate::s3::door::FrontDoor;
+use crate::s3::handler::S3Handler;
 use crate::s3::{RequestGate, named};
 use crate::version::Encryption;
 use flate2::Compression;
@@ -28,19 +28,19 @@ const FILE_BYTES: usize = 8 << 20;
 pub struct InventoryWriter {
     objects: Objects,
     /// Authorizes the author of each inventory.
-    door: Option<FrontDoor>,
+    handler: Option<S3Handler>,
 }
 
 impl InventoryWriter {
     /// A writer that knows no accounts, and therefore writes every inventory. A store uses [`InventoryWriter::of`].
     pub fn new(objects: Objects) -> Self {
-        InventoryWriter { objects, door: None }
+        InventoryWriter { objects, handler: None }
     }
 
     /// A writer that skips an inventory while the S3 API of `gate` would not let its author set it.
     pub fn of(gate: &RequestGate) -> Self {
-        let door = gate.provisioner.door.clone();
-        InventoryWriter { objects: door.objects.clone(), door: Some(door) }
+        let handler = gate.provisioner.handler.clone();
+        InventoryWriter { objects: handler.objects.clone(), handler: Some(handler) }
     }
 
     /// Works until `stop` is cancelled. It may be dropped at any time.
@@ -122,8 +122,8 @@ impl InventoryWriter {
     }
 
     async fn authorize(&self, bucket: &str, id: &str, inventory: &Inventory) -> Result<(), Error> {
-        match self.door.as_ref().zip(inventory.author.as_ref()) {
-            Some((door, author)) => author.check(door, bucket, id, inventory).await,
+        match self.handler.as_ref().zip(inventory.author.as_ref()) {
+            Some((handler, author)) => author.check(handler, bucket, id, inventory).await,
             None => Ok(()),
         }
     }

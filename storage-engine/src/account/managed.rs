@@ -44,10 +44,10 @@ impl fmt::Debug for Secret {
 /// Everything that was made, by name. Fields of later versions are carried along.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Made {
-    pub users: BTreeMap<String, MadeUser>,
-    pub groups: BTreeMap<String, MadeGroup>,
-    pub policies: BTreeMap<String, MadePolicy>,
+pub struct ManagedAccounts {
+    pub users: BTreeMap<String, ManagedUser>,
+    pub groups: BTreeMap<String, ManagedGroup>,
+    pub policies: BTreeMap<String, ManagedPolicy>,
     /// Random, made with the first change. By it peers tell accounts that were lost from accounts that were removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
@@ -68,11 +68,11 @@ pub struct Made {
 /// A user. Without policies and groups it may do nothing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct MadeUser {
+pub struct ManagedUser {
     pub policies: Vec<String>,
     pub groups: Vec<String>,
     pub disabled: bool,
-    pub keys: Vec<MadeKey>,
+    pub keys: Vec<ManagedKey>,
     /// Random; distinguishes users of the same name. Resources and earlier versions create users without one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
@@ -87,7 +87,7 @@ pub struct MadeUser {
 /// A key of a user.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct MadeKey {
+pub struct ManagedKey {
     pub access_key: String,
     pub secret_key: Secret,
     /// Unix milliseconds.
@@ -103,7 +103,7 @@ pub struct MadeKey {
 /// A group of users.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct MadeGroup {
+pub struct ManagedGroup {
     pub policies: Vec<String>,
     /// What brought it, and replaces it again: documents, a peer, an import. `None`: a verb made it here.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -116,7 +116,7 @@ pub struct MadeGroup {
 /// A policy.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct MadePolicy {
+pub struct ManagedPolicy {
     pub document: Value,
     /// What brought it, and replaces it again: documents, a peer, an import. `None`: a verb made it here.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -129,7 +129,7 @@ pub struct MadePolicy {
 /// What the store keeps, and its state for the next change.
 #[derive(Clone, Default)]
 pub struct Kept {
-    pub made: Made,
+    pub made: ManagedAccounts,
     order: Option<Order>,
 }
 
@@ -150,7 +150,7 @@ impl Kept {
     ///
     /// # Errors
     /// [`Error::Invalid`]: there is no more room; [`Error::Unavailable`]: it may still take effect.
-    pub async fn replace(&self, objects: &Objects, mut made: Made) -> Result<Option<Kept>, Error> {
+    pub async fn replace(&self, objects: &Objects, mut made: ManagedAccounts) -> Result<Option<Kept>, Error> {
         if made == self.made {
             return Ok(Some(self.clone()));
         }

@@ -1,11 +1,11 @@
-//! [`FrontDoor`]: the state and helper functions that all S3 operations share.
+//! [`S3Handler`]: the state and helper functions that all S3 operations share.
 use super::access::sender;
 use super::auth::RequestLabels;
 use super::error;
 use super::rules::{BucketRules, KnownRules};
 use crate::access::{Acl, Ownership};
 use crate::account::Accounts;
-use crate::event::EventBook;
+use crate::event::EventRegistry;
 use crate::metrics::Metrics;
 use crate::object::{DocumentKind, Error, Objects, OpenedVersion, Upload};
 use crate::trace::TracedRequest;
@@ -23,7 +23,7 @@ pub const KEY_BYTES_MAX: usize = 1024;
 
 /// Implements the S3 operations on top of the object layer.
 #[derive(Clone)]
-pub struct FrontDoor {
+pub struct S3Handler {
     pub objects: Objects,
     pub region: Arc<str>,
     pub metrics: Arc<Metrics>,
@@ -31,14 +31,14 @@ pub struct FrontDoor {
     /// Whether SSE-C keys are accepted over plain HTTP.
     pub takes_keys_over_http: bool,
     pub book: Arc<KnownRules>,
-    pub events: Arc<EventBook>,
+    pub events: Arc<EventRegistry>,
     /// The first user of the store, who is shown as the owner where none is recorded.
     pub first_user: Arc<str>,
     /// The object ownership of new buckets whose request does not set one.
     pub ownership: Ownership,
 }
 
-impl FrontDoor {
+impl S3Handler {
     /// The S3 error for a failed write. Counts writes without a quorum.
     pub fn fail(&self, error: Error) -> S3Error {
         self.fail_by_id(error, false)

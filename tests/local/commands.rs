@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::process::Command;
 
 /// Longer than anything here takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a verb against a site.
 pub async fn verb(site: &Site, args: &[&str]) -> Output {
@@ -38,7 +38,7 @@ async fn wait_until(what: &str, mut fact: impl AsyncFnMut() -> bool) {
             tokio::time::sleep(LOOK).await;
         }
     };
-    assert!(tokio::time::timeout(PATIENCE, all).await.is_ok(), "in vain: {what}");
+    assert!(tokio::time::timeout(TIMEOUT, all).await.is_ok(), "in vain: {what}");
 }
 
 async fn put(site: &Site, key: &str) -> String {
@@ -81,7 +81,7 @@ async fn a_suspended_rule_sends_nothing_over_a_restart_and_shows_what_waits() {
     assert!(status.contains("isthmus suspend --rule orders --peer ams"), "{status}");
     ended(&verb(fra, &["resume", "--rule", "orders"]).await, 0);
     wait_until("it arrives", async || ams.s3().is_listed("a", &id).await).await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     ended(&verb(fra, &["backlog"]).await, 0);
     ended(&verb(fra, &["lag"]).await, 0);
     fleet.no_alarm();
@@ -139,7 +139,7 @@ async fn a_refused_version_is_parked_with_its_reason_and_goes_when_told() {
         ams.s3().is_listed("a", &id).await
     })
     .await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     ended(&verb(fra, &["backlog", "--parked"]).await, 0);
 }
 
@@ -177,10 +177,10 @@ async fn a_mass_of_deletes_waits_for_a_person_over_a_restart_and_other_changes_g
     for n in 0..20 {
         put(fra, &format!("k{n}")).await;
     }
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     fra.stop().await;
     fra.start().await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     let mut markers = Vec::new();
     for n in 0..10 {
         let key = format!("k{n}");
@@ -201,7 +201,7 @@ async fn a_mass_of_deletes_waits_for_a_person_over_a_restart_and_other_changes_g
     ended(&verb(fra, &["release", "invoices"]).await, 64);
     let done = ended(&verb(fra, &["release", "orders"]).await, 0);
     assert!(done.starts_with("RELEASED"), "{done}");
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     for (id, key) in &markers {
         assert!(ams.s3().is_listed(key, id).await, "{key}");
     }
@@ -222,11 +222,11 @@ async fn explain_says_where_each_version_is_and_why_not() {
         all
     };
     put(fra, "a").await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     let there = ended(&verb(fra, &["explain", "orders/a"]).await, 0);
     assert!(there.starts_with("THERE"), "{there}");
     put(ams, "theirs").await;
-    fleet.drained(PATIENCE).await;
+    fleet.drained(TIMEOUT).await;
     let states: Vec<_> = places("orders/theirs").await.into_iter().map(|(_, state, _)| state).collect();
     assert_eq!(states, ["not_in_scope", "not_in_scope"], "ams brings its own to both");
 

@@ -1,7 +1,7 @@
 //! State shared by the S3 API and the event senders: the notification targets, the buckets that may use them, and the buckets
 //! whose notification configuration has changed.
 use super::allowed::AllowedBuckets;
-use super::news::Told;
+use super::changes::DeliveryCursor;
 use super::{Notifications, consumer_of};
 use crate::config::EventReceiverSettings;
 use crate::object::{DocumentKind, Error, Objects};
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The receivers of a store, and whose rules have to be looked at.
 #[derive(Debug, Default)]
-pub struct EventBook {
+pub struct EventRegistry {
     /// The kind of each receiver, by name.
     pub receivers: BTreeMap<String, String>,
     /// Which buckets may use which target. The senders watch it.
@@ -25,10 +25,10 @@ pub struct EventBook {
     pub(super) one_at_a_time: tokio::sync::Mutex<()>,
 }
 
-impl EventBook {
-    pub fn new(settings: &[EventReceiverSettings]) -> EventBook {
+impl EventRegistry {
+    pub fn new(settings: &[EventReceiverSettings]) -> EventRegistry {
         let receivers = settings.iter().map(|receiver| (receiver.name.clone(), receiver.kind.name().to_owned()));
-        let book = EventBook { receivers: receivers.collect(), ..EventBook::default() };
+        let book = EventRegistry { receivers: receivers.collect(), ..EventRegistry::default() };
         book.set_allowed_buckets(settings);
         book
     }
@@ -78,7 +78,7 @@ impl EventBook {
 
     /// Keeps from now on what a receiver has not been told. One that follows the bucket already goes on where it is.
     pub(super) async fn register(&self, objects: &Objects, bucket: &str, receiver: &str) -> Result<(), Error> {
-        let told = Told::nothing_since(objects.clock_reading());
+        let told = DeliveryCursor::nothing_since(objects.clock_reading());
         objects.register_at_head(bucket, &consumer_of(receiver), &told.to_note()).await
     }
 

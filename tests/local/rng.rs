@@ -3,16 +3,16 @@
 
 /// A stream of numbers that depends on nothing but its seed.
 #[derive(Clone, Debug)]
-pub struct Dice(u64);
+pub struct Rng(u64);
 
-impl Dice {
+impl Rng {
     /// The stream of `SEED`, else of the test's own seed; a failing test prints the line that repeats it.
-    pub fn of(test: &'static str, seed: u64) -> (Dice, Replay) {
+    pub fn of(test: &'static str, seed: u64) -> (Rng, Replay) {
         let given = std::env::var("SEED").ok();
         let seed = given.map_or(seed, |s| {
             u64::from_str_radix(s.trim_start_matches("0x"), 16).expect("SEED is a hexadecimal number")
         });
-        (Dice(seed), Replay { test, seed })
+        (Rng(seed), Replay { test, seed })
     }
     /// Any 64 bits.
     pub fn bits(&mut self) -> u64 {
@@ -34,8 +34,8 @@ impl Dice {
         self.range(0, 100) < percent
     }
     /// Another stream, of its own.
-    pub fn fork(&mut self) -> Dice {
-        Dice(self.bits())
+    pub fn fork(&mut self) -> Rng {
+        Rng(self.bits())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Requests that change the managed accounts, and their effect. Pure.
 use super::list::AccountList;
-use super::made::{Made, MadeGroup, MadeKey, MadePolicy, MadeUser, Secret};
+use super::managed::{ManagedAccounts, ManagedGroup, ManagedKey, ManagedPolicy, ManagedUser, Secret};
 use crate::config::SECRET_BYTES_MIN;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -17,7 +17,7 @@ pub enum AccountRequest {
     /// Puts these accounts in the place of those that came from the same source before.
     Replace {
         from: String,
-        accounts: Made,
+        accounts: ManagedAccounts,
         /// Absent: everything must fit. Else what fits counts, also in the place of what verbs made, and these users of the
         /// source stay as they are.
         #[serde(default)]
@@ -26,7 +26,7 @@ pub enum AccountRequest {
     /// Lets what a peer exported count here, in the place of what it had before.
     Follow {
         peer: String,
-        accounts: Made,
+        accounts: ManagedAccounts,
     },
     /// Removes the accounts of all peers but these.
     FollowOnly {
@@ -124,7 +124,7 @@ pub struct AccountAnswer {
     /// What was asked for by [`AccountRequest::List`].
     pub accounts: Option<AccountList>,
     /// What was asked for by [`AccountRequest::Export`].
-    pub export: Option<Made>,
+    pub export: Option<ManagedAccounts>,
 }
 
 /// A key that was just made.
@@ -143,7 +143,7 @@ pub struct Dice {
     pub user_id: String,
 }
 
-impl Made {
+impl ManagedAccounts {
     /// Changes what was made as the request says. Returns the key it made. Whether all names fit together is judged
     /// afterwards, by `roster`.
     ///
@@ -165,7 +165,7 @@ impl Made {
                     return Err(format!("user {user:?} already exists; change it with `user attach` or `key add`"));
                 }
                 let id = Some(dice.user_id.clone());
-                self.users.insert(user.clone(), MadeUser { policies, groups, id, ..MadeUser::default() });
+                self.users.insert(user.clone(), ManagedUser { policies, groups, id, ..ManagedUser::default() });
                 return self.add_key(user, key, dice, now_millis).map(Some);
             }
             AccountRequest::RemoveUser { user } => {
@@ -182,7 +182,7 @@ impl Made {
                 if self.groups.contains_key(&group) {
                     return Err(format!("group {group:?} already exists; change it with `group attach`"));
                 }
-                self.groups.insert(group, MadeGroup { policies, ..MadeGroup::default() });
+                self.groups.insert(group, ManagedGroup { policies, ..ManagedGroup::default() });
             }
             AccountRequest::RemoveGroup { group } => {
                 self.group(&group)?;
@@ -237,17 +237,17 @@ impl Made {
     }
 
     /// What verbs made here, without what was brought.
-    pub fn exported(&self) -> Made {
-        Made {
+    pub fn exported(&self) -> ManagedAccounts {
+        ManagedAccounts {
             users: own(&self.users, |user| &user.from),
             groups: own(&self.groups, |group| &group.from),
             policies: own(&self.policies, |policy| &policy.from),
             id: self.id.clone(),
-            ..Made::default()
+            ..ManagedAccounts::default()
         }
     }
 
-    fn replace(&mut self, from: &str, accounts: Made, kept: Option<Vec<String>>) -> Result<(), String> {
+    fn replace(&mut self, from: &str, accounts: ManagedAccounts, kept: Option<Vec<String>>) -> Result<(), String> {
         let source = Some(from.to_owned());
         let is_kept = |user: &String| kept.as_ref().is_some_and(|kept| kept.contains(user));
         let kept_policies: BTreeSet<String> =
@@ -255,10 +255,11 @@ impl Made {
         self.users.retain(|name, user| user.from != source || is_kept(name));
         self.groups.retain(|_, group| group.from != source);
         self.policies.retain(|name, policy| policy.from != source || kept_policies.contains(name));
-        let Made { users, groups, policies, .. } = accounts;
-        let users = users.into_iter().map(|(name, user)| (name, MadeUser { from: source.clone(), ..user }));
-        let groups = groups.into_iter().map(|(name, group)| (name, MadeGroup { from: source.clone(), ..group }));
-        let policies = policies.into_iter().map(|(name, policy)| (name, MadePolicy { from: source.clone(), ..policy }));
+        let ManagedAccounts { users, groups, policies, .. } = accounts;
+        let users = users.into_iter().map(|(name, user)| (name, ManagedUser { from: source.clone(), ..user }));
+        let groups = groups.into_iter().map(|(name, group)| (name, ManagedGroup { from: source.clone(), ..group }));
+        let policies =
+            policies.into_iter().map(|(name, policy)| (name, ManagedPolicy { from: source.clone(), ..policy }));
         let wins = kept.is_some();
         merge("user", &mut self.users, users, wins)?;
         merge("group", &mut self.groups, groups, wins)?;
@@ -274,12 +275,12 @@ impl Made {
         if given.ends_millis.is_some_and(|ends| ends <= now_millis) {
             return Err("the key's expiry time is in the past; choose a later one".into());
         }
-        let key = MadeKey {
+        let key = ManagedKey {
             access_key: access_key.clone(),
             secret_key: secret_key.clone(),
             made_millis: now_millis,
             ends_millis: given.ends_millis,
-            ..MadeKey::default()
+            ..ManagedKey::default()
         };
         self.user(&user)?.keys.push(key);
         Ok(NewKey { user, access_key, secret_key })
@@ -290,19 +291,19 @@ impl Made {
         self.users.values().flat_map(|user| &user.keys).any(|key| key.access_key == access_key)
     }
 
-    fn user(&mut self, name: &str) -> Result<&mut MadeUser, String> {
+    fn user(&mut self, name: &str) -> Result<&mut ManagedUser, String> {
         let unknown = none("user", name, self.users.keys());
         let user = self.users.get_mut(name).ok_or(unknown)?;
         is_own("user", name, &user.from).map(|()| user)
     }
 
-    fn group(&mut self, name: &str) -> Result<&mut MadeGroup, String> {
+    fn group(&mut self, name: &str) -> Result<&mut ManagedGroup, String> {
         let unknown = none("group", name, self.groups.keys());
         let group = self.groups.get_mut(name).ok_or(unknown)?;
         is_own("group", name, &group.from).map(|()| group)
     }
 
-    fn key(&mut self, access_key: &str) -> Result<&mut MadeKey, String> {
+    fn key(&mut self, access_key: &str) -> Result<&mut ManagedKey, String> {
         for (name, user) in &mut self.users {
             if let Some(key) = user.keys.iter_mut().find(|key| key.access_key == access_key) {
                 return is_own("user", name, &user.from).map(|()| key);

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// Something that happened to a version.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct News {
+pub struct VersionChange {
     pub name: EventName,
     /// When, by the clock of the site where it happened.
     pub at: Hlc,
@@ -17,8 +17,8 @@ pub struct News {
 }
 
 /// All that happened to a version, in order.
-pub fn all_of(version: &Version) -> Vec<News> {
-    let news = |name, at, origin: &Origin| News { name, at, origin: origin.clone() };
+pub fn all_of(version: &Version) -> Vec<VersionChange> {
+    let news = |name, at, origin: &Origin| VersionChange { name, at, origin: origin.clone() };
     let mut all = Vec::new();
     let purge = version.purged();
     if let Some(birth) = &version.birth {
@@ -67,7 +67,7 @@ const RECENT_MAX: usize = 65_536;
 
 /// What a receiver was told of a bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Told {
+pub struct DeliveryCursor {
     /// What happened here until then is none of its business.
     since: Hlc,
     /// The youngest of what happened here and was told.
@@ -75,17 +75,17 @@ pub struct Told {
     recent: BTreeSet<(Hlc, VersionId, EventName)>,
 }
 
-impl Told {
+impl DeliveryCursor {
     /// Nothing yet, of what happens from now on.
-    pub fn nothing_since(now: Hlc) -> Told {
-        Told { since: now, through: now, recent: BTreeSet::new() }
+    pub fn nothing_since(now: Hlc) -> DeliveryCursor {
+        DeliveryCursor { since: now, through: now, recent: BTreeSet::new() }
     }
 
-    /// From the text of [`Told::to_note`]. A damaged one counts as none: then something may be told twice.
-    pub fn from_note(note: &str) -> Told {
+    /// From the text of [`DeliveryCursor::to_note`]. A damaged one counts as none: then something may be told twice.
+    pub fn from_note(note: &str) -> DeliveryCursor {
         let mut readings = note.split(' ').map(|bits| Hlc::from_bits(bits.parse().unwrap_or_default()));
         let (since, through) = (readings.next().unwrap_or_default(), readings.next().unwrap_or_default());
-        Told { since, through, recent: BTreeSet::new() }
+        DeliveryCursor { since, through, recent: BTreeSet::new() }
     }
     /// To be kept with the place in the feed.
     pub fn to_note(&self) -> String {
@@ -93,12 +93,14 @@ impl Told {
     }
 
     /// What the receiver does not know of a version that the feed shows. `here`: the name of this site.
-    pub fn news(&self, version: &Version, here: &Origin) -> Vec<News> {
+    pub fn news(&self, version: &Version, here: &Origin) -> Vec<VersionChange> {
         let newest = version.max_hlc();
         // A drive may log later what happened before. What a lifecycle does is dated by when it was due.
-        let is_before = |news: &News| news.origin == *here && !news.name.is_of_lifecycle() && news.at <= self.since;
+        let is_before =
+            |news: &VersionChange| news.origin == *here && !news.name.is_of_lifecycle() && news.at <= self.since;
         // The clock of another site says nothing about when something came here.
-        let is_old = |news: &News| news.origin == *here && news.at.millis() + LATE_MAX_MILLIS <= self.through.millis();
+        let is_old =
+            |news: &VersionChange| news.origin == *here && news.at.millis() + LATE_MAX_MILLIS <= self.through.millis();
         let mut all = all_of(version);
         all.retain(|news| {
             let is_known = self.recent.contains(&(news.at, version.id, news.name)) || is_before(news);
@@ -109,7 +111,7 @@ impl Told {
     }
 
     /// The receiver has been told this.
-    pub fn note(&mut self, id: VersionId, news: &News, here: &Origin) {
+    pub fn note(&mut self, id: VersionId, news: &VersionChange, here: &Origin) {
         if news.origin == *here {
             self.through = self.through.max(news.at);
         }
