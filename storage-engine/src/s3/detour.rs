@@ -26,7 +26,7 @@ pub struct NamedBucket(pub String);
 /// The route from the outer s3s service to the inner one.
 pub struct Detour {
     pub inner: S3Service,
-    pub guard: Authorizer,
+    pub authorizer: Authorizer,
 }
 
 #[async_trait::async_trait]
@@ -71,7 +71,7 @@ impl Detour {
         }
         if request.credentials.is_none() {
             let bucket = request.extensions.get::<NamedBucket>().map_or("", |NamedBucket(bucket)| bucket);
-            self.guard.check_open_to_anonymous(bucket).await?;
+            self.authorizer.check_open_to_anonymous(bucket).await?;
         }
         in_one_piece(request).await
     }
