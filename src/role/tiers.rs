@@ -24,10 +24,11 @@ pub async fn attach(node: &StoreNode, settings: &Settings) -> anyhow::Result<()>
 async fn connect(tier: &TierSettings) -> anyhow::Result<Arc<dyn Tier>> {
     let secret = tier.secret_key_file.as_deref().map(read_secret).transpose()?;
     let keys = |(access_key_id, secret_access_key)| Keys { access_key_id, secret_access_key, session_token: None };
-    // The SDK quotes an invalid endpoint in its errors. No usable endpoint has a query, and S3 requests are signed
-    // instead of using a password, so the SDK never sees either.
-    let redacted = redact_url(&tier.endpoint);
-    let (url, user) = split_user(&redacted);
+    // S3 requests are signed, so the user information has no use. The SDK quotes an unusable endpoint in its errors.
+    let (mut url, user) = split_user(&tier.endpoint);
+    if url.contains(['?', '#']) || url.parse::<hyper::Uri>().is_err() || has_invalid_port(&url) {
+        url = format!("(invalid URL) {}", redact_url(&url));
+    }
     if user.is_some() {
         tracing::warn!(
             tier = tier.class,
@@ -42,4 +43,11 @@ async fn connect(tier: &TierSettings) -> anyhow::Result<Arc<dyn Tier>> {
         ca: tier.ca_file.as_ref().map(std::fs::read).transpose().context("read ca_file")?,
     };
     Ok(Arc::new(S3Tier::new(&endpoint, tier).await.map_err(anyhow::Error::msg)?))
+}
+
+/// Whether the port is not a number, as in a URL whose password contains an unescaped `/`.
+fn has_invalid_port(url: &str) -> bool {
+    let authority = url.split('/').nth(2).unwrap_or_default();
+    let port = authority.rsplit(']').next().and_then(|host| host.split_once(':'));
+    port.is_some_and(|(_, port)| !port.is_empty() && port.parse::<u16>().is_err())
 }

@@ -49,7 +49,8 @@ async fn secrets_in_urls_are_sent_and_never_shown() {
         "event_receivers": [{"name": "to", "webhook": service(&format!("events/{SECRET}"))}],
         "web_identities": [{"name": "cluster", "issuer": "the-issuer", "audiences": ["isthmus"],
             "keys": url("issuer"), "ca_file": "ca.crt"}],
-        "tiers": [tier("COLD", &origin), tier("QUERY", &url("tier"))],
+        "tiers": [tier("COLD", &origin), tier("QUERY", &url("tier")),
+            tier("SLASH", &format!("https://127.0.0.1:{SECRET}/x@127.0.0.1:1"))],
     });
     patch(site, "site.yaml", json!({"store": store}));
     add(site, "Peer", "bare", json!({"type": "S3", "s3": {"endpoint": origin}}));
@@ -68,7 +69,9 @@ async fn secrets_in_urls_are_sent_and_never_shown() {
     }
     until("audit", site, async || requests.has(&["/audit/", "authorization: Splunk hunter2-token\r"])).await;
     until("the tier is probed", site, async || requests.has(&["PUT /archive/", "Credential=tier-key/"])).await;
-    for text in ["/*** answered 401", "/vault?*** answered 401", "tier COLD", "tier QUERY", "spec.s3.endpoint"] {
+    for text in
+        ["/*** answered 401", "/vault?*** answered 401", "tier COLD", "tier QUERY", "tier SLASH", "spec.s3.endpoint"]
+    {
         until_status_has(site, text).await;
     }
     until("the failed export is logged", site, async || log(site).contains("/v1/traces")).await;
