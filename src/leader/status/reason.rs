@@ -41,8 +41,8 @@ pub fn of_line(why: &str, is_s3: bool) -> Option<&'static str> {
     Some(match () {
         () if is_s3 && has(why, &["AccessDenied", "Credentials"]) => "AccessDenied",
         () if is_s3 && (is_unversioned(why) || is_skewed(why)) => return None,
-        () if has(why, &["identit", "spiffe", "one uri"]) => "IdentityMismatch",
-        () if has(why, &["announces", "another site"]) => "SiteIDMismatch",
+        () if has(why, &["reports site ID", "announces", "another site"]) => "SiteIDMismatch",
+        () if has(why, &["identit", "was issued for", "spiffe", "one uri"]) => "IdentityMismatch",
         () if has(why, &["certificate", "tls", "handshake", "pem"]) => "TLSFailed",
         () if is_s3 => "ProbeFailed",
         () => "DialFailed",
@@ -99,7 +99,8 @@ mod tests {
         assert_eq!(of_line(&refused, true), Some("AccessDenied"));
         assert_eq!(of_line(&Error::Silent("a probe".into()).to_string(), true), Some("ProbeFailed"));
         assert_eq!(of_line("cannot reach ams:8443: Connection refused", false), Some("DialFailed"));
-        assert_eq!(of_line("its certificate was issued for spiffe://x", false), Some("IdentityMismatch"));
+        assert_eq!(of_line("its certificate was issued for urn:x", false), Some("IdentityMismatch"));
+        assert_eq!(of_line("it reports site ID lon, which is not the siteID", false), Some("SiteIDMismatch"));
     }
 
     #[test]

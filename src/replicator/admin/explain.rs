@@ -217,7 +217,7 @@ fn state_on_link(
         (None, _) => ("unknown", "this process does not own the link; ask the replicator that does".into()),
         (_, _) if is_delete(version) && report.is_some_and(|l| l.braked_since.is_some()) && is_peer_known => (
             "braked",
-            format!("held by the mass-delete brake; to replicate it, run isthmus release {}", view.rule.name),
+            format!("held by the mass-delete brake; to replicate it, run isthmus release-deletes {}", view.rule.name),
         ),
         (_, _) if is_peer_known => ("pending", "not yet read from the change feed".into()),
         (_, _) => ("unknown", String::new()),

@@ -6,7 +6,7 @@
 //!
 //! Source: RFC 7519; OpenID Connect Core 1.0, section 3.1.3.7.
 use super::jwt::{KeySet, PublicKey, Token};
-use crate::config::{KeyPlace, WebIdentity};
+use crate::config::{KeyPlace, WebIdentity, redact_url};
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -151,7 +151,7 @@ async fn read_keys(place: &KeyPlace, read_url: Option<&ReadUrl>) -> Result<Vec<P
         }
         (KeyPlace::Url { .. }, Some(read)) => read(place.clone()).await?,
         (KeyPlace::Url { url, .. }, None) => {
-            return Err(format!("{url}: this process has no HTTP client; put the keys in a file"));
+            return Err(format!("{}: this process has no HTTP client; put the keys in a file", redact_url(url)));
         }
     };
     let set: KeySet = serde_json::from_slice(&bytes).map_err(|error| format!("invalid key set (JWKS): {error}"))?;
