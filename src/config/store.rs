@@ -510,7 +510,7 @@ fn add_contradictions(settings: &engine::Settings, problems: &mut Problems<'_>) 
         ("the group", "store.groups"),
         ("the policy", "store.policies"),
         ("the web identity", "store.web_identities"),
-        ("the receiver", "store.event_receivers"),
+        ("the notification target", "store.event_receivers"),
         ("the domain", "store.s3_domains"),
         ("the bucket", "store.buckets"),
         ("trusted proxy", "store.trusted_proxies"),

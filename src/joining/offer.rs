@@ -3,7 +3,7 @@
 //!
 //! A peer that wants to send makes an `Offer`, for which this site creates a bucket and a grant. A peer that wants to
 //! receive activates its own grant and then sends `SendBack`, for which this site creates a rule. Both requests are
-//! decided on the terms of the whole command.
+//! checked against all options of the `isthmus replicate` command.
 use super::Joining;
 use super::consent::AFTER_CREATION_MILLIS;
 use super::decide::{Decision, check_compatible, decide, to_copy, with_texts};

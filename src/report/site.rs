@@ -280,7 +280,7 @@ impl From<StoreHealth> for StoreReport {
 pub struct JournalReport {
     /// Rows by table: `link_row` has the versions that failed, `version_map` the ids of versions at S3 endpoints.
     pub rows: BTreeMap<String, u64>,
-    /// Free bytes on the file system of its file; absent if the journal is in a database server.
+    /// Free bytes on the file system that holds the SQLite journal. Absent for a PostgreSQL journal.
     pub free_bytes: Option<u64>,
 }
 

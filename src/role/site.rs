@@ -97,8 +97,8 @@ async fn serve(
             tracing::info!("Stopped.");
             Ok(())
         }
-        Ok(Ok(Err(e))) => Err(Internal(anyhow!(e).context("serve S3"))),
-        Ok(Err(e)) => Err(Internal(anyhow!(e).context("run the store"))),
+        Ok(Ok(Err(e))) => Err(Internal(anyhow!(e).context("cannot serve S3"))),
+        Ok(Err(e)) => Err(Internal(anyhow!(e).context("the store task failed"))),
         Err(_) => Err(Internal(anyhow!("the store did not stop within {}s", shutdown::DEADLINE.as_secs()))),
     }
 }

@@ -72,9 +72,9 @@ pub fn user_policy_warnings(document: &serde_json::Value) -> Vec<String> {
 pub struct Terms<'a> {
     /// The policy of the bucket, if it has one.
     pub policy: Option<&'a Policy>,
-    /// The user who made the bucket, if that was noted.
+    /// The user who created the bucket, if recorded.
     pub owner: Option<&'a str>,
-    /// `None`: the owner of the bucket enforces that everything is his, and lists do not count.
+    /// The bucket and object ACLs. `None` if ACLs are disabled (`BucketOwnerEnforced`).
     pub lists: Option<Lists<'a>>,
 }
 

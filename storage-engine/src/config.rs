@@ -426,7 +426,8 @@ impl Settings {
         problems.extend(twice("the web identity", self.web_identities.iter().map(|issuer| issuer.name.clone())));
         problems
             .extend(twice("the web identity issuer", self.web_identities.iter().map(|issuer| issuer.issuer.clone())));
-        problems.extend(twice("the receiver", self.event_receivers.iter().map(|receiver| receiver.name.clone())));
+        let targets = self.event_receivers.iter().map(|receiver| receiver.name.clone());
+        problems.extend(twice("the notification target", targets));
         problems.extend(twice("the bucket", self.buckets.iter().map(|b| b.name.clone())));
         for bucket in self.buckets.iter().filter(|b| b.object_lock && !b.versioning) {
             problems.push(format!("the bucket {} has object_lock, which requires versioning: true", bucket.name));

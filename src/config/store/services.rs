@@ -127,7 +127,8 @@ impl EventReceiverFile {
                 routing_key: amqp.routing_key,
             },
             _ => {
-                let message = format!("the receiver {name} must set exactly one of webhook, kafka, nats and amqp");
+                let message =
+                    format!("the notification target {name} must set exactly one of webhook, kafka, nats and amqp");
                 problems.add("store.event_receivers", message);
                 return None;
             }

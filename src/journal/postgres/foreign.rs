@@ -18,7 +18,7 @@ fn version_id(row: &PgRow) -> Result<VersionId, Error> {
 
 fn mapped_of(row: &PgRow) -> Result<Mapped, Error> {
     let state: Vec<u8> = row.try_get("state")?;
-    let state = state.try_into().map_err(|_| Error::Unusable("column state is not 16 bytes long".into()))?;
+    let state = state.try_into().map_err(|_| Error::Unusable("version_map.state must be 16 bytes long".into()))?;
     Ok(Mapped {
         key: text(row, "key")?,
         version_id: version_id(row)?,

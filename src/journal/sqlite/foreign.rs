@@ -13,7 +13,7 @@ fn version_id(row: &SqliteRow) -> Result<VersionId, Error> {
 
 fn mapped_of(row: &SqliteRow) -> Result<Mapped, Error> {
     let state: Vec<u8> = row.try_get("state")?;
-    let state = state.try_into().map_err(|_| Error::Unusable("column state is not 16 bytes long".into()))?;
+    let state = state.try_into().map_err(|_| Error::Unusable("version_map.state must be 16 bytes long".into()))?;
     Ok(Mapped {
         key: row.try_get("key")?,
         version_id: version_id(row)?,

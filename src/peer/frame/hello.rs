@@ -45,7 +45,7 @@ pub struct Hello {
     pub site: String,
     /// The names of the optional features that the sender supports.
     pub features: Vec<String>,
-    /// The links whose highest epoch is wanted.
+    /// In a request, the links for which the receiver should report the highest epoch that it has seen.
     pub links: Vec<String>,
     /// In a response, the highest epoch seen for each requested link.
     pub epochs: BTreeMap<String, u64>,

@@ -38,7 +38,7 @@ pub struct Route {
     pub measure: Notify,
     /// The scope that a full comparison has confirmed to be complete at the peer.
     pub covered: watch::Sender<Option<Scope>>,
-    /// The data losses at both ends of the link.
+    /// Tracks reports that either site lost stored data, which require a full comparison on this link.
     pub losses: LinkLosses,
 }
 

@@ -31,7 +31,7 @@ pub enum Error {
     #[error("the S3 endpoint rejected the request: {0}")]
     Refused(String),
     /// The bytes to send could not be read from this site's store.
-    #[error("read own store: {0}")]
+    #[error("cannot read from the local store: {0}")]
     Body(String),
 }
 

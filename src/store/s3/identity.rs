@@ -21,9 +21,9 @@ const BYTES_MAX: usize = 2048;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub version_id: VersionId,
-    /// The site where it was made; empty in the short form.
+    /// The site that created the source version; empty in the short form.
     pub site: String,
-    /// When it was made, as the bits of its HLC.
+    /// The source version's creation time, as the bits of its hybrid logical clock timestamp.
     pub born: u64,
     /// Its ETag at that site; empty in the short form.
     pub etag: String,

@@ -274,7 +274,8 @@ impl Target {
             let (name, value) = identity.short();
             if tags.insert(name.to_owned(), value).is_some() || tags.len() > TAGS_MAX {
                 return Err(Error::Refused(
-                    "the object's user metadata and tags are both at their limit, so the tag isthmus cannot be added; remove a tag".into(),
+                    "cannot record the source version: the object's user metadata and tags are both full; remove a tag"
+                        .into(),
                 ));
             }
         }

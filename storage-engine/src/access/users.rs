@@ -63,7 +63,7 @@ pub struct Declared<'a> {
 pub struct DeclaredUser<'a> {
     pub name: &'a str,
     pub access_keys: Vec<&'a str>,
-    /// `None`: it has none of its own, which without a group means that it may do everything.
+    /// The policies attached directly to the user. A user with `None` and no groups is an administrator.
     pub policies: Option<&'a [String]>,
     pub groups: &'a [String],
     pub may_bypass: bool,

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// What a configuration says about accounts, with the secrets of all keys.
+/// The accounts declared in the configuration file, including their secret keys.
 #[derive(Clone, Default, PartialEq)]
 pub struct Declaration {
     pub users: Vec<User>,

@@ -50,7 +50,7 @@ pub fn framed_bytes(piece_bytes: usize) -> usize {
     piece_bytes + piece_bytes.div_ceil(BLOCK_BYTES) * CHECKSUM_BYTES
 }
 
-/// Returns the byte range of each block's data in the on-disk layout of a piece, skipping the checksums.
+/// Returns the on-disk byte range of each block's data in one shard's part of a stripe, skipping the checksums.
 pub fn blocks(piece_bytes: usize) -> impl Iterator<Item = Range<usize>> {
     (0..piece_bytes).step_by(BLOCK_BYTES).map(move |at| {
         let start = at + (at / BLOCK_BYTES + 1) * CHECKSUM_BYTES;

@@ -127,8 +127,8 @@ impl Notifications {
         self.rules.iter().filter_map(SendRule::receiver).collect()
     }
 
-    /// The first rule by which an event of a key goes to this target. A prefix or suffix matches as it is written, as in
-    /// MinIO, or URL-decoded, as in S3.
+    /// Returns the first rule that sends `event` for `key` to the notification target `to`. A prefix or suffix filter
+    /// matches either literally, as in MinIO, or URL-decoded, as in S3.
     pub fn rule(&self, to: &str, event: EventName, key: &str) -> Option<&SendRule> {
         let matches = |filter: &str, is_end: &dyn Fn(&str) -> bool| {
             is_end(filter) || form_decode(filter).is_some_and(|decoded| is_end(&decoded))

@@ -218,7 +218,7 @@ impl Inner {
         let bucket = bucket.id;
         if layout.size_bytes() != birth.sent_bytes() {
             return Err(Error::Invalid(format!(
-                "the transfer layout covers {} bytes, but the version has {}",
+                "the chunks of the transfer add up to {} bytes, but the object version has {} bytes",
                 layout.size_bytes(),
                 birth.sent_bytes()
             )));

@@ -281,8 +281,8 @@ fn text(plain: &str) -> String {
     out
 }
 
-/// An error that S3 answered before the call was looked at, such as a wrong signature, in the form that clients of STS
-/// read.
+/// Converts an S3 error response to the STS error format. Used for errors that occur before the STS call is parsed,
+/// such as an invalid signature.
 pub fn as_answer(mut response: HttpResponse) -> HttpResponse {
     let document = response.body().bytes().and_then(|bytes| String::from_utf8(bytes.to_vec()).ok()).unwrap_or_default();
     if let Some((before, error)) = document.split_once("<Error>").filter(|_| !document.contains("<ErrorResponse")) {

@@ -54,7 +54,7 @@ impl DataKey {
         DataKey { key: cipher(&random[..KEY_BYTES]), random }
     }
 
-    /// This key as it is stored: sealed under `master`, for nothing but `place`.
+    /// Wraps this data key with `master` for storage. Unwrapping requires the same `place` (associated data).
     pub fn wrap(&self, master: &[u8; KEY_BYTES], place: &[u8]) -> Vec<u8> {
         let (key, salt) = self.random.split_at(KEY_BYTES);
         let mut wrapped = key.to_vec();

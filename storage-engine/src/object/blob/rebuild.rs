@@ -164,7 +164,7 @@ impl Inner {
                 let index = u8::try_from(other).expect("Code::new allows no more than 32 shards");
                 let place = erasure::place(blob, 0, data_bytes, 0..piece_bytes(data_bytes, k));
                 match (erasure::block::ShardId { blob: blob.id, index }).verify(&place, &held) {
-                    Ok(_) => Err(Error::Corrupt(format!("blob {}: its shards contradict each other", blob.id))),
+                    Ok(_) => Err(Error::Corrupt(format!("blob {}: parity does not match the data shards", blob.id))),
                     Err(_) => Ok(()),
                 }
             }

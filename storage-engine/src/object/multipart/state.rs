@@ -146,7 +146,7 @@ impl UploadDocument {
 
     pub(super) fn from_document(document: &SystemDocument) -> Result<Self, Error> {
         let SystemDocument { content, key, .. } = document;
-        let broken = |what: &str| Error::Corrupt(format!("document {} ({what})", key.escape_debug()));
+        let broken = |what: &str| Error::Corrupt(format!("system object {} ({what})", key.escape_debug()));
         let fields = &content.fields;
         let field = |name: &'static str| fields.get(name).ok_or_else(|| broken(name));
         let order =
