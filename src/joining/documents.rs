@@ -59,9 +59,13 @@ pub trait Documents: Send + Sync {
     /// Writes the Peer resource and the CA of another site.
     async fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String>;
     /// Lets a peer write to a bucket here: adds an inbound entry, or enables `versionDeletes` in the existing one.
-    async fn put_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String>;
+    async fn put_grant(&self, peer: &str, bucket: &str, _version_deletes: bool, _mode: Mode) -> Result<String, String> {
+        Err(format!("cannot let {peer} write to {bucket}: this resource writer does not implement put_grant"))
+    }
     /// Adds or edits a rule; returns its name first. An edit that could harm what an operator wrote is refused.
-    async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String>;
+    async fn put_rule(&self, rule: &RuleChange<'_>, _mode: Mode) -> Result<(String, String), String> {
+        Err(format!("cannot write a rule for {}: this resource writer does not implement put_rule", rule.bucket))
+    }
     /// Checks that a Peer and its rules can be removed without affecting anything else.
     async fn check_removal(&self, peer: &str) -> Result<(), String>;
     /// Removes a Peer, its CA and the rules that send to it.

@@ -152,7 +152,7 @@ fn builder(handler: S3Handler, domains: &Domains) -> S3ServiceBuilder {
     let mut limits = S3Config::default();
     limits.xml_max_body_size = document::DOCUMENT_BYTES_MAX;
     // Forms are served by `html_form`. s3s would hold their files in memory.
-    limits.post_object_max_file_size = 0;
+    (limits.post_object_max_file_size, limits.form_max_fields_size) = (0, 0);
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(limits))));
     builder
 }

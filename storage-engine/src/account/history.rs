@@ -122,7 +122,9 @@ impl ManagedAccounts {
         }
         let before = self.identities();
         // A disabled user in the configuration is the way to block a peer's user, and must not hide its replacement.
-        let users = declared.users.iter().filter(|user| !(user.disabled && self.users.contains_key(&user.name)));
+        // One who was configured before is only being disabled, and keeps the name.
+        let only_blocks = |name: &String| self.users.contains_key(name) && !self.history.configured.contains_key(name);
+        let users = declared.users.iter().filter(|user| !(user.disabled && only_blocks(&user.name)));
         let key_digest = |access_key: &str| Some(digest(&[access_key, declared.secrets.get(access_key)?]));
         let users = users.map(|user| {
             (user.name.clone(), user.keys.iter().take(KEYS_MAX).filter_map(|key| key_digest(&key.access_key)).collect())
@@ -152,6 +154,7 @@ impl ManagedAccounts {
 mod tests {
     use super::*;
     use crate::account::{ManagedKey, Secret};
+    use crate::config::User;
 
     /// A user `bob` with this source, ID and secret.
     fn bob(from: Option<&str>, id: Option<&str>, secret: &str) -> Option<ManagedUser> {
@@ -196,6 +199,19 @@ mod tests {
             (0..).zip(states).for_each(|(millis, user)| set(&mut made, "bob", user, millis));
             assert_eq!(made.history.recreated.get("bob").map(|since| since.millis), recreated_at, "{case}");
         }
+    }
+
+    #[test]
+    fn a_configured_user_who_is_disabled_for_a_while_stays_the_same_user() {
+        let mut made = ManagedAccounts::default();
+        for (millis, disabled) in (0..).zip([false, true, false]) {
+            let user = User { disabled, policies: Some(Vec::new()), ..User::with_key("bob", "secret".into()) };
+            let secrets = BTreeMap::from([("bob".to_owned(), "configured".to_owned())]);
+            let declared = Declaration { users: vec![user], secrets, ..Declaration::default() };
+            made.record_configuration(&declared, Moment { millis, hlc: 0 });
+            set(&mut made, "bob", bob(Some("peer fra"), Some("1"), "other"), millis);
+        }
+        assert!(made.history.recreated.is_empty());
     }
 
     #[test]

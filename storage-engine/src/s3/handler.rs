@@ -20,6 +20,8 @@ use std::time::{Duration, SystemTime};
 
 /// Longest object key in bytes of UTF-8, as in S3.
 pub const KEY_BYTES_MAX: usize = 1024;
+/// The last millisecond of the year 9999, which is the latest date that s3s can represent.
+pub const MILLIS_MAX: u64 = 253_402_300_799_999;
 
 /// Implements the S3 operations on top of the object layer.
 #[derive(Clone)]
@@ -120,7 +122,7 @@ pub fn version_id(text: Option<&str>) -> S3Result<Option<VersionId>> {
 
 /// Unix milliseconds as an s3s timestamp.
 pub fn timestamp(millis: u64) -> Timestamp {
-    Timestamp::from(SystemTime::UNIX_EPOCH + Duration::from_millis(millis))
+    Timestamp::from(SystemTime::UNIX_EPOCH + Duration::from_millis(millis.min(MILLIS_MAX)))
 }
 
 /// A user as S3 shows owners.

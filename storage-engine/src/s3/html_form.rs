@@ -31,6 +31,7 @@ use s3s::auth::S3Auth;
 use s3s::service::S3Service;
 use s3s::{Body, HttpResponse, S3Error, S3ErrorCode, S3Result, s3_error};
 use signature::FormSignature;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
@@ -56,8 +57,12 @@ pub struct FormHandler {
 
 /// Whether the request body is a form.
 pub fn is_form(method: &Method, headers: &HeaderMap) -> bool {
-    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
-    method == Method::POST && kind.trim_start().to_ascii_lowercase().starts_with("multipart/form-data")
+    method == Method::POST && content_type(headers).trim_start().to_ascii_lowercase().starts_with("multipart/form-data")
+}
+
+/// The `Content-Type` header. Its parameters need not be ASCII, and s3s would take such a request for a form.
+fn content_type(headers: &HeaderMap) -> Cow<'_, str> {
+    String::from_utf8_lossy(headers.get(CONTENT_TYPE).map_or(&[][..], |kind| kind.as_bytes()))
 }
 
 impl FormHandler {
@@ -117,8 +122,7 @@ impl FormHandler {
 /// Reads everything before the bytes of the file.
 async fn read_head(headers: &HeaderMap, incoming: &mut Bytestream) -> S3Result<(FormHead, FileSplitter)> {
     let malformed = |why: &str| s3_error!(MalformedPOSTRequest, "The body is not a valid upload form: {why}.");
-    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
-    let boundary = boundary(kind).ok_or_else(|| malformed("its Content-Type has no boundary"))?;
+    let boundary = boundary(&content_type(headers)).ok_or_else(|| malformed("its Content-Type has no boundary"))?;
     let mut buffer = BytesMut::new();
     loop {
         if let Some(head) = take_head(&mut buffer, &boundary).map_err(|why| malformed(&why.to_string()))? {

@@ -3,7 +3,7 @@
 //!
 //! Source of errors and messages: Amazon S3 API Reference, PutObjectLockConfiguration, PutObjectRetention.
 use super::access::sender;
-use super::handler::{S3Handler, timestamp, traced, version_id};
+use super::handler::{MILLIS_MAX, S3Handler, timestamp, traced, version_id};
 use crate::object::bucket::lock::{DefaultRetention, Period};
 use crate::object::{BucketLock, Error, OpenedVersion, Protection};
 use crate::version::guard::{Retention, RetentionMode};
@@ -77,7 +77,7 @@ pub fn millis(date: &Timestamp) -> S3Result<u64> {
     let mut text = Vec::new();
     date.format(TimestampFormat::EpochSeconds, &mut text).map_err(|_| unreadable())?;
     let seconds: f64 = String::from_utf8(text).ok().and_then(|t| t.parse().ok()).ok_or_else(unreadable)?;
-    Ok((seconds * 1000.0).round() as u64)
+    Ok(((seconds * 1000.0).round() as u64).min(MILLIS_MAX))
 }
 
 pub async fn bucket(

@@ -56,6 +56,8 @@ async fn fields_may_name_the_file_and_hold_any_text() {
         ("tagging", tagging),
     ];
     post(&store, &fields).await.expect(204);
+    let form = String::from_utf8(call().form(store.addr, "up/k")).unwrap();
+    store.send(form.replace("boundary=limit", "boundary=limit; a=\"é\"").as_bytes()).await.expect(204);
     let got = store.get("/box/k").await.expect(200);
     assert_eq!(got.header("x-amz-meta-name"), "a.txt");
     assert_eq!(got.header("x-amz-meta-note"), "=?UTF-8?B?w7wNCjI=?=");

@@ -281,6 +281,16 @@ async fn every_condition_key_has_the_same_value_by_every_path() {
         write_all(&store, ACCESS_KEY, options, None).await;
         write_all(&store, ACCESS_KEY, &[], denied).await;
     }
+    set_policy(&store, "Deny", "s3:PutObject", json!({"Null": {"s3:x-amz-server-side-encryption": "true"}})).await;
+    write_all(&store, ACCESS_KEY, &[(SSE, "")], denied).await;
+    let last_date = [LOCK[0], (LOCK[1].0, "9999-12-31T23:59:59.999999Z")];
+    for key in write_all(&store, ACCESS_KEY, &[last_date[0], last_date[1], (SSE, "AES256")], None).await {
+        let got = store.get(&format!("/vault/{key}")).await.expect(200);
+        assert_eq!(got.header(LOCK[1].0), "9999-12-31T23:59:59.999Z");
+    }
+    let too_long = json!({"NumericGreaterThan": {"s3:object-lock-remaining-retention-days": "30"}});
+    set_policy(&store, "Deny", "s3:PutObject", too_long).await;
+    write_all(&store, ACCESS_KEY, &last_date, denied).await;
     // Conditions that are true for every request of this test.
     let on_sender = [
         ("DateGreaterThan", "aws:CurrentTime", "2020-01-01T00:00:00Z"),
@@ -399,6 +409,9 @@ async fn policies_test_the_value_that_the_operation_applies_and_not_a_header_tha
         format!("<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>{until}</RetainUntilDate></Retention>")
     };
     store.call(set("retention", &retain(LOCK[1].1))).await.error(403, "AccessDenied");
+    store.call(set("retention", &retain("9999-12-31T00:00:00Z"))).await.error(403, "AccessDenied");
+    let latin_1 = [&b"<Retention><!-- \xe9 -->"[..], &retain(LOCK[1].1).as_bytes()[11..]].concat();
+    store.call(set("retention", "").body(&latin_1).with_md5()).await.error(403, "AccessDenied");
     let tomorrow = (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(24)).strftime("%FT%TZ").to_string();
     store.call(set("retention", &retain(&tomorrow))).await.expect(200);
 

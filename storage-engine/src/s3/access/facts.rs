@@ -1,5 +1,5 @@
 //! The values of IAM condition keys for one request. Pure.
-use super::options::{LEGAL_HOLD, LOCK_MODE, NAMED_AS_HEADERS, RETAIN_UNTIL, TAGGING, WriteOptions};
+use super::options::{LEGAL_HOLD, LOCK_MODE, NAMED_AS_HEADERS, TAGGING, WriteOptions, retain_until};
 use super::{Connection, Signed};
 use crate::access::{self, User};
 use crate::s3::text::{date, percent_decode, tags};
@@ -59,7 +59,7 @@ pub fn facts(
 
 /// The values of the condition keys that describe the object being written.
 fn option_facts(options: &WriteOptions, now: Timestamp) -> Vec<(String, Vec<String>)> {
-    let until: Option<Timestamp> = options.get(RETAIN_UNTIL).and_then(|date| date.parse().ok());
+    let until = retain_until(options);
     // Rounded up, so that a retention of "30 days from now" still counts as 30 days when the request arrives.
     let days = |until: Timestamp| u64::try_from(until.as_second() - now.as_second()).unwrap_or(0).div_ceil(86_400);
     let of_lock = [
@@ -77,6 +77,7 @@ fn option_facts(options: &WriteOptions, now: Timestamp) -> Vec<(String, Vec<Stri
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::s3::access::options::RETAIN_UNTIL;
     use crate::s3::text::query_pairs;
     use hyper::header::HeaderName;
     use std::net::IpAddr;

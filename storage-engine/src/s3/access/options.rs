@@ -2,9 +2,10 @@
 //!
 //! Usually they are the request's headers. Some operations take them from somewhere else and ignore the headers, so the headers must
 //! not count: a client could otherwise show the policy one value and give the operation another.
+use crate::s3::lock::millis;
 use crate::s3::text::{from_xml, query};
 use hyper::HeaderMap;
-use s3s::dto::{ObjectLockLegalHold, ObjectLockRetention, Tagging, TimestampFormat};
+use s3s::dto::{ObjectLockLegalHold, ObjectLockRetention, Tagging, Timestamp, TimestampFormat};
 use std::collections::BTreeMap;
 
 /// Options by header name.
@@ -34,27 +35,24 @@ pub fn in_headers(headers: &HeaderMap) -> WriteOptions {
     let names = NAMED_AS_HEADERS.into_iter().chain([TAGGING, LOCK_MODE, RETAIN_UNTIL, LEGAL_HOLD]);
     let option =
         |name: &str| Some((name.to_owned(), String::from_utf8_lossy(headers.get(name)?.as_bytes()).into_owned()));
-    names.filter_map(option).collect()
+    // s3s treats an empty header as absent.
+    names.filter_map(option).filter(|(_, value)| !value.is_empty()).collect()
 }
 
 /// The options that `operation` will apply. `body` is its XML body, if it has one.
 pub fn of_request(operation: &str, headers: &HeaderMap, body: &[u8]) -> WriteOptions {
-    let body = || std::str::from_utf8(body).ok();
+    // s3s skips invalid UTF-8 in comments, so that must not hide the rest.
+    let body = || String::from_utf8_lossy(body);
     // A body that cannot be parsed gives no options, and the operation refuses it.
     let in_body = match operation {
-        "PutObjectTagging" | "PutBucketTagging" => vec![(TAGGING, body().and_then(tags))],
+        "PutObjectTagging" | "PutBucketTagging" => vec![(TAGGING, tags(&body()))],
         "PutObjectRetention" => {
-            let ObjectLockRetention { mode, retain_until_date } =
-                body().and_then(|xml| from_xml(xml).ok()).unwrap_or_default();
-            let until = retain_until_date.and_then(|date| {
-                let mut text = Vec::new();
-                date.format(TimestampFormat::DateTime, &mut text).ok()?;
-                String::from_utf8(text).ok()
-            });
+            let ObjectLockRetention { mode, retain_until_date } = from_xml(&body()).unwrap_or_default();
+            let until = retain_until_date.as_ref().and_then(comparable).map(|until| until.to_string());
             vec![(LOCK_MODE, mode.map(|mode| mode.as_str().to_owned())), (RETAIN_UNTIL, until)]
         }
         "PutObjectLegalHold" => {
-            let hold: Option<ObjectLockLegalHold> = body().and_then(|xml| from_xml(xml).ok());
+            let hold: Option<ObjectLockLegalHold> = from_xml(&body()).ok();
             vec![(LEGAL_HOLD, hold.and_then(|hold| Some(hold.status?.as_str().to_owned())))]
         }
         "CopyObject" if headers.get("x-amz-tagging-directive").is_none_or(|directive| directive != "REPLACE") => {
@@ -68,6 +66,17 @@ pub fn of_request(operation: &str, headers: &HeaderMap, body: &[u8]) -> WriteOpt
         options.extend(value.map(|value| (name.to_owned(), value)));
     }
     options
+}
+
+/// The date until which the options retain the object, parsed as the operation parses it.
+pub fn retain_until(options: &WriteOptions) -> Option<jiff::Timestamp> {
+    comparable(&Timestamp::parse(TimestampFormat::DateTime, options.get(RETAIN_UNTIL)?).ok()?)
+}
+
+/// Converts a date to the type that conditions compare. That type ends a day before s3s's, so the last dates are clamped.
+fn comparable(date: &Timestamp) -> Option<jiff::Timestamp> {
+    let millis = i64::try_from(millis(date).ok()?).ok()?;
+    Some(jiff::Timestamp::from_millisecond(millis).unwrap_or(jiff::Timestamp::MAX))
 }
 
 /// The tags in a `Tagging` body, in the form of the `x-amz-tagging` header.

@@ -30,7 +30,9 @@ pub fn of_configuration(kind: DocumentKind, text: &str) -> Option<(&'static str,
         DocumentKind::Ownership => ("ownership controls", json!(text)),
         DocumentKind::PublicAccess => ("public access block", json!(text)),
         DocumentKind::Notifications => ("notifications", without(parsed(), &["id"])),
-        DocumentKind::Inventories => ("inventories", without(parsed(), &["destination_id", "written_millis"])),
+        DocumentKind::Inventories => {
+            ("inventories", without(parsed(), &["author", "destination_id", "written_millis"]))
+        }
         DocumentKind::RequestMetrics => ("request metrics", parsed()),
     };
     (value != json!({})).then(|| (name, of(&value)))
@@ -108,7 +110,12 @@ mod tests {
         for (kind, text, same, other) in [
             (DocumentKind::Policy, r#"{"a": 1, "b": 2}"#, r#"{"b":2,"a":1}"#, r#"{"a": 1}"#),
             (DocumentKind::Lifecycle, &lifecycle("a", 1), &lifecycle("b", 1), &lifecycle("a", 2)),
-            (DocumentKind::Inventories, r#"{"i": {"written_millis": 1}}"#, r#"{"i": {}}"#, r#"{"j": {}}"#),
+            (
+                DocumentKind::Inventories,
+                r#"{"i": {"written_millis": 1, "author": {}}}"#,
+                r#"{"i": {}}"#,
+                r#"{"j": {}}"#,
+            ),
         ] {
             assert_eq!(of_configuration(kind, text), of_configuration(kind, same), "{kind:?}");
             assert_ne!(of_configuration(kind, text), of_configuration(kind, other), "{kind:?}");
