@@ -206,6 +206,12 @@ impl ReadBack {
                 "--copy-settings copies policy, lifecycle, CORS and tags; set the others with an S3 client.".into(),
             );
         }
+        if let Some(name) = owner.name.strip_suffix("(deleted)") {
+            notes.push(format!(
+                "The bucket belonged to an earlier user named {name:?}; only policies and ACLs grant access."
+            ));
+            return notes;
+        }
         if !owner.is_user {
             notes.push(format!("The bucket's owner, {:?}, is not a user at {peer}; create it there.", owner.name));
         }

@@ -164,7 +164,9 @@ impl Roster {
                     .ok_or(SignerError::Ended);
             }
         };
-        let owner = owner.ok_or(SignerError::Ended)?;
+        // A session without a binding was issued by an earlier release, and therefore before any recorded reuse of a name.
+        let is_same_user = |user: &&Arc<User>| session.binding.is_some() || !self.recreated.0.contains_key(&user.name);
+        let owner = owner.filter(is_same_user).ok_or(SignerError::Ended)?;
         match session.policy {
             None => Ok(owner.clone()),
             policy => narrowed((**owner).clone(), policy).ok_or(SignerError::Ended),

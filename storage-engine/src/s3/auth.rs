@@ -286,7 +286,7 @@ pub fn signer(
             "Temporary credentials need the session token that was issued with them. Other access keys must not send a token."
         ),
         SignerError::Expired => s3_error!(ExpiredToken, "The temporary credentials have expired; request new ones."),
-        SignerError::Ended => s3_error!(AccessDenied, "The session was ended: its user or one of its policies is gone."),
+        SignerError::Ended => s3_error!(AccessDenied, "The temporary credentials are not valid: their user, key or policy was disabled, changed or removed."),
     })
 }
 

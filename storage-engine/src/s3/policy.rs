@@ -67,7 +67,11 @@ pub(super) fn check(text: &str, bucket: &str, users: &Users) -> S3Result<bool> {
     // A misspelt name in a Deny would let everybody in.
     match policy.users().find(|name| users.by_name(name).is_none()) {
         Some(unknown) => {
-            Err(malformed(&format!("Invalid principal in policy: there is no user {}", unknown.escape_debug())))
+            let advice = "remove it from the policy, or name an existing user";
+            Err(malformed(&format!(
+                "Invalid principal in policy: there is no user {}; {advice}",
+                unknown.escape_debug()
+            )))
         }
         None => Ok(policy.is_public()),
     }

@@ -97,6 +97,26 @@ async fn a_session_holds_on_every_node_until_it_ends_or_its_key_does() {
 }
 
 #[tokio::test]
+async fn a_session_of_an_earlier_release_holds_until_its_user_is_recreated() {
+    let set = Set::new();
+    let objects = set.start();
+    let accounts = accounts(&objects).await;
+    let add = || {
+        let key = GivenKey { access_key: Some("bob".into()), ..GivenKey::default() };
+        AccountRequest::AddUser { user: "bob".into(), policies: Vec::new(), groups: Vec::new(), key }
+    };
+    accounts.carry_out(add()).await.unwrap();
+    let SessionKeys { access_key, ends_millis, .. } = accounts.begin_session("bob", 3_600, None).await.unwrap();
+    let session = Session { owner: SessionOwner::Key("bob".into()), ends_millis, policy: None, binding: None };
+    let token = accounts.now().mint.as_ref().unwrap().token(&access_key, &session);
+    let error = || accounts.now().signer(&access_key, Some(&token), objects.now_millis()).err();
+    assert_eq!(error(), None);
+    accounts.carry_out(AccountRequest::RemoveUser { user: "bob".into() }).await.unwrap();
+    accounts.carry_out(add()).await.unwrap();
+    assert_eq!(error(), Some(SignerError::Ended));
+}
+
+#[tokio::test]
 async fn a_session_never_outlasts_its_key() {
     let objects = Set::new().start();
     let accounts = accounts(&objects).await;
