@@ -21,9 +21,9 @@ pub use users::{Declared, DeclaredUser, NamedPolicy, User, Users, canned_policie
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What is known of a request, for the conditions and variables of policies. Names are in lower case.
+/// The values of a request's condition keys, which policy conditions and variables read. Key names are in lower case.
 pub trait Facts: Sync {
-    /// All values of one name; `None`: the request does not say it.
+    /// Returns all values of a condition key, or `None` if the request does not have that key.
     fn all(&self, name: &str) -> Option<Vec<String>>;
 }
 
@@ -42,19 +42,19 @@ impl Facts for Nothing {
     }
 }
 
-/// One action on one resource.
+/// A request to authorize: one user performing one action on one resource.
 #[derive(Clone)]
 pub struct AccessRequest<'a> {
-    /// `None`: nobody signed it.
+    /// The user who signed the request, or `None` if the request is anonymous.
     pub user: Option<&'a User>,
-    /// Such as `s3:GetObject`.
+    /// The IAM action, such as `s3:GetObject`.
     pub action: &'a str,
-    /// Such as `arn:aws:s3:::bucket/key`.
+    /// The ARN of the resource, such as `arn:aws:s3:::bucket/key`.
     pub resource: String,
     pub facts: &'a dyn Facts,
 }
 
-/// The name of a bucket or an object in policies; without a bucket that of the whole store.
+/// Returns the ARN by which policies name a bucket or an object. Without a bucket, the ARN stands for the whole store.
 pub fn resource(bucket: &str, key: Option<&str>) -> String {
     match key {
         Some(key) => format!("{BUCKET_ARN}{bucket}/{key}"),
@@ -67,7 +67,7 @@ pub fn user_policy_warnings(document: &serde_json::Value) -> Vec<String> {
     Policy::parse(document, Owner::Users).map(|policy| policy.warnings()).unwrap_or_default()
 }
 
-/// What is known of the bucket and the object of a request.
+/// The access settings of the bucket and object that a request addresses: bucket policy, owner and ACLs.
 #[derive(Clone, Copy, Default)]
 pub struct Terms<'a> {
     /// The policy of the bucket, if it has one.
@@ -78,39 +78,39 @@ pub struct Terms<'a> {
     pub lists: Option<Lists<'a>>,
 }
 
-/// Lists that count.
+/// The bucket and object ACLs that apply to a request.
 #[derive(Clone, Copy)]
 pub struct Lists<'a> {
     pub of_bucket: &'a Acl,
-    /// `None`: the object was not looked at yet.
+    /// The object's ACL, or `None` if the object has not been read yet.
     pub of_object: Option<&'a Acl>,
-    /// What they grant to everybody or to all users does not count.
+    /// Whether grants to `AllUsers` and `AuthenticatedUsers` are ignored (`IgnorePublicAcls`).
     pub ignore_public: bool,
 }
 
-/// The decision about a request, with its reason.
+/// The authorization decision for a request, with its reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict<'a> {
-    /// A statement allows it.
+    /// A policy statement allows the request.
     Allowed { policy: &'a str, statement: &'a str },
     /// The user has no policies and may therefore do everything.
     Unrestricted,
     /// The bucket or the object belongs to the user.
     Owned(ListKind),
-    /// A list grants it.
+    /// An ACL grants the request.
     Granted(ListKind, Permission),
-    /// A statement denies it, whatever others allow.
+    /// A policy statement explicitly denies the request, which overrides every Allow.
     Denied { policy: &'a str, statement: &'a str },
-    /// No statement allows it.
+    /// No policy statement allows the request (implicit deny).
     NothingAllows,
-    /// The same where lists count.
+    /// ACLs are enabled, but neither a policy statement nor an ACL allows the request (implicit deny).
     NothingGrants,
-    /// Only a list would allow it that lets in the public, which the bucket ignores.
+    /// Only a public ACL grant would allow the request, and the bucket has `IgnorePublicAcls` set.
     PublicIgnored(ListKind),
 }
 
 impl Verdict<'_> {
-    /// Whether the request may go on.
+    /// Whether the request is allowed.
     pub fn is_allowed(&self) -> bool {
         match self {
             Verdict::Allowed { .. } | Verdict::Unrestricted | Verdict::Owned(_) | Verdict::Granted(..) => true,
@@ -143,7 +143,7 @@ impl fmt::Display for Verdict<'_> {
     }
 }
 
-/// Decides about a request.
+/// Evaluates policies, ownership and ACLs to allow or deny a request.
 pub fn decide<'a>(request: &AccessRequest<'a>, terms: Terms<'a>) -> Verdict<'a> {
     const OF_BUCKET: &str = "the policy of the bucket";
     if let Some(verdict) = request.user.and_then(|user| user.outside_session(request)) {

@@ -1,4 +1,4 @@
-//! The accounts of a store: who may sign S3 requests at this moment.
+//! The accounts of a store: the users, groups, policies and access keys that currently apply to S3 requests.
 //!
 //! [`Accounts`] holds one snapshot, the `roster`, which every request reads. It combines the configured accounts, which
 //! `fresh` reloads, with the managed accounts (`managed`), which the CLI, StoreUser resources and peers change (`commands`,
@@ -65,9 +65,9 @@ pub type MadePolicy = ManagedPolicy;
 /// How often a change is tried again because somebody else changed the accounts in between.
 const RACES_MAX: usize = 16;
 
-/// A secret key that cannot be read.
+/// The error for a secret key file that cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[error("read the secret key in {}", .file.display())]
+#[error("cannot read the secret key in {}", .file.display())]
 pub struct SecretError {
     pub file: PathBuf,
     pub source: io::Error,
@@ -101,7 +101,7 @@ struct Parts {
 }
 
 impl Accounts {
-    /// The accounts that the configuration declares. What verbs made is not there before [`Accounts::read_made`].
+    /// Creates the accounts from the configuration. Managed accounts are missing until [`Accounts::read_made`] loads them.
     pub fn new(objects: Objects, declared: Declaration) -> Accounts {
         // Settings with problems are refused before; without users nobody is let in.
         let roster = Roster::new(&declared, &ManagedAccounts::default()).unwrap_or_default();
@@ -121,12 +121,12 @@ impl Accounts {
         }
     }
 
-    /// Reads the keys of issuers of web identities in this way, where they are at an address. Only the first call counts.
+    /// Sets the function that fetches the signing keys of web identity issuers from a URL. Only the first call has an effect.
     pub fn read_urls_by(&self, read: ReadUrl) {
         let _ = self.read_url.set(read);
     }
 
-    /// Names the file in which people change what is declared. Only the first call counts.
+    /// Sets the name of the configuration file, which messages and listings refer to. Only the first call has an effect.
     pub fn declared_in(&self, place: String) {
         let _ = self.place.set(place);
     }
@@ -135,15 +135,15 @@ impl Accounts {
         self.place.get().map_or("the configuration", String::as_str)
     }
 
-    /// The present state.
+    /// Returns the current snapshot of all accounts.
     pub fn now(&self) -> Arc<Roster> {
         self.now.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Takes what the configuration declares instead of what it declared before. Returns whether it is something else.
+    /// Replaces the accounts that come from the configuration file. Returns whether they changed.
     ///
     /// # Errors
-    /// What is wrong with it; the state stays as it was.
+    /// A message if the new accounts are invalid. The previous ones stay active.
     pub fn declare(&self, declared: Declaration) -> Result<bool, String> {
         let mut parts = self.parts();
         if parts.declared == declared {
@@ -155,10 +155,11 @@ impl Accounts {
         Ok(true)
     }
 
-    /// Reads the managed accounts unless they are known, and records changes to the configured users in their history.
+    /// Loads the managed accounts if they are not loaded yet, and records changes to the configured users in the history of
+    /// user names.
     ///
     /// # Errors
-    /// Too few drives answered, or the document is damaged; those users are not let in yet.
+    /// Too few drives answered, or the stored accounts are corrupt. Managed users are denied until a call succeeds.
     pub async fn read_made(&self) -> Result<(), Error> {
         self.load().await?;
         let is_recorded = {
@@ -188,11 +189,11 @@ impl Accounts {
         Moment { millis: self.objects.now_millis(), hlc: self.objects.clock_reading().bits() }
     }
 
-    /// Does what a person asks for. It counts when this returns.
+    /// Runs an account management request. A change is active when this returns.
     ///
     /// # Errors
-    /// [`Error::Invalid`] with a sentence; [`Error::Unavailable`], [`Error::Full`]: too few drives; it may still take
-    /// effect.
+    /// [`Error::Invalid`] if the request is rejected. [`Error::Unavailable`] or [`Error::Full`] if too few drives accepted
+    /// the write; the change may still take effect.
     pub async fn carry_out(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
         self.load().await?;
         if request == AccountRequest::List {
@@ -327,7 +328,7 @@ fn roster_of(declared: &Declaration, declared_at: Moment, mut made: ManagedAccou
 }
 
 impl Declaration {
-    /// What the settings declare, with the secrets in the files they name.
+    /// Reads the accounts from the settings, and their secret keys from the files that the settings name.
     ///
     /// # Errors
     /// [`SecretError`], naming the file.

@@ -442,7 +442,9 @@ impl Settings {
         let lacks = rules.filter(|(_, rule)| users.policies(&rule.policies).is_none());
         let said = |(issuer, rule): (&WebIdentity, &SubjectPolicies)| {
             let (name, subject, policies) = (&issuer.name, &rule.subject, rule.policies.join(", "));
-            format!("the web identity {name} refers to an undefined policy for {subject}; check {policies}")
+            format!(
+                "the web identity {name} refers to an undefined policy for subject {subject}; check these names: {policies}"
+            )
         };
         lacks.map(said).collect()
     }

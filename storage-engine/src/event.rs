@@ -33,7 +33,7 @@ pub type EventBook = EventRegistry;
 /// Names of the consumers through which receivers follow a bucket begin with this.
 const CONSUMERS: &str = "events/";
 
-/// The receiver for which a consumer of a bucket is there; `None`: it is for something else.
+/// Returns the notification target that a change feed consumer delivers to, or `None` if the consumer has another purpose.
 pub fn receiver_of_consumer(consumer: &str) -> Option<&str> {
     consumer.strip_prefix(CONSUMERS)
 }

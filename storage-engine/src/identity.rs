@@ -147,8 +147,8 @@ impl Identity {
         Ok(Identity { files, others: RwLock::default(), current, reading: tokio::sync::Mutex::default() })
     }
 
-    /// Trusts exactly these bundles from now on, in addition to those in its own files. A bundle that cannot be read
-    /// is logged and ignored until it can be read.
+    /// Replaces the CA bundles that are trusted in addition to those in this identity's own files. A bundle that cannot be
+    /// read is logged and ignored until it can be read.
     ///
     /// # Errors
     /// As [`Identity::reload`]; the bundles take effect with the next successful reload.
@@ -197,7 +197,7 @@ impl Identity {
         Ok(true)
     }
 
-    /// Reloads every minute until `stop`. May be dropped at any time.
+    /// Reloads the certificate files every minute until `stop` is cancelled. The future may be dropped at any time.
     pub async fn keep_fresh(self: Arc<Self>, stop: CancellationToken) {
         fresh::keep(&self.files.certificate, || self.reload(), &stop).await;
     }

@@ -17,74 +17,74 @@ pub use minimum::TransitionMinimum;
 use crate::version::{Hlc, Version, VersionKind};
 use std::collections::BTreeMap;
 
-/// The enabled rules of a bucket, in the order in which they were written.
+/// The enabled lifecycle rules of a bucket, in the order in which they were written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lifecycle {
     pub rules: Vec<LifecycleRule>,
 }
 
-/// One rule. A version goes by the rule that takes it first.
+/// One lifecycle rule. If several rules match a version, the one that is due first applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LifecycleRule {
     pub id: String,
     pub covers: Covered,
     /// When the latest version of a key expires.
     pub expires: Option<Expires>,
-    /// Delete markers with nothing below them go at the next midnight.
+    /// Whether delete markers with no older versions are removed at the next midnight (`ExpiredObjectDeleteMarker`).
     pub removes_markers: bool,
     pub noncurrent: Option<Noncurrent>,
-    /// Uploads in parts are aborted this many days after they were begun.
+    /// The number of days after which incomplete multipart uploads are aborted.
     pub aborts_after_days: Option<u32>,
-    /// When the bytes of the latest version move to a tier, and its storage class.
+    /// When the current version transitions to a tier, and the storage class of that tier.
     pub transition: Option<(Expires, String)>,
-    /// The same for the versions below it.
+    /// When noncurrent versions transition to a tier, and the storage class of that tier.
     pub noncurrent_transition: Option<(Noncurrent, String)>,
-    /// The configuration's default minimum size for transitions; `None`: objects of any size move.
+    /// The default minimum object size for transitions. If `None`, objects of any size transition.
     pub transition_minimum: Option<TransitionMinimum>,
 }
 
-/// Which objects a rule is about; all conditions must hold.
+/// The filter of a lifecycle rule. An object must meet all of its conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Covered {
     pub prefix: String,
     pub tags: BTreeMap<String, String>,
-    /// The object has more bytes than this.
+    /// Matches only objects larger than this many bytes.
     pub larger_than: Option<u64>,
-    /// The object has fewer bytes than this.
+    /// Matches only objects smaller than this many bytes.
     pub smaller_than: Option<u64>,
 }
 
 /// When the latest version of a key expires, or moves to a tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expires {
-    /// This many days after it was written, at the next midnight.
+    /// At the first midnight (UTC) after the version is this many days old.
     AfterDays(u32),
-    /// At this time, in Unix milliseconds; what is written later goes at the next midnight.
+    /// At this time, in Unix milliseconds. A version written after it is due at the next midnight.
     At(u64),
 }
 
-/// When versions go that are not the latest any more.
+/// When a lifecycle action applies to noncurrent versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Noncurrent {
-    /// Days since a newer version came.
+    /// The number of days since the version became noncurrent (`NoncurrentDays`).
     pub days: u32,
-    /// So many of them stay, however old they are.
+    /// The number of newest noncurrent versions that are exempt regardless of age (`NewerNoncurrentVersions`).
     pub kept: u32,
 }
 
 impl Lifecycle {
-    /// When this version expires while it is the latest of its key, and by which rule; `None`: never.
+    /// Returns when this version expires if it stays current, and the index of the rule. Returns `None` if it never expires.
     pub fn expiry(&self, version: &Version) -> Option<(Hlc, usize)> {
         let born = version.birth.as_ref().filter(|birth| birth.kind == VersionKind::Object)?.order.hlc.millis();
         self.earliest(|rule| Some(rule.expires.filter(|_| rule.covers.has(version))?.of(born)))
     }
 
-    /// The storage classes that transitions name.
+    /// Returns the storage classes that the rules transition objects to.
     pub fn classes(&self) -> impl Iterator<Item = &str> {
         self.rules.iter().flat_map(LifecycleRule::classes)
     }
 
-    /// Leaves out the transitions to other classes than these.
+    /// Removes the transitions to storage classes for which `is_known` returns false.
     pub fn retain_classes(&mut self, is_known: impl Fn(&str) -> bool) {
         for rule in &mut self.rules {
             rule.transition.take_if(|(_, class)| !is_known(class));
@@ -92,7 +92,7 @@ impl Lifecycle {
         }
     }
 
-    /// When an upload to this key is aborted, and by which rule.
+    /// Returns when an incomplete multipart upload to this key is aborted, and the index of the rule.
     pub fn upload_end(&self, key: &str, begun_millis: u64) -> Option<(Hlc, usize)> {
         self.earliest(|rule| {
             let days = rule.aborts_after_days.filter(|_| key.starts_with(&rule.covers.prefix))?;
@@ -100,7 +100,7 @@ impl Lifecycle {
         })
     }
 
-    /// The prefixes under which versions may be due: every such key is under exactly one of them.
+    /// Returns the key prefixes to scan for lifecycle actions. Every key that a rule can act on is under exactly one of them.
     pub fn prefixes(&self) -> Vec<&str> {
         let acts = |rule: &&LifecycleRule| {
             rule.expires.is_some()
@@ -146,8 +146,8 @@ impl Expires {
 }
 
 impl Covered {
-    /// Whether the rule is about this version. Delete markers have neither tags nor a size, so a rule that asks for one of
-    /// these is not about them.
+    /// Whether the filter matches this version. Delete markers have neither tags nor a size, so a filter on either never
+    /// matches them.
     pub fn has(&self, version: &Version) -> bool {
         let Some(birth) = version.birth.as_ref().filter(|_| version.key.starts_with(&self.prefix)) else {
             return false;

@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::TcpListener;
 
-/// The longest TLS handshake. A connection takes a slot before it has authenticated.
+/// The timeout for a TLS handshake. It is needed because a connection counts against the limit before it has authenticated.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// The pause after a failed accept. It fails when file descriptors run out, and an immediate retry would only spin.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -29,7 +29,7 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Binds a listener; `what` names it in the error.
 pub(crate) async fn bind(what: &str, address: SocketAddr) -> io::Result<TcpListener> {
-    let named = |err: io::Error| io::Error::new(err.kind(), format!("bind {what} to {address}: {err}"));
+    let named = |err: io::Error| io::Error::new(err.kind(), format!("cannot bind {what} to {address}: {err}"));
     TcpListener::bind(address).await.map_err(named)
 }
 

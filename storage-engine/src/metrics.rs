@@ -111,7 +111,7 @@ impl Reasons {
     }
 }
 
-/// Why the private API refuses a caller.
+/// The reasons why the private API refuses a caller, as metric label values.
 pub const CALLER_REFUSALS: [&str; 4] = ["handshake", "certificate", "name", "unknown_client"];
 
 /// The reasons why an S3 request fails authentication: a wrong secret or unknown user (not distinguished), client clock
@@ -139,7 +139,7 @@ pub struct MetricsSnapshot {
     pub commits_below_target: u64,
     /// Permanent deletes that were cancelled by a retention or legal hold set concurrently at another site.
     pub purges_voided: u64,
-    /// Damaged pieces of shards that scrubbing has repaired.
+    /// The number of corrupt shard pieces (a shard's part of one stripe) that scrubbing has repaired.
     pub pieces_mended: u64,
     /// Damaged shards that scrubbing could not repair, because too few other shards are intact.
     pub shards_lost: u64,

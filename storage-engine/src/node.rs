@@ -36,7 +36,7 @@ const KEYS_RETRY: Duration = Duration::from_secs(3);
 /// Why a node did not start. No port was bound.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The settings contradict themselves.
+    /// The settings are invalid.
     #[error(transparent)]
     Settings(#[from] config::Invalid),
     /// The drives cannot be opened as a store.
@@ -46,22 +46,22 @@ pub enum StartError {
     #[error(transparent)]
     Secret(#[from] SecretError),
     /// The master keys cannot be read.
-    #[error("read the master keys in {}: {why}", .file.display())]
+    #[error("cannot read the master keys in {}: {why}", .file.display())]
     MasterKeys { file: PathBuf, why: String },
-    /// The folder of the audit log cannot be written.
-    #[error("open the audit log in {}", .folder.display())]
+    /// The audit log directory cannot be written.
+    #[error("cannot open the audit log in {}", .folder.display())]
     Audit { folder: PathBuf, source: io::Error },
     /// A configured bucket could not be created.
-    #[error("create bucket {name}")]
+    #[error("cannot create bucket {name}")]
     Bucket { name: String, source: object::Error },
     /// The certificate of the S3 listener cannot be used.
     #[error(
-        "the certificate of the S3 listener: {0}; s3_tls_dir must contain tls.crt, a PEM file with the listener's certificate \
-         first, and tls.key, the key of that certificate"
+        "cannot load the certificate of the S3 listener: {0}; s3_tls_dir must contain tls.crt, a PEM file with the \
+         listener's certificate first, and tls.key, the key of that certificate"
     )]
     Certificate(identity::Error),
-    /// The identity of the private API cannot be used.
-    #[error("the private API: {0}")]
+    /// The TLS certificate, key or CAs of the private API cannot be used.
+    #[error("cannot set up TLS for the private API: {0}")]
     Identity(#[from] identity::Error),
 }
 
@@ -143,7 +143,8 @@ impl StoreNode {
         Ok(node)
     }
 
-    /// A node on drives that are open already, with a plain S3 listener; `users`: access key to secret key.
+    /// Creates a node on drives that are already open, with a plain HTTP S3 listener. `users` maps access keys to secret
+    /// keys.
     pub fn over(
         drives: Vec<Arc<dyn Drive>>,
         parity: usize,
@@ -205,24 +206,25 @@ impl StoreNode {
         Ok(())
     }
 
-    /// Reads users, groups and policies again with `read` while it runs, and the files of their secrets. `place`: the file in
-    /// which people change them.
+    /// Makes the running node reload its users, groups, policies and secret key files with `read`. `place` is the path of the
+    /// configuration file, for messages.
     pub fn reading_again(mut self, place: &Path, read: ReadAgain) -> StoreNode {
         self.accounts.declared_in(place.display().to_string());
         self.read_again = Some(read);
         self
     }
 
-    /// Sends the lines of the audit log, if there is one, to a receiver while the node runs.
+    /// Sends the audit log, if it is enabled, to `receiver` while the node runs.
     ///
     /// # Errors
-    /// How far it came before cannot be read.
+    /// The saved delivery position cannot be read.
     pub fn send_audit_to(&mut self, receiver: Arc<dyn AuditReceiver>) -> io::Result<()> {
         self.audit_sender = self.audit.clone().map(|log| AuditSender::new(log, receiver)).transpose()?;
         Ok(())
     }
 
-    /// Tells the receivers of the settings of events while the node runs. `connections`: the way to each of them, by name.
+    /// Delivers bucket events to the configured notification targets while the node runs. `connections` holds the connection
+    /// to each target, by name.
     pub fn send_events_to(&mut self, settings: &Settings, connections: &BTreeMap<String, Arc<dyn EventReceiver>>) {
         let first_user = settings.users.first().map_or("isthmus", |user| &user.name);
         let (objects, book) = (self.objects.clone(), self.events.clone());
@@ -234,19 +236,19 @@ impl StoreNode {
     pub fn objects(&self) -> Objects {
         self.objects.clone()
     }
-    /// Who may sign requests.
+    /// Returns the store's users, groups, policies and access keys.
     pub fn accounts(&self) -> Arc<Accounts> {
         self.accounts.clone()
     }
-    /// Describes and creates buckets, for a replicator in the same process.
+    /// Returns the service that describes and creates buckets, for a replicator in the same process.
     pub fn provisioner(&self) -> Arc<s3::provision::Provisioner> {
         self.gate.provisioner.clone()
     }
-    /// Writes the inventories that are due.
+    /// Returns the task that writes scheduled S3 Inventory reports.
     pub fn inventory_writer(&self) -> InventoryWriter {
         InventoryWriter::of(&self.gate)
     }
-    /// What this store counts.
+    /// Returns the store's metrics.
     pub fn metrics(&self) -> Arc<Metrics> {
         self.objects.metrics().clone()
     }
@@ -254,7 +256,7 @@ impl StoreNode {
     pub fn certificate(&self) -> Option<Arc<ServerCertificate>> {
         self.certificate.clone()
     }
-    /// The identity of the private API, if the node has one.
+    /// Returns the TLS identity of the private API, if the node serves that API.
     pub fn api_identity(&self) -> Option<Arc<Identity>> {
         self.api.as_ref().map(|api| api.server.identity().clone())
     }
@@ -343,7 +345,7 @@ impl StoreNode {
         bound
     }
 
-    /// Lets this KMS open the master keys. If it is away, the store starts without them and asks again.
+    /// Sets the KMS that decrypts the master keys. If the KMS is unreachable, the store starts without the keys and retries.
     pub async fn open_keys_by(&self, service: Box<dyn KeyService>) {
         self.objects.keys().set_service(service);
         self.read_master_keys().await;

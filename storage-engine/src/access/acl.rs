@@ -3,10 +3,10 @@
 //! Source: Amazon S3 User Guide, "Access control list (ACL) overview".
 use serde::{Deserialize, Serialize};
 
-/// Most grants of one list, as in S3.
+/// The maximum number of grants in one ACL, as in S3.
 pub const GRANTS_MAX: usize = 100;
 
-/// What a grant allows.
+/// The permission that an ACL grant gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Permission {
@@ -17,25 +17,25 @@ pub enum Permission {
     FullControl,
 }
 
-/// Who owns the objects of a bucket, and whether lists count there.
+/// The S3 Object Ownership setting of a bucket: it determines who owns new objects and whether ACLs are enabled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ownership {
-    /// The owner of the bucket owns all, and lists do not count. So it is unless somebody says otherwise.
+    /// The bucket owner owns every object, and ACLs are disabled. This is the default.
     #[default]
     #[serde(rename = "BucketOwnerEnforced")]
     Enforced,
-    /// The writer, unless he gives the object to the owner of the bucket.
+    /// The uploader owns an object, unless the upload gives the bucket owner full control.
     #[serde(rename = "BucketOwnerPreferred")]
     Preferred,
     #[serde(rename = "ObjectWriter")]
     Writer,
-    /// The same; somebody removed the controls, and S3 shows none then.
+    /// The bucket's ownership controls were deleted. It behaves like `ObjectWriter`, but the S3 API reports no controls.
     #[serde(skip)]
     Unsaid,
 }
 
 impl Ownership {
-    /// Its name in S3.
+    /// Returns the S3 name of this setting, such as `BucketOwnerEnforced`.
     pub fn name(self) -> &'static str {
         match self {
             Ownership::Enforced => "BucketOwnerEnforced",
@@ -44,52 +44,52 @@ impl Ownership {
             Ownership::Unsaid => "",
         }
     }
-    /// Ownership by its name; `None`: S3 has no such.
+    /// Parses an S3 Object Ownership value. Returns `None` if the name is unknown.
     pub fn named(name: &str) -> Option<Ownership> {
         let all = [Ownership::Enforced, Ownership::Preferred, Ownership::Writer];
         all.into_iter().find(|ownership| ownership.name() == name)
     }
 }
 
-/// To whom a grant is made.
+/// The user or group that an ACL grant applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Grantee {
-    /// Whoever owns the bucket or object of the list.
+    /// The owner of the bucket or object that the ACL belongs to.
     Owner,
-    /// Whoever owns the bucket that the object is in.
+    /// The owner of the bucket that contains the object.
     BucketOwner,
     User(String),
-    /// Every user of the store. S3 calls this public, too.
+    /// Every authenticated user of the store (the `AuthenticatedUsers` group). S3 treats this group as public.
     AnyUser,
-    /// Also requests without a signature.
+    /// Every client, including anonymous ones (the `AllUsers` group).
     Everybody,
 }
 
-/// One line of a list.
+/// One entry of an ACL: a grantee and a permission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub to: Grantee,
     pub permission: Permission,
 }
 
-/// The list of a bucket or of an object.
+/// The access control list (ACL) of a bucket or an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acl {
-    /// The user who owns the object. `None`, and always in lists of buckets: the owner of the bucket.
+    /// The user who owns the object, or `None` if the bucket owner does. Always `None` in a bucket ACL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
     pub grants: Vec<Grant>,
 }
 
-/// A list of nobody else, which everything has that has no other.
+/// The default ACL of buckets and objects, which grants nothing to anyone but the owner.
 pub static PRIVATE: Acl = Acl { owner: None, grants: Vec::new() };
 
 impl Permission {
     pub const ALL: [Permission; 5] =
         [Permission::Read, Permission::Write, Permission::ReadAcp, Permission::WriteAcp, Permission::FullControl];
 
-    /// Its name in S3.
+    /// Returns the S3 name of this permission, such as `FULL_CONTROL`.
     pub fn name(self) -> &'static str {
         match self {
             Permission::Read => "READ",
@@ -99,7 +99,7 @@ impl Permission {
             Permission::FullControl => "FULL_CONTROL",
         }
     }
-    /// The permission with this name.
+    /// Parses an S3 permission name. Returns `None` if the name is unknown.
     pub fn named(name: &str) -> Option<Permission> {
         Permission::ALL.into_iter().find(|permission| permission.name() == name)
     }
@@ -135,22 +135,22 @@ const GROUPS: [(&str, Grantee); 2] = [
 ];
 
 impl Grantee {
-    /// The group with this URI.
+    /// Returns the predefined S3 group with this URI, if there is one.
     pub fn group(uri: &str) -> Option<Grantee> {
         GROUPS.into_iter().find(|(known, _)| *known == uri).map(|(_, group)| group)
     }
-    /// The URI of a group; `None`: it is a user.
+    /// Returns the URI of a predefined group, or `None` if the grantee is a user.
     pub fn uri(&self) -> Option<&'static str> {
         GROUPS.into_iter().find(|(_, group)| group == self).map(|(uri, _)| uri)
     }
-    /// Whether it is a group of people whom the owner does not know.
+    /// Whether the grantee is a public group: `AllUsers` or `AuthenticatedUsers`.
     pub fn is_public(&self) -> bool {
         matches!(self, Grantee::AnyUser | Grantee::Everybody)
     }
 }
 
 impl Acl {
-    /// A list by one of the names that S3 has for them; `None`: there is no such name.
+    /// Returns the canned ACL with this name, such as `public-read`, or `None` if the name is unknown.
     pub fn canned(name: &str) -> Option<Acl> {
         use Grantee::{AnyUser, BucketOwner, Everybody, Owner};
         use Permission::{FullControl, Read, Write};
@@ -168,22 +168,22 @@ impl Acl {
         Some(Acl { owner: None, grants: all.map(|(to, permission)| Grant { to, permission }).collect() })
     }
 
-    /// The list in a record. One that cannot be read grants nothing.
+    /// Parses a stored ACL. Text that cannot be parsed yields an ACL that grants nothing.
     pub fn of_text(text: &str) -> Acl {
         serde_json::from_str(text).unwrap_or_else(|_| PRIVATE.clone())
     }
 
-    /// The form in which it is kept.
+    /// Serializes the ACL as JSON for storage.
     pub fn to_text(&self) -> String {
         serde_json::to_string(self).expect("a list has nothing that JSON cannot hold")
     }
 
-    /// Whether it lets strangers or all users in.
+    /// Whether the ACL grants access to anonymous clients or to all authenticated users.
     pub fn is_public(&self) -> bool {
         self.grants.iter().any(|grant| grant.to.is_public())
     }
 
-    /// Whether it grants something to others than these users, who own the object and its bucket.
+    /// Whether the ACL grants access to anyone other than `owners`, the owners of the object and its bucket.
     pub fn is_shared_beyond(&self, owners: &[&str]) -> bool {
         let is_other = |grant: &Grant| match &grant.to {
             Grantee::Owner | Grantee::BucketOwner => false,
@@ -193,10 +193,11 @@ impl Acl {
         self.grants.iter().any(is_other)
     }
 
-    /// The grant that lets somebody do this. `user`: who asks, `None`: a stranger; `bucket_owner`: as far as it is noted.
+    /// Returns the grant that allows `user` to perform `action`, if any. `user` is `None` for an anonymous request, and
+    /// `bucket_owner` is `None` if no owner is recorded.
     ///
     /// # Errors
-    /// There is only one to the public, and those are to be ignored.
+    /// [`PublicIgnored`] if only public grants match and `ignore_public` is set.
     pub(super) fn grant(
         &self,
         kind: ListKind,
@@ -227,11 +228,11 @@ impl Acl {
     }
 }
 
-/// What a list grants does not count, because it grants it to the public.
+/// The error for a request that only a public ACL grant allows, in a bucket that ignores public ACLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PublicIgnored;
 
-/// What a list belongs to.
+/// Whether an ACL belongs to a bucket or to an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListKind {
     Bucket,
@@ -239,7 +240,7 @@ pub enum ListKind {
 }
 
 impl ListKind {
-    /// The list in a sentence.
+    /// Returns a description of the ACL for messages, such as "the ACL of the bucket".
     pub fn name(self) -> &'static str {
         match self {
             ListKind::Bucket => "the ACL of the bucket",

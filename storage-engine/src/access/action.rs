@@ -2,13 +2,13 @@
 //!
 //! Source: Service Authorization Reference, "Actions, resources, and condition keys for Amazon S3".
 
-/// To delete or change what governance retention protects.
+/// The action that permits deleting or changing a version under governance-mode retention.
 pub const BYPASS: &str = "s3:BypassGovernanceRetention";
-/// To see, replace and remove the policy of a bucket. Nobody may lock out those who administer the store.
+/// The actions that read, replace and delete a bucket policy. Administrators always have them, so they cannot be locked out.
 pub const OF_POLICIES: [&str; 3] = ["s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"];
 
-/// Whether an action is about an object that exists and what belongs to it, so that its owner, its list and its tags count.
-/// Writing and deleting belong to the bucket.
+/// Whether an action applies to an existing object, so that the object's owner, ACL and tags affect authorization. Writes and
+/// deletes are authorized against the bucket instead.
 pub fn is_of_object(action: &str) -> bool {
     const CHANGES: [&str; 6] = [
         "s3:PutObjectAcl",
@@ -126,7 +126,7 @@ const ALL: [&str; 82] = [
     "RestoreObject",
 ];
 
-/// The actions that a policy means by `text`, which may have wildcards, as S3 writes them.
+/// Returns the S3 names of the actions that match `text`, an `Action` value that may contain wildcards.
 pub fn named(text: &str) -> Vec<&'static str> {
     let wanted = text.to_ascii_lowercase();
     let pattern = match wanted.as_str() {

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use std::net::IpAddr;
 
-/// What a condition may ask for, in lower case. `s3/access.rs` knows each of them.
+/// The supported condition keys, in lower case. `s3/access/facts.rs` supplies their values.
 pub const KNOWN: [&str; 33] = [
     "aws:currenttime",
     "aws:epochtime",
@@ -46,11 +46,11 @@ pub const KNOWN: [&str; 33] = [
     "s3:x-amz-server-side-encryption-customer-algorithm",
     "s3:x-amz-storage-class",
 ];
-/// Before the key of a tag that the object of a request has, and of one that a request gives an object.
+/// The prefix of the condition keys for an object's existing tags. The tag key follows it.
 pub const EXISTING_TAG: &str = "s3:existingobjecttag/";
 pub const REQUESTED_TAG: &str = "s3:requestobjecttag/";
 
-/// Whether conditions may ask for this. `name` is in lower case.
+/// Whether `name`, given in lower case, is a supported condition key.
 pub fn is_known(name: &str) -> bool {
     let is_of_tag = |prefix: &str| name.strip_prefix(prefix).is_some_and(|key| !key.is_empty());
     KNOWN.contains(&name) || is_of_tag(EXISTING_TAG) || is_of_tag(REQUESTED_TAG)
@@ -89,7 +89,7 @@ enum Quantifier {
     Some,
 }
 
-/// One line of a `Condition`.
+/// One test in a statement's `Condition` element: an operator, a condition key and its values.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Condition {
     name: String,
@@ -104,10 +104,10 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// Reads one line: `operator` with the `values` for `name`.
+    /// Parses one condition, which applies `operator` to the condition key `name` and its `values`.
     ///
     /// # Errors
-    /// A sentence about what cannot be carried out.
+    /// A message that names the unsupported or invalid operator, key or value.
     pub fn parse(operator: &str, name: &str, values: &[String], has_variables: bool) -> Result<Condition, String> {
         let name = name.to_ascii_lowercase();
         if !is_known(&name) {
@@ -135,7 +135,7 @@ impl Condition {
         Ok(Condition { name, is_absent: None, tests, is_negated, if_exists, quantifier })
     }
 
-    /// Whether it asks for a tag that the object has.
+    /// Whether the condition tests an existing tag of the object.
     pub fn reads_tags(&self) -> bool {
         self.name.starts_with(EXISTING_TAG)
     }
@@ -181,7 +181,7 @@ impl Condition {
             && self.tests.iter().all(Test::is_narrow)
     }
 
-    /// Whether a request meets it.
+    /// Whether a request meets the condition.
     pub fn holds(&self, facts: &dyn Facts) -> bool {
         let Some(values) = facts.all(&self.name).filter(|values| !values.is_empty()) else {
             return self.holds_without_key();

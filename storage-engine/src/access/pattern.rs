@@ -19,15 +19,15 @@ enum Piece {
     Variable(String, Option<String>),
 }
 
-/// A text to compare with.
+/// A string in a policy that may contain wildcards and policy variables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pattern(Vec<Piece>);
 
 impl Pattern {
-    /// Reads a pattern. `has_variables`: the policy is of version 2012-10-17.
+    /// Parses a pattern. `has_variables` enables policy variables, which require policy version 2012-10-17.
     ///
     /// # Errors
-    /// A sentence about the variable that cannot be read.
+    /// A message that describes the invalid variable.
     pub fn parse(text: &str, has_variables: bool) -> Result<Pattern, String> {
         let mut pieces = Vec::new();
         let mut rest = text;
@@ -51,12 +51,12 @@ impl Pattern {
         Ok(Pattern(pieces))
     }
 
-    /// The same text without wildcards and variables.
+    /// Creates a pattern that matches `text` literally, without wildcards or variables.
     pub fn exact(text: &str) -> Pattern {
         Pattern(vec![Piece::Text(text.into())])
     }
 
-    /// Whether all of `text` is as the pattern says. A variable that the request does not have matches nothing.
+    /// Whether the pattern matches all of `text`. A variable that has no value in the request matches nothing.
     pub fn matches(&self, text: &str, facts: &dyn Facts) -> bool {
         if !self.0.iter().any(|piece| matches!(piece, Piece::Variable(..))) {
             return fits(&self.0, text);

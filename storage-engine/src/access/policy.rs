@@ -9,9 +9,9 @@ use super::{AccessRequest, Facts, Nothing, action};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
-/// Before the ids of users in principals. There is one account, and it has no number.
+/// The prefix of user ARNs in a `Principal`. The account ID is empty, because a store has only one account.
 pub const USER_ARN: &str = "arn:aws:iam:::user/";
-/// Before the names of buckets in resources.
+/// The prefix of bucket and object ARNs in a `Resource`.
 pub const BUCKET_ARN: &str = "arn:aws:s3:::";
 /// The version whose policies have variables.
 const WITH_VARIABLES: &str = "2012-10-17";
@@ -19,33 +19,33 @@ const WITHOUT_VARIABLES: &str = "2008-10-17";
 /// Most statements of one policy; the 20 KiB that S3 allows hold fewer.
 const STATEMENTS_MAX: usize = 1_000;
 
-/// What a document belongs to.
+/// The kind of a policy document: a user policy or a bucket policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner<'a> {
-    /// Users or groups: it says what they may do.
+    /// An identity-based policy, attached to users or groups.
     Users,
-    /// This bucket: it says who may do what there.
+    /// The bucket policy of the named bucket.
     Bucket(&'a str),
 }
 
-/// A policy that can be carried out. The default one allows nothing.
+/// A parsed and validated IAM policy. The default value allows nothing.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Policy {
     statements: Vec<Statement>,
     reads_tags: bool,
 }
 
-/// What a statement does to the requests that it is about.
+/// Whether a statement allows or denies the requests that it matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     Allow,
     Deny,
 }
 
-/// One statement.
+/// One statement of an IAM policy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Statement {
-    /// Its id, or its place in the policy.
+    /// The statement's `Sid`, or its position in the policy if it has none.
     pub name: String,
     pub effect: Effect,
     /// `None` in policies of users.
@@ -74,10 +74,10 @@ enum Principals {
 }
 
 impl Policy {
-    /// Reads a policy.
+    /// Parses and validates a policy document.
     ///
     /// # Errors
-    /// A sentence about what is wrong, or cannot be carried out here.
+    /// A message that says which part is invalid or unsupported.
     pub fn parse(document: &Value, owner: Owner<'_>) -> Result<Policy, String> {
         let document = document.as_object().ok_or("A policy must be a JSON object.")?;
         only_fields(document, &["Version", "Id", "Statement"])?;
@@ -104,12 +104,12 @@ impl Policy {
         Ok(Policy { statements, reads_tags })
     }
 
-    /// The statements that are about this request.
+    /// Returns the statements that match this request.
     pub fn about<'p>(&'p self, request: &AccessRequest<'_>) -> impl Iterator<Item = &'p Statement> {
         self.statements.iter().filter(move |statement| statement.is_about(request))
     }
 
-    /// Whether some statement asks for tags that the object of a request has.
+    /// Whether any statement has a condition on the existing tags of an object.
     pub fn reads_tags(&self) -> bool {
         self.reads_tags
     }
@@ -125,7 +125,7 @@ impl Policy {
         self.statements.iter().any(|s| s.effect == Effect::Allow && is_open(s) && !is_narrow(s))
     }
 
-    /// The users that it names.
+    /// Returns the users that the policy names as principals.
     pub fn users(&self) -> impl Iterator<Item = &str> {
         let named = self.statements.iter().filter_map(|statement| match &statement.principals.as_ref()?.named {
             Principals::Users(names) => Some(names),
@@ -255,7 +255,7 @@ fn principals(value: &Value) -> Result<Principals, String> {
         _ => None,
     };
     let mut users = BTreeSet::new();
-    for principal in named.ok_or_else(|| invalid("no user is named"))? {
+    for principal in named.ok_or_else(|| invalid("the Principal names no user"))? {
         match principal.strip_prefix(USER_ARN) {
             Some(name) if !name.is_empty() && !name.contains(['*', '?']) => users.insert(name.to_owned()),
             _ if principal == "*" => return Ok(Principals::Everybody),

@@ -15,28 +15,29 @@ const CANNED: [(&str, &[&str]); 5] = [
     ("consoleAdmin", &["s3:*"]),
 ];
 
-/// A policy under the name by which users have it.
+/// A policy and the name by which it is attached to users and groups.
 #[derive(Debug, PartialEq)]
 pub struct NamedPolicy {
     pub name: String,
     pub policy: Policy,
 }
 
-/// Somebody who may sign requests.
+/// A user who can sign requests, with the policies that apply to that user.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct User {
     pub name: String,
     pub policies: Vec<Arc<NamedPolicy>>,
-    /// It has neither policies nor groups: everything is allowed that no bucket denies.
+    /// Whether the user has neither policies nor groups, and so may do everything that no bucket policy denies.
     pub is_unrestricted: bool,
-    /// It may bypass governance retention, whatever its policies say.
+    /// Whether the user may bypass governance retention, regardless of policies.
     pub may_bypass: bool,
-    /// The policy of its session: nothing is allowed that this one does not allow.
+    /// The session policy of temporary credentials. If present, it must also allow each request.
     pub session: Option<Arc<NamedPolicy>>,
 }
 
 impl User {
-    /// The verdict on a request that the policy of its session does not allow; `None`: the session has none, or allows it.
+    /// Returns the denial if the user's session policy does not allow the request. Returns `None` if there is no session
+    /// policy, or if it allows the request.
     pub fn outside_session<'a>(&'a self, request: &AccessRequest<'a>) -> Option<Verdict<'a>> {
         let NamedPolicy { name, policy } = self.session.as_deref()?;
         let mut is_allowed = false;
@@ -50,16 +51,16 @@ impl User {
     }
 }
 
-/// What somebody wrote about users, groups and policies.
+/// The definitions of users, groups and policies, before validation.
 pub struct Declared<'a> {
-    /// Names and documents.
+    /// The name and JSON document of each policy.
     pub policies: Vec<(&'a str, &'a Value)>,
-    /// Names, and the names of their policies.
+    /// The name of each group, with the names of its policies.
     pub groups: Vec<(&'a str, &'a [String])>,
     pub users: Vec<DeclaredUser<'a>>,
 }
 
-/// What somebody wrote about a user.
+/// The definition of one user, before validation.
 pub struct DeclaredUser<'a> {
     pub name: &'a str,
     pub access_keys: Vec<&'a str>,
@@ -69,7 +70,7 @@ pub struct DeclaredUser<'a> {
     pub may_bypass: bool,
 }
 
-/// All users.
+/// All users of a store, with their policies resolved.
 #[derive(Clone, Debug, Default)]
 pub struct Users {
     by_key: BTreeMap<String, Arc<User>>,
@@ -78,11 +79,11 @@ pub struct Users {
 }
 
 impl Users {
-    /// Finds the policies of each user.
+    /// Validates the definitions and resolves the policies of each user.
     ///
     /// # Errors
-    /// One sentence for each policy that cannot be carried out, and for each name that nothing has. Its second word says
-    /// what it is about.
+    /// One message for each invalid policy and each reference to an undefined name. The second word of a message is the kind
+    /// of item: `user`, `group` or `policy`.
     pub fn new(declared: &Declared<'_>) -> Result<Users, Vec<String>> {
         let mut problems = Vec::new();
         let policies = named_policies(&declared.policies, &mut problems);
@@ -124,7 +125,7 @@ impl Users {
     pub fn by_key(&self, access_key: &str) -> Option<&Arc<User>> {
         self.by_key.get(access_key)
     }
-    /// The policies of these names; `None`: one of them does not exist.
+    /// Returns the policies with these names, or `None` if any of them does not exist.
     pub fn policies(&self, names: &[String]) -> Option<Vec<Arc<NamedPolicy>>> {
         names.iter().map(|name| self.policies.get(name).cloned()).collect()
     }
@@ -139,7 +140,7 @@ impl Users {
     }
 }
 
-/// Names of the policies that need not be written.
+/// Returns the names of the built-in policies.
 pub fn canned_policies() -> impl Iterator<Item = &'static str> {
     CANNED.iter().map(|(name, _)| *name)
 }

@@ -10,7 +10,7 @@ use crate::object::Error;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// The keys of a session.
+/// The temporary credentials of an STS session.
 #[derive(Clone, Debug)]
 pub struct SessionKeys {
     pub access_key: String,
@@ -19,10 +19,10 @@ pub struct SessionKeys {
     pub ends_millis: u64,
 }
 
-/// Why no session was begun.
+/// The reason why temporary credentials were not issued.
 #[derive(Debug, thiserror::Error)]
 pub enum AssumeError {
-    /// The policy of the session cannot be carried out.
+    /// The session policy is invalid or unsupported.
     #[error("invalid session policy: {0}")]
     Policy(String),
     #[error(transparent)]
@@ -33,22 +33,22 @@ pub enum AssumeError {
     Store(#[from] Error),
 }
 
-/// Why the keys of a request count for nobody.
+/// The reason why the credentials of a request do not identify an active user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SignerError {
-    /// There is no such key, or it has ended.
+    /// The access key does not exist or has expired.
     Unknown,
-    /// The session token is missing, or belongs to other keys.
+    /// The session token is missing, or was issued for another access key.
     Token,
-    /// The session was over.
+    /// The temporary credentials have expired.
     Expired,
-    /// Whoever the session was begun for may not sign any more.
+    /// The user or web identity that the session was issued to may no longer sign requests.
     Ended,
 }
 
 impl Accounts {
-    /// Begins a session for the user with this access key. With a policy it may do less than the user. It never outlasts the
-    /// key.
+    /// Issues temporary credentials to the user with this access key (AssumeRole). A session policy can restrict them
+    /// further. They expire no later than the access key.
     ///
     /// # Errors
     /// [`AssumeError`].
@@ -68,7 +68,7 @@ impl Accounts {
         self.begin(SessionOwner::Key(access_key.to_owned()), ends_millis, policy).await
     }
 
-    /// Begins a session for whom a web identity token names.
+    /// Issues temporary credentials to the subject of a web identity token (AssumeRoleWithWebIdentity).
     ///
     /// # Errors
     /// [`AssumeError`].
@@ -92,9 +92,9 @@ impl Accounts {
             claimed: subject.claimed.clone(),
         };
         if roster.web_user(&issuer.name, &subject.name, &subject.claimed).is_none() {
-            let mut why = format!("no policy is given to subject {:?} of issuer {}", subject.name, issuer.name);
+            let mut why = format!("no policy is assigned to subject {:?} of issuer {}", subject.name, issuer.name);
             if !unknown.is_empty() {
-                why += &format!(": the token claims {unknown:?}, and no policy has one of these names");
+                why += &format!(": the token claims the policies {unknown:?}, which do not exist");
             }
             return Err(AssumeError::Denied(why));
         }
@@ -133,10 +133,10 @@ impl Accounts {
 }
 
 impl Roster {
-    /// Who has signed with this access key, and the session token that came with the request.
+    /// Returns the user that a request's access key and session token belong to.
     ///
     /// # Errors
-    /// [`SignerError`]: nobody who may.
+    /// [`SignerError`] if the credentials do not belong to an active user.
     pub fn signer(&self, access_key: &str, token: Option<&str>, now_millis: u64) -> Result<Arc<User>, SignerError> {
         if let Some(user) = self.users.by_key(access_key) {
             return match (token, self.secret_of_key(access_key, now_millis)) {
@@ -181,8 +181,8 @@ impl Roster {
         }
     }
 
-    /// Somebody whom an issuer named, with the policies of the configuration and those that the token claimed. `None`: the
-    /// issuer or a policy is gone, or there is no policy.
+    /// Builds the user for a web identity subject, with its configured policies and those claimed in the token. Returns
+    /// `None` if the issuer or one of the policies no longer exists, or if the subject has no policy.
     pub fn web_user(&self, issuer: &str, subject: &str, claimed: &[String]) -> Option<User> {
         let issuer = self.web_identities.iter().find(|known| known.name == issuer)?;
         let mut policies: Vec<String> = claimed.to_vec();

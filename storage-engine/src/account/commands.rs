@@ -6,29 +6,29 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A request of a person. Names are those of users, groups and policies.
+/// A request to list or change the store's users, groups, policies and access keys.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AccountRequest {
-    /// Everything there is, without secrets.
+    /// Lists all users, groups and policies, without secret keys.
     List,
-    /// Everything that verbs made, with secrets, for [`AccountRequest::Replace`] at another store.
+    /// Exports the accounts created with the CLI, including secret keys, for [`AccountRequest::Replace`] at another store.
     Export,
-    /// Puts these accounts in the place of those that came from the same source before.
+    /// Replaces all accounts that previously came from the same source.
     Replace {
         from: String,
         accounts: ManagedAccounts,
-        /// Absent: everything must fit. Else what fits counts, also in the place of what verbs made, and these users of the
-        /// source stay as they are.
+        /// If absent, any invalid or conflicting account fails the request. If present, the valid accounts are applied, even
+        /// over accounts of the same name created with the CLI, and the listed users of the source stay unchanged.
         #[serde(default)]
         kept: Option<Vec<String>>,
     },
-    /// Lets what a peer exported count here, in the place of what it had before.
+    /// Applies the accounts that a peer exported, replacing those previously replicated from that peer.
     Follow {
         peer: String,
         accounts: ManagedAccounts,
     },
-    /// Removes the accounts of all peers but these.
+    /// Removes the replicated accounts of every peer that is not listed.
     FollowOnly {
         peers: Vec<String>,
     },
@@ -41,7 +41,7 @@ pub enum AccountRequest {
     RemoveUser {
         user: String,
     },
-    /// Shuts a user out, or lets it in again.
+    /// Disables or re-enables a user.
     DisableUser {
         user: String,
         disabled: bool,
@@ -60,19 +60,19 @@ pub enum AccountRequest {
     AddPolicy {
         policy: String,
         document: Value,
-        /// It may be there already.
+        /// Whether to overwrite an existing policy of the same name.
         replace: bool,
     },
     RemovePolicy {
         policy: String,
     },
-    /// Gives policies and groups to a user, or policies to a group.
+    /// Attaches policies and groups to a user, or policies to a group.
     Attach {
         to: Holder,
         policies: Vec<String>,
         groups: Vec<String>,
     },
-    /// Takes them away again.
+    /// Detaches policies and groups from a user, or policies from a group.
     Detach {
         from: Holder,
         policies: Vec<String>,
@@ -82,7 +82,7 @@ pub enum AccountRequest {
         user: String,
         key: GivenKey,
     },
-    /// Adds a key, and lets all others of the user end after this time.
+    /// Adds an access key, and makes the user's other keys expire after a grace period.
     RotateKey {
         user: String,
         key: GivenKey,
@@ -97,7 +97,7 @@ pub enum AccountRequest {
     },
 }
 
-/// Who has policies.
+/// The user or group that policies are attached to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Holder {
@@ -105,29 +105,29 @@ pub enum Holder {
     Group(String),
 }
 
-/// A key to make. What is left out is made up.
+/// An access key to create. A missing key ID or secret key is generated randomly.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GivenKey {
     pub access_key: Option<String>,
     pub secret_key: Option<Secret>,
-    /// Unix milliseconds from which on it is refused; `None`: it never is.
+    /// When the key expires, in Unix milliseconds. `None` means never.
     pub ends_millis: Option<u64>,
 }
 
-/// The answer to a request.
+/// The response to an [`AccountRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AccountAnswer {
-    /// The key that was made. Its secret is not shown again.
+    /// The access key that was created, if any. Its secret key is shown only this once.
     pub key: Option<NewKey>,
-    /// What was asked for by [`AccountRequest::List`].
+    /// The result of [`AccountRequest::List`].
     pub accounts: Option<AccountList>,
-    /// What was asked for by [`AccountRequest::Export`].
+    /// The result of [`AccountRequest::Export`].
     pub export: Option<ManagedAccounts>,
 }
 
-/// A key that was just made.
+/// A newly created access key, with its secret key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NewKey {
@@ -136,7 +136,7 @@ pub struct NewKey {
     pub secret_key: Secret,
 }
 
-/// Random texts for a key: its public part and its secret.
+/// Random values for a request that creates an access key or a user: the key ID, the secret key and the user ID.
 pub struct Dice {
     pub access_key: String,
     pub secret_key: String,
@@ -144,11 +144,11 @@ pub struct Dice {
 }
 
 impl ManagedAccounts {
-    /// Changes what was made as the request says. Returns the key it made. Whether all names fit together is judged
-    /// afterwards, by `roster`.
+    /// Applies a request to the managed accounts, and returns the access key that it created, if any. `roster` validates the
+    /// references between users, groups and policies afterwards.
     ///
     /// # Errors
-    /// A sentence for the person who asked.
+    /// A message for the operator that says why the request was rejected.
     pub fn change(&mut self, request: AccountRequest, dice: Dice, now_millis: u64) -> Result<Option<NewKey>, String> {
         match request {
             AccountRequest::List | AccountRequest::Export => {}
@@ -236,7 +236,7 @@ impl ManagedAccounts {
         Ok(None)
     }
 
-    /// What verbs made here, without what was brought.
+    /// Returns the accounts created with the CLI at this store, without those from resources, peers or imports.
     pub fn exported(&self) -> ManagedAccounts {
         ManagedAccounts {
             users: own(&self.users, |user| &user.from),
@@ -286,7 +286,7 @@ impl ManagedAccounts {
         Ok(NewKey { user, access_key, secret_key })
     }
 
-    /// Whether a user has this key.
+    /// Whether any managed user has this access key.
     pub fn has_key(&self, access_key: &str) -> bool {
         self.users.values().flat_map(|user| &user.keys).any(|key| key.access_key == access_key)
     }
@@ -360,7 +360,7 @@ fn add(held: &mut Vec<String>, more: Vec<String>) {
 
 fn take(held: &mut Vec<String>, names: &[String]) -> Result<(), String> {
     match names.iter().find(|name| !held.contains(name)) {
-        Some(absent) => Err(format!("{absent:?} is not attached; attached are: [{}]", held.join(", "))),
+        Some(absent) => Err(format!("{absent:?} is not attached; currently attached: [{}]", held.join(", "))),
         None => {
             held.retain(|name| !names.contains(name));
             Ok(())
@@ -372,7 +372,7 @@ fn none<'a>(what: &str, name: &str, there: impl Iterator<Item = &'a String>) -> 
     let there: Vec<&str> = there.map(String::as_str).collect();
     match there.is_empty() {
         true => format!("{what} {name:?} not found among those created with the CLI"),
-        false => format!("{what} {name:?} not found among those created with the CLI; there are: {}", there.join(", ")),
+        false => format!("{what} {name:?} not found among those created with the CLI; available: {}", there.join(", ")),
     }
 }
 

@@ -6,20 +6,21 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-/// What is remembered of a peer whose accounts are followed.
+/// The state of account replication from one peer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Followed {
-    /// [`ManagedAccounts::id`] of its accounts.
+    /// The [`ManagedAccounts::id`] that the peer last sent.
     pub id: Option<String>,
-    /// Those that were left out because their names are taken here: a sentence each.
+    /// One message for each of the peer's accounts that was skipped because its name exists at this site.
     pub left_out: Vec<String>,
 }
 
 impl ManagedAccounts {
-    /// Puts the accounts of a peer in the place of those it had before.
+    /// Replaces the accounts replicated from `peer` with `theirs`.
     ///
-    /// A peer that lost its drives has deleted nobody, and its clients work here. What it had becomes this store's own.
+    /// If the ID of the peer's accounts has changed, the peer lost its drives rather than deleted its users. Its previous
+    /// accounts then become local accounts, so that its clients keep working here.
     pub(super) fn follow(&mut self, peer: &str, theirs: ManagedAccounts) {
         let known = self.followed.get(peer).and_then(|followed| followed.id.as_ref());
         let mut change = Change { peer, adopts: known.is_some() && known != theirs.id.as_ref(), left_out: Vec::new() };
@@ -29,7 +30,7 @@ impl ManagedAccounts {
         self.followed.insert(peer.into(), Followed { id: theirs.id, left_out: change.left_out });
     }
 
-    /// Removes the accounts of all peers but these.
+    /// Removes the replicated accounts of every peer that is not in `peers`.
     pub(super) fn follow_only(&mut self, peers: &[String]) {
         for (peer, Followed { id, .. }) in self.followed.clone().into_iter().filter(|(peer, _)| !peers.contains(peer)) {
             self.follow(&peer, ManagedAccounts { id, ..ManagedAccounts::default() });

@@ -9,12 +9,12 @@ use tokio_util::sync::CancellationToken;
 /// which swaps a link.
 const READ_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Reads the configuration of the store again; it may block. The error says what is wrong, and where.
+/// A function that reloads the store's configuration. It may block. Its error says what is wrong, and where.
 pub type ReadAgain = Arc<dyn Fn() -> Result<Settings, String> + Send + Sync>;
 
 impl Accounts {
-    /// Reads the configuration again until `stop`, and what verbs made as soon as enough drives answer. May be dropped at any
-    /// time.
+    /// Reloads the configuration periodically until `stop` is cancelled, and loads the managed accounts as soon as enough
+    /// drives answer. The future may be dropped at any time.
     pub async fn keep_fresh(&self, read: Option<ReadAgain>, stop: &CancellationToken) {
         let mut was_read = true;
         loop {

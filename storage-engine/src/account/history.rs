@@ -20,14 +20,14 @@ const KEYS_MAX: usize = 8;
 /// The source of configured users. It is shorter than a digest, so no other source equals it.
 const CONFIGURATION: &str = "file";
 
-/// The past of the store's user names.
+/// The history of removed and reused user names in a store.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct History {
     /// Key digests of the users in the configuration file, to notice changes made while the store was stopped.
     configured: BTreeMap<String, BTreeSet<String>>,
     removed: BTreeMap<String, Removed>,
-    /// When each reused name passed to its latest user.
+    /// For each reused user name, the time at which it was given to its current user.
     pub(super) recreated: BTreeMap<String, Moment>,
     /// Entries were dropped from `removed`, so any new name may have been used before.
     has_overflowed: bool,

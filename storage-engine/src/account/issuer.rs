@@ -20,31 +20,32 @@ const KEYS_AGE_MILLIS: u64 = 600_000;
 const SKEW_SECONDS: f64 = 30.0;
 /// A configured audience with this prefix matches the `azp` claim, in which Keycloak names the client of an access token.
 const AUTHORIZED_PARTY: &str = "azp:";
-/// Reads what is at an address; the process gives it, because the store itself connects to nobody.
+/// A function that fetches an issuer's signing keys from a URL. The embedding process provides it, because the engine has no
+/// HTTP client.
 pub type ReadUrl = Arc<dyn Fn(KeyPlace) -> BoxFuture<'static, Result<Vec<u8>, String>> + Send + Sync>;
 
-/// Why a token does not count.
+/// The reason why a web identity token was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     #[error("{0}")]
     Invalid(String),
     #[error("the web identity token has expired")]
     Expired,
-    /// The keys of the issuer cannot be read at the moment.
+    /// The issuer's signing keys cannot be fetched at the moment.
     #[error("{0}")]
     Away(String),
 }
 
-/// Whom a token names.
+/// The subject of a verified web identity token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
     pub name: String,
     pub audience: String,
-    /// Policies in the claim that the configuration names.
+    /// The policy names in the token's policies claim, whose name is set by `policies_claim`.
     pub claimed: Vec<String>,
 }
 
-/// The keys of all issuers, as they were last read.
+/// The cached signing keys of all web identity issuers.
 #[derive(Default)]
 pub struct IssuerKeys(tokio::sync::Mutex<BTreeMap<String, KnownKeys>>);
 
@@ -58,10 +59,10 @@ struct KnownKeys {
     error: Option<String>,
 }
 
-/// Reads a token, and finds the issuer that it says it is of; nothing is verified yet.
+/// Parses a token and finds the configured issuer that its `iss` claim names. Nothing is verified yet.
 ///
 /// # Errors
-/// [`TokenError::Invalid`]: it is no token, or of no issuer that is known.
+/// [`TokenError::Invalid`] if the text is not a JWT or the issuer is unknown.
 pub fn read<'a, 'b>(text: &'a str, known: &'b [WebIdentity]) -> Result<(Token<'a>, &'b WebIdentity), TokenError> {
     let token =
         Token::parse(text).ok_or_else(|| TokenError::Invalid("invalid web identity token: expected a JWT".into()))?;
@@ -75,7 +76,7 @@ pub fn read<'a, 'b>(text: &'a str, known: &'b [WebIdentity]) -> Result<(Token<'a
 }
 
 impl IssuerKeys {
-    /// Verifies a token of this issuer and says whom it names.
+    /// Verifies the signature and claims of a token from this issuer, and returns its subject.
     ///
     /// # Errors
     /// [`TokenError`].

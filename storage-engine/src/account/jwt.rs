@@ -20,7 +20,7 @@ struct Head {
     crit: Option<Value>,
 }
 
-/// A token. Nothing of it holds before [`Token::is_signed_by`].
+/// A parsed JSON Web Token. Do not trust its claims until [`Token::is_signed_by`] has verified the signature.
 #[derive(Clone, Debug)]
 pub struct Token<'a> {
     head: Head,
@@ -29,7 +29,7 @@ pub struct Token<'a> {
     signature: Vec<u8>,
 }
 
-/// A key that an issuer publishes.
+/// A public signing key of an issuer (JWK).
 #[derive(Clone, Debug, Deserialize)]
 pub struct PublicKey {
     kty: String,
@@ -44,14 +44,14 @@ pub struct PublicKey {
     y: Option<String>,
 }
 
-/// All keys of an issuer.
+/// The public signing keys of an issuer (JWKS).
 #[derive(Deserialize)]
 pub struct KeySet {
     pub keys: Vec<PublicKey>,
 }
 
 impl<'a> Token<'a> {
-    /// Reads a token; `None`: it is none.
+    /// Parses a JWT without verifying it. Returns `None` if the text is malformed.
     pub fn parse(text: &'a str) -> Option<Token<'a>> {
         let (signed, signature) = text.rsplit_once('.')?;
         let (head, claims) = signed.split_once('.')?;
@@ -60,12 +60,12 @@ impl<'a> Token<'a> {
         Some(Token { head, claims, signed, signature: decode(signature)? })
     }
 
-    /// The id of the key that signed it, if it says so.
+    /// Returns the ID of the signing key (the `kid` header), if the token has one.
     pub fn key_id(&self) -> Option<&str> {
         self.head.kid.as_deref()
     }
 
-    /// Whether the holder of this key signed it. Signatures by a shared secret, and none at all, never count.
+    /// Whether the token has a valid signature by this key. HMAC signatures and unsigned tokens are always rejected.
     pub fn is_signed_by(&self, key: &PublicKey) -> bool {
         let algorithm = self.head.alg.as_str();
         let is_for_it = key.alg.as_deref().is_none_or(|alg| alg == algorithm)

@@ -8,7 +8,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Everything there is, by name.
+/// All users, groups and policies of a store, by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AccountList {
@@ -17,58 +17,59 @@ pub struct AccountList {
     pub policies: Vec<ListedPolicy>,
 }
 
-/// A user with its keys.
+/// A user and its access keys, as shown in an account listing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ListedUser {
     pub name: String,
-    /// Where it is declared; absent: a verb made it.
+    /// Where the user is defined, or `None` if it was created with the CLI.
     pub declared_in: Option<String>,
     pub disabled: bool,
-    /// It has neither policies nor groups and may do everything.
+    /// Whether the user has neither policies nor groups, and so may do everything.
     pub unrestricted: bool,
     pub policies: Vec<String>,
     pub groups: Vec<String>,
-    /// It may bypass governance retention, whatever its policies say.
+    /// Whether the user may bypass governance retention, regardless of policies.
     pub may_bypass: bool,
     pub keys: Vec<ListedKey>,
 }
 
-/// A key without its secret.
+/// An access key as shown in an account listing, without its secret key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ListedKey {
     pub access_key: String,
-    /// Unix milliseconds from which on it is refused; absent: it never is.
+    /// When the key expires, in Unix milliseconds. `None` means never.
     pub ends_millis: Option<u64>,
     pub disabled: bool,
 }
 
-/// A group with its policies.
+/// A group and its policies, as shown in an account listing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ListedGroup {
     pub name: String,
-    /// Where it is declared; absent: a verb made it.
+    /// Where the group is defined, or `None` if it was created with the CLI.
     pub declared_in: Option<String>,
     pub policies: Vec<String>,
 }
 
-/// A policy.
+/// A policy as shown in an account listing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ListedPolicy {
     pub name: String,
-    /// Where it is declared; absent: a verb made it.
+    /// Where the policy is defined, or `None` if it was created with the CLI.
     pub declared_in: Option<String>,
     pub document: Value,
 }
 
 impl AccountList {
-    /// A user with its policies, to judge what it may do. `None`: there is none of this name. Of two the declared one counts.
+    /// Resolves a user's policies so that requests can be evaluated against them. Returns `None` if there is no such user. A
+    /// configured user takes precedence over a managed user of the same name.
     ///
     /// # Errors
-    /// One sentence for each policy and group it has that does not exist.
+    /// One message for each of the user's policies and groups that does not exist.
     pub fn access_of(&self, name: &str) -> Result<Option<Arc<access::User>>, Vec<String>> {
         let Some(user) = self.users.iter().find(|user| user.name == name) else { return Ok(None) };
         let groups = user.groups.iter().filter_map(|name| self.groups.iter().find(|group| group.name == *name));
@@ -91,7 +92,7 @@ impl AccountList {
     }
 }
 
-/// Everything that is declared or was made, without secrets. `place`: where people change what is declared.
+/// Lists the configured and managed accounts, without secret keys. `place` is the name of the configuration file.
 pub fn list(declared: &Declaration, made: &ManagedAccounts, place: &str) -> AccountList {
     let place = || Some(place.to_owned());
     let declared_user = |user: &User| ListedUser {

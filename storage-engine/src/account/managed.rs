@@ -30,7 +30,7 @@ const MASTER_KEY: &str = "master_key";
 /// Most bytes of the text: some thousand users. Every change writes it as a whole.
 const TEXT_BYTES_MAX: usize = 384 << 10;
 
-/// A text that logs do not show.
+/// A secret string that is hidden from logs.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(pub String);
@@ -41,31 +41,31 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Everything that was made, by name. Fields of later versions are carried along.
+/// The users, groups and policies created at run time, by name. Fields written by newer releases are preserved.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ManagedAccounts {
     pub users: BTreeMap<String, ManagedUser>,
     pub groups: BTreeMap<String, ManagedGroup>,
     pub policies: BTreeMap<String, ManagedPolicy>,
-    /// Random, made with the first change. By it peers tell accounts that were lost from accounts that were removed.
+    /// A random ID, generated with the first change. Peers use it to tell lost accounts from deliberately removed ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// The peers whose accounts are among these.
+    /// The peers whose accounts are replicated to this store, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub followed: BTreeMap<String, Followed>,
-    /// From which the keys of all sessions follow; made with the first one.
+    /// The secret from which all temporary credentials are derived. It is generated for the first session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_secret: Option<Secret>,
     /// Removed and reused user names. Each store has its own, so it is not exported.
     #[serde(skip_serializing_if = "History::is_empty")]
     pub history: History,
-    /// Fields of a later version.
+    /// Fields written by a newer release, preserved unchanged.
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }
 
-/// A user. Without policies and groups it may do nothing.
+/// A user created at run time. Without policies or groups, it has no permissions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ManagedUser {
@@ -73,60 +73,60 @@ pub struct ManagedUser {
     pub groups: Vec<String>,
     pub disabled: bool,
     pub keys: Vec<ManagedKey>,
-    /// Random; distinguishes users of the same name. Resources and earlier versions create users without one.
+    /// A random ID that distinguishes users of the same name. Users created from resources or by earlier releases have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// What brought it, and replaces it again: documents, a peer, an import. `None`: a verb made it here.
+    /// The source that manages this user: resources, a peer or an import. `None` if it was created here with the CLI.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// Fields of a later version.
+    /// Fields written by a newer release, preserved unchanged.
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }
 
-/// A key of a user.
+/// An access key of a managed user.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ManagedKey {
     pub access_key: String,
     pub secret_key: Secret,
-    /// Unix milliseconds.
+    /// When the key was created, in Unix milliseconds.
     pub made_millis: u64,
-    /// Unix milliseconds from which on it is refused; `None`: it never is.
+    /// When the key expires, in Unix milliseconds. `None` means never.
     pub ends_millis: Option<u64>,
     pub disabled: bool,
-    /// Fields of a later version.
+    /// Fields written by a newer release, preserved unchanged.
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }
 
-/// A group of users.
+/// A group of users that was created at run time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ManagedGroup {
     pub policies: Vec<String>,
-    /// What brought it, and replaces it again: documents, a peer, an import. `None`: a verb made it here.
+    /// The source that manages this group: resources, a peer or an import. `None` if it was created here with the CLI.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// Fields of a later version.
+    /// Fields written by a newer release, preserved unchanged.
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }
 
-/// A policy.
+/// A policy that was created at run time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ManagedPolicy {
     pub document: Value,
-    /// What brought it, and replaces it again: documents, a peer, an import. `None`: a verb made it here.
+    /// The source that manages this policy: resources, a peer or an import. `None` if it was created here with the CLI.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// Fields of a later version.
+    /// Fields written by a newer release, preserved unchanged.
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }
 
-/// What the store keeps, and its state for the next change.
+/// The managed accounts as read from the drives, with the state needed to replace them by compare-and-swap.
 #[derive(Clone, Default)]
 pub struct Kept {
     pub made: ManagedAccounts,
@@ -134,7 +134,7 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// Reads what the store keeps.
+    /// Reads the managed accounts from the drives.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Corrupt`].
@@ -146,10 +146,11 @@ impl Kept {
         Ok(Kept { made, order: Some(held.order) })
     }
 
-    /// Replaces what the store keeps, durably. `None`: somebody else was first, read again.
+    /// Durably replaces the stored accounts. Returns `None` if they were changed concurrently; read them again and retry.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: there is no more room; [`Error::Unavailable`]: it may still take effect.
+    /// [`Error::Invalid`] if the accounts exceed their size limit. After [`Error::Unavailable`] the change may still take
+    /// effect.
     pub async fn replace(&self, objects: &Objects, mut made: ManagedAccounts) -> Result<Option<Kept>, Error> {
         if made == self.made {
             return Ok(Some(self.clone()));

@@ -1,4 +1,4 @@
-//! Finds the user again for work that outlasts its request. Pure.
+//! Looks up the current permissions of the user behind work that continues after its request. Pure.
 //!
 //! An open connection depends on the [`Credentials`] that opened it. A scheduled job depends on the [`Principal`] that
 //! set it up, so it survives key rotation and the end of a session.
@@ -33,14 +33,14 @@ impl Roster {
         Credentials { access_key: access_key.to_owned(), token: token.map(str::to_owned), key_identity }
     }
 
-    /// The user with their present permissions, or `None` if the credentials could no longer sign a request.
+    /// Returns the user behind the credentials, with current permissions, or `None` if the credentials are no longer valid.
     pub(crate) fn holder(&self, credentials: &Credentials, now_millis: u64) -> Option<Arc<User>> {
         let Credentials { access_key, token, key_identity } = credentials;
         let user = self.signer(access_key, token.as_deref(), now_millis).ok()?;
         (self.key_identity(access_key) == *key_identity).then_some(user)
     }
 
-    /// The principal behind valid credentials.
+    /// Returns the user or web identity that the credentials belong to, or `None` if they are not valid.
     pub(crate) fn principal(&self, credentials: &Credentials, now_millis: u64) -> Option<Principal> {
         let user = self.holder(credentials, now_millis)?;
         let session = self.mint.as_ref().zip(credentials.token.as_ref());

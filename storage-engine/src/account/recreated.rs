@@ -28,7 +28,7 @@ pub struct Moment {
 pub struct RecreatedUsers(pub(super) BTreeMap<String, Moment>);
 
 impl RecreatedUsers {
-    /// Whether `name`, written at `written`, meant an earlier user.
+    /// Whether `name`, stored at time `written`, refers to an earlier user who had the same name.
     pub(super) fn meant_earlier_user(&self, name: &str, written: Hlc) -> bool {
         self.0.get(name).is_some_and(|since| written.bits() < since.hlc)
     }

@@ -24,8 +24,8 @@ pub struct Declaration {
 }
 
 impl Declaration {
-    /// What the settings declare, with these secrets by access key. If they declare no users, the owner of each key may do
-    /// everything.
+    /// Builds the configured accounts from the settings and `secrets`, the secret keys by access key. If the settings define
+    /// no users, every key is unrestricted.
     pub fn with_secrets(settings: &Settings, secrets: BTreeMap<String, String>) -> Declaration {
         let users = match settings.users.is_empty() {
             true => secrets.keys().map(|key| User::with_key(key, PathBuf::new())).collect(),
@@ -35,7 +35,8 @@ impl Declaration {
         Declaration { users, groups, policies, web_identities: settings.web_identities.clone(), secrets }
     }
 
-    /// Why a verb may not do this; `None`: it is not about what is declared here. `place`: where people change it.
+    /// Returns an error message if the request would change an account that the configuration file defines, or a built-in
+    /// policy. `place` is the name of that file.
     pub fn forbids(&self, request: &AccountRequest, made: &ManagedAccounts, place: &str) -> Option<String> {
         let (what, name) = match request {
             AccountRequest::List
@@ -86,15 +87,15 @@ impl Declaration {
     }
 }
 
-/// Everybody who may sign requests.
+/// A snapshot of all users and access keys that may sign requests.
 #[derive(Default)]
 pub struct Roster {
     pub users: Users,
     keys: BTreeMap<String, Key>,
     pub web_identities: Vec<WebIdentity>,
-    /// Makes the keys of sessions; `None`: there was no session yet.
+    /// The generator of temporary credentials, or `None` until the first session is issued.
     pub mint: Option<Mint>,
-    /// What verbs made and does not fit: a sentence each.
+    /// One message for each managed account that is invalid or conflicts with the configuration.
     pub misfits: Vec<String>,
     pub(crate) recreated: Arc<RecreatedUsers>,
     disabled: BTreeSet<String>,
@@ -110,10 +111,11 @@ struct Key {
 }
 
 impl Roster {
-    /// Finds the policies of each user, and the secret of each key.
+    /// Builds the snapshot, resolving the policies of each user and the secret of each access key.
     ///
     /// # Errors
-    /// One sentence for each problem of what is declared. Those of what was made are in [`misfits`](Self::misfits).
+    /// One message for each problem in the configured accounts. Problems in managed accounts are reported in
+    /// [`misfits`](Self::misfits) instead.
     pub fn new(declared: &Declaration, made: &ManagedAccounts) -> Result<Roster, Vec<String>> {
         let mut fitting = Fitting::of(declared);
         fitting.add(made);
@@ -152,19 +154,19 @@ impl Roster {
         Some(Secret(format!("{} {:?} {}", key.created_millis, user.name, key.secret)))
     }
 
-    /// The secret of an access key; `None`: it is unknown, has ended, or its user is disabled. That of a session says nothing
-    /// yet about who may use it: [`Roster::signer`] does.
+    /// Returns the secret key for an access key, or `None` if the key is unknown or expired, or its user is disabled. For
+    /// temporary credentials it does not validate the session; [`Roster::signer`] does that.
     pub fn secret(&self, access_key: &str, now_millis: u64) -> Option<String> {
         let of_session = || Some(self.mint.as_ref()?.secret_key(access_key)).filter(|_| access_key.starts_with(PREFIX));
         self.secret_of_key(access_key, now_millis).map(str::to_owned).or_else(of_session)
     }
 
-    /// The Unix milliseconds from which on a key is refused; `None`: it never is.
+    /// Returns when an access key expires, in Unix milliseconds, or `None` if it never does.
     pub fn ends(&self, access_key: &str) -> Option<u64> {
         self.keys.get(access_key)?.ends_millis
     }
 
-    /// The same for a key of a user, and for no session.
+    /// Like [`Roster::secret`], but only for the long-term access keys of users, not for temporary credentials.
     pub fn secret_of_key(&self, access_key: &str, now_millis: u64) -> Option<&str> {
         let key = self.keys.get(access_key)?;
         key.ends_millis.is_none_or(|ends| now_millis < ends).then_some(&key.secret)

@@ -10,16 +10,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::Sha256;
 
-/// Begins the access key of every session.
+/// The prefix of every temporary access key.
 pub const PREFIX: &str = "ISTS";
 
-/// What a session token says.
+/// The contents of a session token.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Session {
     pub owner: SessionOwner,
-    /// Unix milliseconds from which on it is refused.
+    /// When the session expires, in Unix milliseconds.
     pub ends_millis: u64,
-    /// A policy that allows less than the owner may do.
+    /// The session policy, which further restricts the owner's permissions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<Value>,
     /// [`Mint::binding`] of the key or issuer that the session came from. Tokens of earlier versions have none.
@@ -27,23 +27,23 @@ pub struct Session {
     pub binding: Option<String>,
 }
 
-/// For whom a session was begun.
+/// The identity that a session was issued to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionOwner {
-    /// The user with this access key. The session ends with it.
+    /// The user with this access key. The session is valid only as long as that key is.
     Key(String),
-    /// Somebody whom an issuer of web identities named.
+    /// The subject of a web identity token.
     Web {
         /// Name of the issuer in the configuration.
         issuer: String,
         subject: String,
-        /// Policies that the issuer's token named.
+        /// The policy names that the web identity token claimed.
         claimed: Vec<String>,
     },
 }
 
-/// Makes the keys of all sessions of a store from its secret.
+/// Derives the secret keys and session tokens of temporary credentials from the store's session secret.
 pub struct Mint(Secret);
 
 impl Mint {
@@ -69,7 +69,7 @@ impl Mint {
         format!("{said}.{}", BASE64_URL_SAFE_NO_PAD.encode(mac))
     }
 
-    /// What a token says, if it was made here for this access key.
+    /// Verifies and decodes a session token. Returns `None` unless this store issued it for this access key.
     pub fn open(&self, access_key: &str, token: &str) -> Option<Session> {
         let (said, mac) = token.split_once('.')?;
         let mac = BASE64_URL_SAFE_NO_PAD.decode(mac).ok()?;

@@ -91,7 +91,7 @@ async fn a_change_that_does_not_fit_is_refused_with_its_reason() {
         (add_user("a b", &[]), "invalid user name"),
         (add_user("ann", &[]), "declared in site.yaml"),
         (remove("ann"), "declared in site.yaml"),
-        (remove("eve"), "there are: bob"),
+        (remove("eve"), "available: bob"),
         (AccountRequest::AddKey { user: "bob".into(), key: taken }, "already in use"),
         (AccountRequest::AddKey { user: "bob".into(), key: short }, "8 bytes"),
         (AccountRequest::RemoveGroup { group: "team".into() }, "declared in site.yaml"),

@@ -1,6 +1,6 @@
 //! Removes secrets from URLs before they appear in a message.
 
-/// What replaces a secret.
+/// The placeholder that replaces a secret in messages.
 pub const REDACTED: &str = "***";
 
 /// Returns `url` without its user information, query and fragment, for messages.

@@ -3,23 +3,23 @@ use super::redact_url;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// Who can be told of events.
+/// The settings of a notification target for bucket events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EventReceiverSettings {
-    /// The name that buckets know.
+    /// The name by which bucket notification configurations refer to the target.
     pub name: String,
-    /// How it is reached.
+    /// The type of the target and its connection settings.
     pub kind: ReceiverKind,
-    /// Whether it is also told of what came from other sites.
+    /// Whether the target also receives events for changes replicated from other sites.
     #[serde(default)]
     pub replicated: bool,
-    /// The buckets that may use it, where a trailing `*` matches any characters; absent: every bucket.
+    /// The buckets that may use the target; a trailing `*` matches any suffix. If absent, every bucket may.
     #[serde(default)]
     pub allowed_buckets: Option<Vec<String>>,
 }
 
-/// How a receiver of events is reached.
+/// The type of a notification target, with its connection settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReceiverKind {
@@ -30,7 +30,7 @@ pub enum ReceiverKind {
 }
 
 impl ReceiverKind {
-    /// Its name, in ARNs.
+    /// Returns the name of the target type as it appears in ARNs, such as `webhook`.
     pub fn name(&self) -> &'static str {
         match self {
             ReceiverKind::Webhook(_) => "webhook",
@@ -40,7 +40,7 @@ impl ReceiverKind {
         }
     }
 
-    /// `None`: it is a webhook.
+    /// Returns the connection settings of the message broker, or `None` for a webhook.
     pub fn broker(&self) -> Option<&Broker> {
         match self {
             ReceiverKind::Webhook(_) => None,
@@ -51,41 +51,41 @@ impl ReceiverKind {
     }
 }
 
-/// An address that something is posted to.
+/// An HTTP endpoint that the store sends POST requests to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Webhook {
-    /// It is http or https.
+    /// The `http` or `https` URL of the endpoint.
     pub url: String,
     /// File with a bearer token, or with a complete `Authorization` value such as `Basic YW5uOnB3`.
     #[serde(default)]
     pub token_file: Option<PathBuf>,
-    /// File with the CAs to trust (PEM); absent: those of the system.
+    /// The PEM file with the CAs to trust. Default: the system's CAs.
     #[serde(default)]
     pub ca_file: Option<PathBuf>,
 }
 
 impl Webhook {
-    /// An address that wants no token, of a server that the system's CAs vouch for.
+    /// Creates a webhook for `url` that sends no token and trusts the system's CAs.
     pub fn to(url: &str) -> Webhook {
         Webhook { url: url.into(), token_file: None, ca_file: None }
     }
 }
 
-/// How a message broker is reached.
+/// The connection settings of a message broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Broker {
-    /// Each is `host:port`.
+    /// The addresses of the broker's servers, each as `host:port`.
     pub servers: Vec<String>,
     pub tls: bool,
-    /// File with the CAs to trust (PEM); absent: those of the system.
+    /// The PEM file with the CAs to trust. Default: the system's CAs.
     pub ca_file: Option<PathBuf>,
     pub user: Option<String>,
-    /// File with the password; for NATS without a user, with a token.
+    /// The file with the password. For NATS without a user, the file holds a token instead.
     pub password_file: Option<PathBuf>,
 }
 
-/// How a user logs in to Kafka.
+/// The SASL mechanism used to authenticate to Kafka.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SaslMechanism {
     Plain,
@@ -93,26 +93,26 @@ pub enum SaslMechanism {
     ScramSha512,
 }
 
-/// A bucket at an S3 endpoint that takes the bytes of old versions.
+/// A remote storage tier: a bucket at an S3 endpoint that lifecycle rules transition object data to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TierSettings {
-    /// The storage class by which lifecycle rules name it.
+    /// The storage class name that lifecycle rules use for this tier.
     pub class: String,
     pub endpoint: String,
     pub region: String,
     pub path_style: bool,
     pub bucket: String,
     pub prefix: String,
-    /// The storage class that objects get at the endpoint; absent: its default.
+    /// The storage class that objects get at the remote endpoint. Default: the endpoint's own default.
     pub storage_class: Option<String>,
-    /// Absent: the credentials of the environment.
+    /// The access key for the remote endpoint. If absent, credentials come from the environment.
     pub access_key: Option<String>,
     pub secret_key_file: Option<PathBuf>,
     pub ca_file: Option<PathBuf>,
 }
 
 impl EventReceiverSettings {
-    /// One sentence per problem.
+    /// Validates the settings and returns one message per problem.
     pub(super) fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if !is_name(&self.name) {
@@ -156,7 +156,7 @@ impl EventReceiverSettings {
 }
 
 impl Broker {
-    /// The parts of one of its servers; `None`: it is not `host:port`.
+    /// Splits a server address into host and port. Returns `None` if it is not `host:port`.
     pub fn host_and_port(server: &str) -> Option<(&str, u16)> {
         let (host, port) = server.rsplit_once(':')?;
         (!host.is_empty() && !host.contains(['/', '@', ',', ' '])).then_some((host, port.parse().ok()?))
@@ -164,11 +164,11 @@ impl Broker {
 }
 
 impl TierSettings {
-    /// One sentence per problem.
+    /// Validates the settings and returns one message per problem.
     pub(super) fn problems(&self) -> Vec<String> {
         let is_archive = matches!(self.storage_class.as_deref(), Some("GLACIER" | "DEEP_ARCHIVE"));
         let checks = [
-            (!is_name(&self.class), "needs a class of letters, digits, - and _"),
+            (!is_name(&self.class), "has an invalid class; use only letters, digits, - and _"),
             (self.class == "STANDARD", "uses the class of the local drives; choose another name, such as COLD"),
             (!is_address(&self.endpoint), "needs an endpoint like https://s3.eu-central-1.amazonaws.com"),
             (is_archive, "has a storage_class that cannot be read without a restore; use GLACIER_IR"),

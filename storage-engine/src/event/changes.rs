@@ -6,17 +6,17 @@ use super::name::EventName;
 use crate::version::{Birth, Hlc, MadeBy, Origin, Version, VersionId, VersionKind};
 use std::collections::BTreeSet;
 
-/// Something that happened to a version.
+/// One event in the life of an object version, such as its creation, a tag change or its deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionChange {
     pub name: EventName,
-    /// When, by the clock of the site where it happened.
+    /// The time of the event, by the clock of the site where it happened.
     pub at: Hlc,
-    /// The site where it happened.
+    /// The site where the event happened.
     pub origin: Origin,
 }
 
-/// All that happened to a version, in order.
+/// Returns all events that can be derived from a version's record, oldest first.
 pub fn all_of(version: &Version) -> Vec<VersionChange> {
     let news = |name, at, origin: &Origin| VersionChange { name, at, origin: origin.clone() };
     let mut all = Vec::new();
@@ -65,7 +65,7 @@ const LATE_MAX_MILLIS: u64 = 60_000;
 /// News remembered one by one. If there are more within [`LATE_MAX_MILLIS`], some may be told twice.
 const RECENT_MAX: usize = 65_536;
 
-/// What a receiver was told of a bucket.
+/// Tracks which events of a bucket have been delivered to a notification target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeliveryCursor {
     /// What happened here until then is none of its business.
@@ -76,23 +76,23 @@ pub struct DeliveryCursor {
 }
 
 impl DeliveryCursor {
-    /// Nothing yet, of what happens from now on.
+    /// Creates a cursor that skips local events up to `now` and has delivered nothing yet.
     pub fn nothing_since(now: Hlc) -> DeliveryCursor {
         DeliveryCursor { since: now, through: now, recent: BTreeSet::new() }
     }
 
-    /// From the text of [`DeliveryCursor::to_note`]. A damaged one counts as none: then something may be told twice.
+    /// Parses the output of [`DeliveryCursor::to_note`]. Corrupt text resets the cursor, so events may be delivered twice.
     pub fn from_note(note: &str) -> DeliveryCursor {
         let mut readings = note.split(' ').map(|bits| Hlc::from_bits(bits.parse().unwrap_or_default()));
         let (since, through) = (readings.next().unwrap_or_default(), readings.next().unwrap_or_default());
         DeliveryCursor { since, through, recent: BTreeSet::new() }
     }
-    /// To be kept with the place in the feed.
+    /// Serializes the cursor, to be stored with the change feed position.
     pub fn to_note(&self) -> String {
         format!("{} {}", self.since.bits(), self.through.bits())
     }
 
-    /// What the receiver does not know of a version that the feed shows. `here`: the name of this site.
+    /// Returns the events of a version that the target has not received yet. `here` identifies this site.
     pub fn news(&self, version: &Version, here: &Origin) -> Vec<VersionChange> {
         let newest = version.max_hlc();
         // A drive may log later what happened before. What a lifecycle does is dated by when it was due.
@@ -110,7 +110,7 @@ impl DeliveryCursor {
         all
     }
 
-    /// The receiver has been told this.
+    /// Records that an event was delivered to the target.
     pub fn note(&mut self, id: VersionId, news: &VersionChange, here: &Origin) {
         if news.origin == *here {
             self.through = self.through.max(news.at);

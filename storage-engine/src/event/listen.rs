@@ -35,7 +35,7 @@ pub struct Wanted {
     pub ping: Option<Duration>,
 }
 
-/// The client of a listener.
+/// A client that is listening for bucket events.
 #[async_trait::async_trait]
 pub(crate) trait Audience: Send + Sync {
     /// Whether the client's credentials are still valid.
@@ -63,7 +63,7 @@ impl Audience for Trusted {
 }
 
 impl EventRegistry {
-    /// JSON lines about the changes in these buckets from now on, until the store stops or all of them are deleted.
+    /// Streams future events of these buckets as JSON lines, until the store stops or all of the buckets are deleted.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].

@@ -6,27 +6,27 @@ use crate::version::{Version, VersionKind};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-/// An event for a receiver.
+/// An event message, ready to send to a notification target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventMessage {
     pub bucket: String,
     pub key: String,
-    /// JSON.
+    /// The message body, as JSON.
     pub body: Bytes,
 }
 
-/// What a message says beside the event itself.
+/// The details of the bucket and the store that an event message includes.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
     pub bucket: &'a str,
     /// The owner of the bucket.
     pub owner: &'a str,
     pub region: &'a str,
-    /// Whether S3 shows version ids of this bucket.
+    /// Whether the S3 API reports version IDs for this bucket.
     pub is_versioned: bool,
 }
 
-/// The message about an event that matched the rule `rule_id`.
+/// Builds the message for an event that matched the notification rule `rule_id`.
 pub fn message(context: &Context<'_>, rule_id: &str, version: &Version, news: &VersionChange) -> EventMessage {
     let name = news.name.as_str();
     let record = record(context, rule_id, version, news, name);
@@ -35,7 +35,7 @@ pub fn message(context: &Context<'_>, rule_id: &str, version: &Version, news: &V
     EventMessage { bucket: context.bucket.into(), key: version.key.clone(), body: body.to_string().into() }
 }
 
-/// The record about an event.
+/// Builds the S3 event record for one event.
 pub fn record(context: &Context<'_>, rule_id: &str, version: &Version, news: &VersionChange, name: &str) -> Value {
     let at = i64::try_from(news.at.millis()).ok().and_then(|at| jiff::Timestamp::from_millisecond(at).ok());
     let mut object = json!({

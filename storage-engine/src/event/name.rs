@@ -1,6 +1,6 @@
 //! The events that this store sends, by the names that S3 gives them. Pure.
 
-/// What happened to an object.
+/// The type of an S3 event, such as `ObjectCreated:Put`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EventName {
     CreatedPut,
@@ -31,7 +31,7 @@ impl EventName {
         EventName::ExpiredByMarker,
     ];
 
-    /// As records name it. Rules put `s3:` before it.
+    /// Returns the name used in event records. Notification configurations prefix it with `s3:`.
     pub fn as_str(self) -> &'static str {
         match self {
             EventName::CreatedPut => "ObjectCreated:Put",
@@ -48,12 +48,13 @@ impl EventName {
         }
     }
 
-    /// Whether a lifecycle did it.
+    /// Whether the event is caused by a lifecycle rule.
     pub fn is_of_lifecycle(self) -> bool {
         matches!(self, EventName::ExpiredForGood | EventName::ExpiredByMarker)
     }
 
-    /// Whether `pattern` means it: its name after `s3:`, or `s3:` and its family with `:*`.
+    /// Whether the event matches `pattern`, which is a full name such as `s3:ObjectCreated:Put` or a wildcard such as
+    /// `s3:ObjectCreated:*`.
     pub fn is_meant_by(self, pattern: &str) -> bool {
         let Some(wanted) = pattern.strip_prefix("s3:") else { return false };
         let family = self.as_str().split(':').next().unwrap_or_default();
@@ -61,7 +62,7 @@ impl EventName {
     }
 }
 
-/// The events that a pattern means; empty: this store sends none of them.
+/// Returns the event types that match `pattern`. The result is empty if this store sends no such events.
 pub fn meant_by(pattern: &str) -> Vec<EventName> {
     EventName::ALL.into_iter().filter(|name| name.is_meant_by(pattern)).collect()
 }

@@ -10,18 +10,19 @@ use std::sync::{Mutex, PoisonError};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-/// The receivers of a store, and whose rules have to be looked at.
+/// The notification targets of a store, and the buckets whose notification configuration must be reloaded.
 #[derive(Debug, Default)]
 pub struct EventRegistry {
-    /// The kind of each receiver, by name.
+    /// The type of each notification target, by target name.
     pub receivers: BTreeMap<String, String>,
     /// Which buckets may use which target. The senders watch it.
     pub(super) allowed: watch::Sender<AllowedBuckets>,
     changed: Mutex<BTreeSet<String>>,
     notify: Notify,
-    /// Cancelled when the store stops, so that nobody listens any longer.
+    /// Cancelled when the store stops, which ends all event streams to clients.
     pub ends: CancellationToken,
-    /// Held while rules are written or carried out: a receiver that is being forgotten must not be named anew meanwhile.
+    /// Held while a notification configuration is written or applied, so that a target is not registered again while it is
+    /// being unregistered.
     pub(super) one_at_a_time: tokio::sync::Mutex<()>,
 }
 
@@ -48,10 +49,10 @@ impl EventRegistry {
         usable.map(|(name, kind)| (name.clone(), kind.clone())).collect()
     }
 
-    /// The rules of a bucket.
+    /// Reads the notification configuration of a bucket.
     ///
     /// # Errors
-    /// [`Error::NoSuchBucket`], [`Error::Unavailable`]; [`Error::Corrupt`] for what this version cannot read.
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`]; [`Error::Corrupt`] if this release cannot parse the configuration.
     pub async fn rules(&self, objects: &Objects, bucket: &str) -> Result<Notifications, Error> {
         let Some(text) = objects.bucket_document(bucket, DocumentKind::Notifications).await? else {
             return Ok(Notifications::default());
@@ -60,10 +61,11 @@ impl EventRegistry {
             .map_err(|err| Error::Corrupt(format!("the notification configuration of bucket {bucket} ({err})")))
     }
 
-    /// Replaces the rules of a bucket, which were checked. On return the receivers get every event from now on.
+    /// Stores a validated notification configuration for a bucket. Its targets receive every event that happens after this
+    /// returns.
     ///
     /// # Errors
-    /// [`Error::NoSuchBucket`], [`Error::Unavailable`]: they may still take effect.
+    /// [`Error::NoSuchBucket`]. After [`Error::Unavailable`] the configuration may still take effect.
     pub async fn set_rules(&self, objects: &Objects, bucket: &str, rules: &Notifications) -> Result<(), Error> {
         let _alone = self.one_at_a_time.lock().await;
         for receiver in rules.receivers() {
@@ -76,19 +78,20 @@ impl EventRegistry {
         written
     }
 
-    /// Keeps from now on what a receiver has not been told. One that follows the bucket already goes on where it is.
+    /// Registers a target as a consumer of the bucket's change feed, so that later events are kept until they are delivered.
+    /// A target that is already registered keeps its position.
     pub(super) async fn register(&self, objects: &Objects, bucket: &str, receiver: &str) -> Result<(), Error> {
         let told = DeliveryCursor::nothing_since(objects.clock_reading());
         objects.register_at_head(bucket, &consumer_of(receiver), &told.to_note()).await
     }
 
-    /// The senders will look at the rules of these buckets.
+    /// Asks the event senders to reload the notification configuration of these buckets.
     pub(super) fn look_at(&self, buckets: impl IntoIterator<Item = String>) {
         self.changed.lock().unwrap_or_else(PoisonError::into_inner).extend(buckets);
         self.notify.notify_one();
     }
 
-    /// Waits for buckets to look at.
+    /// Waits until some buckets need their notification configuration reloaded, and returns their names.
     pub(super) async fn changed(&self) -> BTreeSet<String> {
         loop {
             let changed = std::mem::take(&mut *self.changed.lock().unwrap_or_else(PoisonError::into_inner));

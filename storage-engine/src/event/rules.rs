@@ -3,22 +3,22 @@ use super::name::{EventName, meant_by};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The rules of a bucket, as they are kept.
+/// The notification configuration of a bucket, in its stored form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notifications {
     pub rules: Vec<SendRule>,
 }
 
-/// One rule: these events of these keys go to this receiver.
+/// One notification rule, which sends the selected events for matching keys to one target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SendRule {
     pub id: String,
-    /// The list of the document in which its author put it.
+    /// The section of the XML configuration (queue, topic or function) in which the client put the rule.
     #[serde(default)]
     pub destination: Destination,
-    /// The receiver as its author named it.
+    /// The ARN of the notification target, as the client wrote it.
     pub arn: String,
-    /// Events such as `s3:ObjectCreated:*`.
+    /// The event types to send, such as `s3:ObjectCreated:*`.
     pub events: Vec<String>,
     #[serde(default)]
     pub prefix: String,
@@ -26,7 +26,7 @@ pub struct SendRule {
     pub suffix: String,
 }
 
-/// S3 has a list for each kind of receiver. Here all mean the same.
+/// The destination types of an S3 notification configuration. This store treats them all alike.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Destination {
@@ -36,7 +36,7 @@ pub enum Destination {
     Function,
 }
 
-/// Why a bucket cannot have these rules.
+/// The reason why a notification configuration is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
     #[error(
@@ -75,8 +75,8 @@ fn hint(event: &str) -> &'static str {
     if event.starts_with("s3:ObjectAccessed") { " With mc: --event put,delete" } else { "" }
 }
 
-/// The receiver that an ARN names, and its kind if that is said: `arn:isthmus:sqs::NAME:webhook`, the same with `minio`, or
-/// `arn:aws:sqs:REGION:ACCOUNT:NAME`.
+/// Extracts the target's name and, if present, its type from an ARN. Accepts `arn:isthmus:sqs::NAME:webhook`,
+/// `arn:minio:sqs::NAME:webhook` and `arn:aws:sqs:REGION:ACCOUNT:NAME`.
 pub fn receiver(arn: &str) -> Option<(&str, Option<&str>)> {
     let parts: Vec<&str> = arn.split(':').collect();
     match parts[..] {
@@ -86,16 +86,17 @@ pub fn receiver(arn: &str) -> Option<(&str, Option<&str>)> {
     }
 }
 
-/// The ARN of a receiver as this store writes it.
+/// Returns the ARN that this store uses for a notification target.
 pub fn arn(name: &str, kind: &str) -> String {
     format!("arn:isthmus:sqs::{name}:{kind}")
 }
 
 impl Notifications {
-    /// Checks the rules. `receivers`: the kind of each target that the bucket may use, by name.
+    /// Validates the notification configuration. `receivers` maps the name of each target that the bucket may use to its
+    /// type.
     ///
     /// # Errors
-    /// The first thing that is wrong.
+    /// The first problem found.
     pub fn check(&self, receivers: &BTreeMap<String, String>) -> Result<(), RuleError> {
         let mut ids = BTreeSet::new();
         for (at, rule) in self.rules.iter().enumerate() {
@@ -122,7 +123,7 @@ impl Notifications {
         Ok(())
     }
 
-    /// The receivers that they name.
+    /// Returns the names of the notification targets that the rules use.
     pub fn receivers(&self) -> BTreeSet<&str> {
         self.rules.iter().filter_map(SendRule::receiver).collect()
     }

@@ -30,30 +30,30 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_
 /// Pause after the store could not be read.
 const STORE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Somebody outside who is told of events. The process that runs the store knows how to reach it.
+/// A connection to an external notification target. The process that runs the store implements it.
 #[async_trait]
 pub trait EventReceiver: Send + Sync + 'static {
-    /// Hands over one event. After an error the same one comes again.
+    /// Delivers one event. After an error, the same event is retried.
     async fn take(&self, event: &EventMessage) -> Result<(), String>;
 }
 
-/// A receiver as the store knows it.
+/// A notification target, with its connection and delivery settings.
 #[derive(Clone)]
 pub(super) struct Receiver {
     pub name: String,
     pub connection: Arc<dyn EventReceiver>,
-    /// Whether it is also told of what came from other sites.
+    /// Whether the target also receives events for changes replicated from other sites.
     pub takes_replicated: bool,
 }
 
-/// The way of one bucket's events to one receiver.
+/// The task that delivers one bucket's events to one notification target.
 pub(super) struct Sender {
     pub objects: Objects,
     pub bucket: Bucket,
     pub receiver: Receiver,
     pub rules: watch::Receiver<Arc<Notifications>>,
     pub region: Arc<str>,
-    /// Who is shown as the owner of a bucket for which nobody noted one.
+    /// The user who is shown as the owner of a bucket that has no recorded owner.
     pub first_user: Arc<str>,
 }
 
@@ -70,7 +70,8 @@ struct Place {
 type KeyChanges = VecDeque<(Arc<Version>, VersionChange)>;
 
 impl Sender {
-    /// Tells until `stop`, or until the bucket is gone. It may be dropped at any time; what was sent last comes again.
+    /// Delivers events until `stop` is cancelled or the bucket is deleted. The future may be dropped at any time; the most
+    /// recent events are then delivered again.
     pub async fn run(self, stop: CancellationToken) {
         self.follow(&stop).await;
         self.objects.note_event_trouble(&self.receiver.name, &self.bucket.name, None);

@@ -17,7 +17,7 @@ const AGAIN: Duration = Duration::from_secs(2);
 /// How long senders may take to keep their places at a stop.
 const STOP_MAX: Duration = Duration::from_secs(5);
 
-/// The senders of a store.
+/// Starts and stops the tasks that deliver a store's bucket events.
 pub struct EventSenders {
     objects: Objects,
     book: Arc<EventRegistry>,
@@ -33,7 +33,7 @@ struct Running {
 }
 
 impl EventSenders {
-    /// `connections`: the way to each receiver of the settings, by name.
+    /// Creates the senders. `connections` holds the connection to each configured notification target, by name.
     pub fn new(
         objects: Objects,
         book: Arc<EventRegistry>,
@@ -50,7 +50,7 @@ impl EventSenders {
         EventSenders { objects, book, receivers, region: region.into(), first_user: first_user.into() }
     }
 
-    /// Runs the senders until `stop`. It may be dropped at any time.
+    /// Runs the senders until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
         let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::new());
         let mut allowed = self.book.allowed.subscribe();

@@ -71,7 +71,7 @@ impl ServerCertificate {
         Ok(true)
     }
 
-    /// Reloads every minute until `stop`. May be dropped at any time.
+    /// Reloads the certificate files every minute until `stop` is cancelled. The future may be dropped at any time.
     pub async fn keep_fresh(&self, stop: &CancellationToken) {
         fresh::keep(&self.certificate, || self.reload(), stop).await;
     }

@@ -5,7 +5,7 @@ use s3s::xml::{Deserialize, Deserializer};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Lifecycle {
-    /// The enabled rules of a stored configuration.
+    /// Parses a stored lifecycle configuration and returns its enabled rules.
     ///
     /// # Errors
     /// The configuration is invalid. None of its rules may be applied then.
@@ -16,7 +16,7 @@ impl Lifecycle {
         Ok(lifecycle)
     }
 
-    /// The enabled rules of a configuration that is about to be set.
+    /// Parses a lifecycle configuration that a client is setting, and returns its enabled rules.
     ///
     /// # Errors
     /// As [`Lifecycle::parse`], and if a filter names a tag key twice.
@@ -25,10 +25,10 @@ impl Lifecycle {
         Lifecycle::parse(text)
     }
 
-    /// The enabled rules of a configuration.
+    /// Converts a parsed S3 lifecycle configuration and returns its enabled rules.
     ///
     /// # Errors
-    /// A sentence about what cannot be carried out.
+    /// A message that names the invalid rule and value.
     pub fn of(document: BucketLifecycleConfiguration) -> Result<Lifecycle, String> {
         let enabled = document.rules.into_iter().filter(|rule| rule.status.as_str() == ExpirationStatus::ENABLED);
         Ok(Lifecycle { rules: enabled.map(rule).collect::<Result<_, _>>()? })

@@ -12,46 +12,48 @@ pub fn midnight_after(millis: u64, days: u32) -> u64 {
     (millis / DAY_MILLIS + u64::from(days) + 1).saturating_mul(DAY_MILLIS)
 }
 
-/// What becomes of a version.
+/// The lifecycle action to apply to a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It is the latest of its key: a delete marker comes above it or, in a bucket without versioning, it is deleted.
+    /// Expires the current version: adds a delete marker or, in an unversioned bucket, deletes the version.
     Expire,
-    /// It is not the latest: it is deleted for good.
+    /// Permanently deletes a noncurrent version.
     Purge,
-    /// A delete marker with no version below it: it is deleted for good.
+    /// Permanently deletes a delete marker that has no older versions.
     RemoveMarker,
-    /// A marker of a lifecycle that hides a version it was not made for, which came later from another site. It is
-    /// deleted for good, and the key reads as that version again.
+    /// Permanently deletes a lifecycle delete marker that wrongly hides a version which arrived later from another site. That
+    /// version becomes current again.
     Uncover,
 }
 
-/// A version that goes.
+/// A lifecycle action on one version, and the time at which it is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Due {
-    /// As it was taken.
+    /// The version as it was when the rules were evaluated.
     pub version: Version,
     pub order: Order,
     pub fate: Fate,
-    /// When it goes. This is the date of the marker, or of the purge, whenever that is made.
+    /// When the action is due. The delete marker or deletion gets this timestamp, even if it is applied later.
     pub at: Hlc,
-    /// The number of the rule; `None`: the lifecycle repairs what an earlier decision could not know.
+    /// The index of the rule, or `None` if the action corrects an earlier one that was decided before a version was
+    /// replicated.
     pub rule: Option<usize>,
-    /// A legal hold forbids it until somebody lifts the hold.
+    /// Whether a legal hold blocks the action until the hold is removed.
     pub is_held: bool,
 }
 
-/// When the bytes of a version move to a tier.
+/// A scheduled transition of a version's data to a tier.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transition {
     pub class: String,
     pub at: Hlc,
-    /// The number of the rule.
+    /// The index of the lifecycle rule that causes the transition.
     pub rule: usize,
 }
 
 impl Lifecycle {
-    /// What becomes of the latest of these versions of one key, which are given newest first; `None`: it stays.
+    /// Returns the lifecycle action for the current version of a key, or `None` if there is none. `versions` must be ordered
+    /// newest first.
     pub fn latest_due<'v>(&self, versions: impl IntoIterator<Item = &'v Version>) -> Option<Due> {
         let mut history = History::new(self);
         let mut taken = versions.into_iter().map(|version| (version.is_live(), history.take(version)));
@@ -59,7 +61,7 @@ impl Lifecycle {
     }
 }
 
-/// The versions of one key, taken from the newest to the oldest.
+/// Evaluates lifecycle rules over the versions of one key, which are passed in from newest to oldest.
 pub struct History<'r> {
     rules: &'r Lifecycle,
     /// Delete markers above the latest version that were deleted for good.
@@ -80,12 +82,12 @@ struct RemovedMarker {
 }
 
 impl<'r> History<'r> {
-    /// No version was taken yet.
+    /// Starts the evaluation of one key.
     pub fn new(rules: &'r Lifecycle) -> Self {
         History { rules, removed: Vec::new(), successor: None, marker: None, newer: 0 }
     }
 
-    /// The first transition that covers the version that is taken next.
+    /// Returns the earliest transition for `version`. Call it before passing that version to [`History::take`].
     pub fn transition(&self, version: &Version) -> Option<Transition> {
         let birth = version.birth.as_ref().filter(|birth| birth.size_bytes > 0 && version.is_live())?;
         let times = self.rules.rules.iter().enumerate().filter_map(|(number, rule)| {
@@ -102,7 +104,8 @@ impl<'r> History<'r> {
         times.min().map(|(millis, rule, class)| Transition { class: class.clone(), at: Hlc::from_millis(millis), rule })
     }
 
-    /// Takes the next older version, which may be deleted already. Returns what goes, now that this one is known.
+    /// Evaluates the next older version, which may already be deleted. Returns the action that this version makes known, if
+    /// any.
     pub fn take(&mut self, version: &Version) -> Option<Due> {
         let birth = version.birth.as_ref()?;
         let is_marker = birth.kind == VersionKind::DeleteMarker;
@@ -134,7 +137,8 @@ impl<'r> History<'r> {
         }
     }
 
-    /// All versions were taken. Returns the marker that has nothing below it, if it goes.
+    /// Finishes the evaluation of the key. Returns the removal of its delete marker, if no older version remains and a rule
+    /// applies.
     pub fn end(self) -> Option<Due> {
         let marker = self.marker?;
         let born = marker.birth.as_ref()?.order.hlc.millis();
@@ -200,5 +204,5 @@ fn due(version: &Version, fate: Fate, at: Hlc, rule: Option<usize>) -> Option<Du
     })
 }
 
-/// The last millisecond that a clock reading has room for.
+/// The largest time, in Unix milliseconds, that a hybrid logical clock timestamp can hold.
 pub(super) const MILLIS_MAX: u64 = (1 << 48) - 1;

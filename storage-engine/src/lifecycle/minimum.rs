@@ -15,9 +15,9 @@ const DEPTH_MAX: usize = 16;
 /// Which transitions skip objects smaller than 128 KiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransitionMinimum {
-    /// All transitions.
+    /// Objects smaller than 128 KiB do not transition to any storage class.
     AllStorageClasses,
-    /// All except those to `GLACIER` and `DEEP_ARCHIVE`.
+    /// Objects smaller than 128 KiB transition only to `GLACIER` and `DEEP_ARCHIVE`.
     VariesByStorageClass,
 }
 

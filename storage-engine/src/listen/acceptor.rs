@@ -38,7 +38,7 @@ impl ListeningSocket for UnixListener {
 pub struct Accepted<S> {
     pub stream: S,
     pub client: SocketAddr,
-    /// `None` if the limits refuse the connection.
+    /// The connection's place within the connection limits, or `None` if the limits refuse it.
     pub slot: Option<ConnectionSlot>,
 }
 

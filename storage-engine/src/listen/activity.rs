@@ -82,21 +82,21 @@ impl Activity {
         self.turn.load(Relaxed)
     }
 
-    /// Notes that the connection does not wait, and forgets earlier waits.
+    /// Records that the connection is not waiting, and resets its stall time.
     pub fn clear_stall(&self) {
         self.waiting_since_micros.store(NOT_WAITING, Relaxed);
         self.waited_micros.store(0, Relaxed);
         self.transferred_bytes.store(0, Relaxed);
     }
 
-    /// Starts a wait, unless one is in progress.
+    /// Starts counting stall time, unless it is already being counted.
     pub fn begin_wait(&self) {
         if self.waiting_since_micros.load(Relaxed) == NOT_WAITING {
             self.waiting_since_micros.store(self.micros(Instant::now()), Relaxed);
         }
     }
 
-    /// Ends the current wait, if there is one.
+    /// Stops counting stall time, if it is being counted.
     pub(crate) fn end_wait(&self) {
         let since = self.waiting_since_micros.load(Relaxed);
         if since != NOT_WAITING {

@@ -23,17 +23,18 @@ impl OpenFileLimit {
         (self.0 / SHARES).max(1)
     }
 
-    /// Lowers the connection limit of the private API, the admin port or the admin socket to its share.
+    /// Caps the connection limit of the private API, the admin port or the admin socket at its share of the open file limit.
     pub fn for_control(self, wanted: usize) -> usize {
         wanted.min(self.share())
     }
 
-    /// Lowers the connection limit of the replication listener to its share.
+    /// Caps the connection limit of the replication listener at its share of the open file limit.
     pub fn for_replication(self, wanted: usize) -> usize {
         wanted.min(2 * self.share())
     }
 
-    /// Lowers the connection limit of the S3 listener to what the other listeners and the drives leave.
+    /// Caps the connection limit of the S3 listener at the number of open files that the other listeners and the drives
+    /// leave.
     pub fn for_s3(self, wanted: usize, files_of_drives: usize) -> usize {
         let left = self.0.saturating_sub((SHARES_OF_LISTENERS + SHARES_SPARE) * self.share() + files_of_drives);
         wanted.min(left.max(self.share()))

@@ -39,7 +39,7 @@ struct Table {
     per_address: BTreeMap<IpAddr, usize>,
 }
 
-/// The right to serve one connection.
+/// A permit for one open connection, counted against the listener's limits.
 pub struct ConnectionSlot {
     entry: Entry,
     activity: Arc<Activity>,
@@ -115,7 +115,7 @@ impl ConnectionSlot {
         self.activity.clone()
     }
 
-    /// The client that the limits count this connection for.
+    /// Returns the client address that this connection is counted under.
     pub(crate) fn client(&self) -> IpAddr {
         self.entry.address
     }

@@ -4,11 +4,11 @@ use std::sync::atomic::AtomicU64;
 /// Gauges and counters that the S3 listener keeps up to date.
 #[derive(Debug, Default)]
 pub struct MemoryMetrics {
-    /// The whole budget.
+    /// The total memory budget, in bytes.
     pub budget_bytes: AtomicU64,
     /// The part of the budget that transfers can reserve.
     pub reservable_bytes: AtomicU64,
-    /// What transfers have reserved now.
+    /// The bytes that transfers have currently reserved.
     pub reserved_bytes: AtomicU64,
     /// Requests that wait for a reservation now.
     pub waiting_requests: AtomicU64,

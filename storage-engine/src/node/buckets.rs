@@ -24,7 +24,7 @@ impl StoreNode {
                     tracing::warn!(
                         bucket = name,
                         why,
-                        "Could not check the bucket: too few drives are online. Bring the drives back and restart."
+                        "Cannot create or verify a configured bucket: too few drives are online. Bring them back and restart."
                     );
                 }
                 made => made.map_err(|source| StartError::Bucket { name: name.clone(), source })?,
@@ -68,8 +68,8 @@ impl StoreNode {
         Ok(())
     }
 
-    /// Sets the quotas of the configuration when they change there, until `stop`. What cannot be read is said where the users are
-    /// read again.
+    /// Applies bucket quotas whenever they change in the configuration, until `stop` is cancelled. Errors in reading the
+    /// configuration are logged by the task that reloads the accounts.
     pub(super) async fn keep_quotas(&self, read: Option<ReadAgain>, stop: &CancellationToken) {
         let Some(read) = read else { return };
         while stop.run_until_cancelled(tokio::time::sleep(QUOTAS_INTERVAL)).await.is_some() {

@@ -19,7 +19,7 @@ pub(super) fn for_this_process(configured: &Limits, drives: usize) -> Limits {
              connections, raise store.limits.memory_bytes or `ulimit -Hn`."
         );
     } else {
-        tracing::debug!(connections_max, memory_bytes, "Limits of the S3 listener.");
+        tracing::debug!(connections_max, memory_bytes, "Applied the connection and memory limits of the S3 listener.");
     }
     limits
 }

@@ -39,7 +39,7 @@ use std::sync::atomic::Ordering;
 /// The owner that clients may still expect for a bucket without a recorded owner.
 const FORMER_OWNER: &str = "isthmus";
 
-/// Where a request came from; the gate puts it into the extensions.
+/// The client connection that a request arrived on. It is stored in the request's extensions.
 #[derive(Clone, Copy, Debug)]
 pub struct Connection {
     pub client: IpAddr,
@@ -57,7 +57,7 @@ pub struct Signed {
 }
 
 impl Signed {
-    /// A verified signature in the headers or in the query of `uri`.
+    /// Describes a request whose signature, in the headers or in the query of `uri`, has been verified.
     pub fn of(access_key: &str, uri: &Uri) -> Signed {
         let is_version_2 = has_parameter(uri, "Signature");
         let is_presigned = is_version_2 || has_parameter(uri, "X-Amz-Signature");
@@ -65,7 +65,7 @@ impl Signed {
         Signed { auth_type, ..Signed::by_form(access_key, is_version_2) }
     }
 
-    /// A verified signature in the fields of a form.
+    /// Describes a browser form upload whose signature has been verified.
     pub fn by_form(access_key: &str, is_version_2: bool) -> Signed {
         let version = if is_version_2 { "AWS" } else { "AWS4-HMAC-SHA256" };
         Signed { access_key: access_key.into(), auth_type: "POST", version }
@@ -78,11 +78,12 @@ pub struct Authorizer {
     pub accounts: Arc<Accounts>,
     pub book: Arc<KnownRules>,
     pub objects: Objects,
-    /// The first user of the store, who owns the buckets for which no owner was noted.
+    /// The first user of the store, who owns the buckets that have no recorded owner.
     pub first_user: Arc<str>,
-    /// This is the inner service: the signature is already verified, and [`Signed`] is in the extensions.
+    /// Whether this authorizer belongs to the inner `s3s` service, where the signature is already verified and [`Signed`] is
+    /// in the request's extensions.
     pub is_second: bool,
-    /// Decisions are kept for the audit log.
+    /// Whether authorization decisions are recorded for the audit log.
     pub is_audited: bool,
 }
 
@@ -141,8 +142,8 @@ impl Sender {
         permit(&request, self.rules()?.terms(user, None)?).map(|verdict| verdict.to_string())
     }
 
-    /// Whether a request bypasses governance retention of this key: it asks for it, and its sender may. From others the
-    /// header has no effect, as in S3: they can still delete versions without retention.
+    /// Whether the request bypasses governance retention for this key: it must ask to, and the sender must have permission.
+    /// Without permission the header is ignored, as in S3, so versions without retention can still be deleted.
     pub fn bypasses(&self, asked: Option<bool>, bucket: &str, key: &str) -> bool {
         asked == Some(true) && self.may(action::BYPASS, bucket, key).is_ok()
     }
@@ -159,13 +160,14 @@ impl Sender {
             || may("s3:ListBucket", access::resource(&bucket.name, None))
     }
 
-    /// Whether the sender may list another bucket than that of the request, which exists.
+    /// Whether the sender may list `bucket`, an existing bucket with the access settings `rules` that is not the request's
+    /// own.
     pub fn may_use(&self, rules: &BucketRules, bucket: &str) -> bool {
         let target = Target { bucket: Some(bucket.to_owned()), key: None, query: BTreeMap::new() };
         may_list(self.user.as_deref(), &self.facts, Some(rules), &target)
     }
 
-    /// Name of the user; `None`: nobody signed the request.
+    /// Returns the name of the user, or `None` if the request is anonymous.
     pub fn name(&self) -> Option<&str> {
         self.user.as_ref().map(|user| user.name.as_str())
     }
@@ -188,7 +190,7 @@ impl Sender {
         permit_with_new(&request, self.rules()?.terms(user, None)?, self.is_at_home).map(drop)
     }
 
-    /// Whether the sender may do this with the bucket that the request creates, and that the sender will own.
+    /// Checks that the sender may perform `action` on the bucket that the request creates, which the sender will own.
     ///
     /// # Errors
     /// 403, naming the action.
@@ -198,7 +200,7 @@ impl Sender {
         permit(&request, Terms { owner: self.name(), ..Terms::default() }).map(drop)
     }
 
-    /// Whether a policy lets everybody read an object.
+    /// Whether anonymous clients may read this object.
     pub fn is_open_to_all(&self, bucket: &str, key: &str) -> bool {
         let resource = access::resource(bucket, Some(key));
         let request = AccessRequest { user: None, action: "s3:GetObject", resource, facts: &BTreeMap::new() };
@@ -537,7 +539,7 @@ fn fenced(fences: &Fences, context: &S3AccessContext<'_>) -> S3Result<()> {
     }
 }
 
-/// Whether a request would change something.
+/// Whether a request with this HTTP method can modify data.
 pub fn is_write(method: &Method) -> bool {
     !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
 }

@@ -114,7 +114,7 @@ impl AuditLog {
         Ok(AuditLog { folder: folder.into(), current, needed_from, is_broken })
     }
 
-    /// Writes the line of a request that is about to be answered. `error`: the code in the answer, or nothing.
+    /// Writes the audit entry of a request, just before the response is sent. `error` is the S3 error code, or empty.
     pub fn write(
         &self,
         request: &AuditedRequest,

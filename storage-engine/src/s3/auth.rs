@@ -170,9 +170,11 @@ fn admit_header(value: &str, headers: &HeaderMap, region: &str, service: &str) -
         return Err(old_signature());
     };
     let field = |wanted: &str| fields.split(',').find_map(|f| f.trim().strip_prefix(wanted)?.strip_prefix('='));
-    let scope = field("Credential").ok_or_else(|| malformed("Credential is missing.".into()))?;
+    let scope =
+        field("Credential").ok_or_else(|| malformed("The Authorization header has no Credential field.".into()))?;
     scope_matches(scope, region, service).map_err(malformed)?;
-    let signed = field("SignedHeaders").ok_or_else(|| malformed("SignedHeaders is missing.".into()))?;
+    let signed = field("SignedHeaders")
+        .ok_or_else(|| malformed("The Authorization header has no SignedHeaders field.".into()))?;
     headers_signed(signed, headers)
 }
 
@@ -248,7 +250,7 @@ fn headers_signed(signed: &str, headers: &HeaderMap) -> S3Result<()> {
     }
 }
 
-/// The session token of a request; the gate puts it into the extensions.
+/// The session token of a request. It is stored in the request's extensions.
 #[derive(Clone)]
 pub struct SessionToken(pub String);
 
@@ -286,11 +288,14 @@ pub fn signer(
             "Temporary credentials need the session token that was issued with them. Other access keys must not send a token."
         ),
         SignerError::Expired => s3_error!(ExpiredToken, "The temporary credentials have expired; request new ones."),
-        SignerError::Ended => s3_error!(AccessDenied, "The session was ended: its user or one of its policies is gone."),
+        SignerError::Ended => s3_error!(
+            AccessDenied,
+            "The temporary credentials are no longer valid: their user, key or policy was disabled or removed."
+        ),
     })
 }
 
-/// Whether a query parameter carries a signature, of version 4 or 2, or belongs to one.
+/// Whether a query parameter can belong to the signature of a presigned URL: any `x-amz-*` name, or a Version 2 parameter.
 pub fn is_of_signature(name: &str) -> bool {
     name.to_ascii_lowercase().starts_with("x-amz-") || matches!(name, "AWSAccessKeyId" | "Signature" | "Expires")
 }

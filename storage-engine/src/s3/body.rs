@@ -16,7 +16,7 @@ use std::ops::Range;
 /// memory per reader.
 const ONE_PIECE_BYTES: u64 = 1 << 20;
 
-/// Trailers announced by the client: the handle that the codec fills, and the names that must be present at the end.
+/// The trailers that a client announced: the handle through which `s3s` delivers them, and the names that must arrive.
 pub struct AnnouncedTrailers {
     pub handle: TrailingHeaders,
     pub names: Vec<String>,
@@ -55,10 +55,15 @@ impl IncomingBody {
             return Ok(None);
         }
         let Some(bytes) = self.chunk().await? else {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the body ended early"));
+            return Err(io::Error::new(
+                io::ErrorKind::UnexpectedEof,
+                "the request body is shorter than its declared length",
+            ));
         };
-        self.left =
-            self.left.checked_sub(bytes.len() as u64).ok_or_else(|| invalid("the body is longer than announced"))?;
+        self.left = self
+            .left
+            .checked_sub(bytes.len() as u64)
+            .ok_or_else(|| invalid("the request body exceeds its declared length"))?;
         if self.left == 0 {
             self.finish().await?;
         }
@@ -69,7 +74,7 @@ impl IncomingBody {
     async fn finish(&mut self) -> io::Result<()> {
         self.ended = true;
         if self.chunk().await?.is_some() {
-            return Err(invalid("the body is longer than announced"));
+            return Err(invalid("the request body exceeds its declared length"));
         }
         let Some(announced) = &self.announced else { return Ok(()) };
         let there = |name: &String| announced.handle.read(|h| h.contains_key(name.as_str())) == Some(true);
@@ -145,7 +150,7 @@ async fn collect(first: Bytes, mut rest: Body, size: u64) -> S3Result<Bytes> {
 }
 
 fn short(size: u64) -> S3Error {
-    s3_error!(InternalError, "Fewer than {size} bytes could be read.")
+    s3_error!(InternalError, "Reading the object returned fewer than the expected {size} bytes.")
 }
 
 /// The S3 error for a failed read, from the error of the object layer if there is one.

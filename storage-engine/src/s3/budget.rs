@@ -36,11 +36,11 @@ const LARGE_BUFFER_BYTES: u64 = 512 << 10;
 /// The budget beyond the allowances if neither the settings nor a cgroup state one.
 const TRANSFERS_DEFAULT_BYTES: u64 = 256 * MIB;
 
-/// How the budget is divided.
+/// The division of the memory budget among connections, upload buffers and large transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BudgetShares {
     pub(crate) total_bytes: u64,
-    /// The configured limit, or fewer if the allowances would take more than half of the budget.
+    /// The connection limit: the configured one, lowered if the per-connection allowances would exceed half of the budget.
     pub(crate) connections_max: u32,
     pub(super) large_buffers: usize,
     pub(super) pool_bytes: u64,
@@ -70,7 +70,7 @@ pub(super) struct Need {
 }
 
 impl Need {
-    /// A page of a listing: up to 1,000 records and their XML.
+    /// The memory needed for one page of a listing: up to 1,000 records and their XML.
     pub(super) const LISTING: Need = Need { bytes: 4 * MIB, class: Class::Brief };
 
     fn of_transfer(size_bytes: u64, bytes: u64) -> Need {
@@ -83,8 +83,8 @@ impl Need {
         Need::of_transfer(size_bytes, size_bytes.saturating_mul(3).min((2 + drives.max(4) as u64) * MIB))
     }
 
-    /// An object that is read: the stripe in the write buffer, the current one and the one that is read ahead. Decrypting
-    /// them or fetching them from elsewhere buffers them twice.
+    /// Returns the memory needed to download an object: the stripe being sent, the current one and the one read ahead.
+    /// Decrypting the stripes or fetching them from a remote source buffers them twice.
     pub(super) fn download(size_bytes: u64, is_buffered_twice: bool) -> Need {
         let bytes = size_bytes.saturating_mul(2).min(3 * MIB);
         Need::of_transfer(size_bytes, if is_buffered_twice { 2 * bytes } else { bytes })
@@ -97,7 +97,7 @@ impl Need {
 
 /// A request waited too long for memory.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("The store's memory budget for requests is in use. Retry later, or send fewer large requests at once.")]
+#[error("The store's memory budget for requests is exhausted. Retry later, or send fewer large requests at once.")]
 pub(super) struct NoMemory;
 
 impl From<NoMemory> for S3Error {
@@ -116,7 +116,7 @@ tokio::task_local! {
     static ACCOUNT: Arc<Account>;
 }
 
-/// The reservation of one connection, which serves one request at a time. Dropping it releases the reservation.
+/// The memory reservation of one connection, which serves one request at a time. Dropping it releases the reservation.
 pub(super) struct Account {
     pool: Arc<MemoryPool>,
     id: u64,
@@ -135,12 +135,12 @@ impl Account {
         Arc::new(Account { id: pool.new_id(), pool, client, activity, asked_bytes, is_chunked, was_refused })
     }
 
-    /// Makes this the current account while `connection` runs.
+    /// Runs `connection` with this memory account as its task-local account.
     pub(super) fn scope<F: Future>(self: Arc<Self>, connection: F) -> impl Future<Output = F::Output> {
         ACCOUNT.scope(self, connection)
     }
 
-    /// Returns the account of the connection that this task serves.
+    /// Returns the memory account of the connection that this task serves.
     pub(super) fn current() -> Option<Arc<Account>> {
         ACCOUNT.try_with(Arc::clone).ok()
     }
@@ -166,7 +166,7 @@ impl Account {
         self.asked_bytes.load(Relaxed) > 0
     }
 
-    /// What a request body of this size needs on this store.
+    /// Returns the memory needed to upload a request body of this size.
     pub(super) fn upload(&self, size_bytes: u64) -> Need {
         Need::upload(size_bytes, self.pool.drives)
     }

@@ -73,7 +73,7 @@ pub fn expect(
     claims(headers, Some(body_length(headers)?), trailing)
 }
 
-/// Like [`expect`], for a body whose size is known otherwise, or not at all.
+/// Like [`expect`], but reads only the checksums, for a body whose size is unknown or does not come from the headers.
 pub fn claims(
     headers: &HeaderMap,
     size_bytes: Option<u64>,
@@ -118,7 +118,7 @@ pub fn of_whole(headers: &HeaderMap) -> S3Result<BTreeMap<String, String>> {
     Ok(all)
 }
 
-/// The checksums that S3 shows of a version: those the client asked for, else the CRC-64/NVME that every version has.
+/// Returns the checksums to report for a version: those the client asked for, or else the CRC-64/NVME that every version has.
 pub fn shown(birth: &Birth) -> Cow<'_, BTreeMap<String, String>> {
     if birth.checksums.is_empty() {
         let sum = BASE64_STANDARD.encode(birth.crc64nvme.to_be_bytes());
@@ -136,7 +136,7 @@ pub fn announced_length(
     Ok((body_length(headers)?, announced(headers, trailing)?))
 }
 
-/// Verifies a complete document by the checksums in its headers; `BadDigest` if one differs.
+/// Verifies a fully buffered request body against the checksums in its headers. Fails with `BadDigest` if one differs.
 pub fn verify(headers: &HeaderMap, document: &[u8]) -> S3Result<()> {
     use s3s::crypto::Checksum as _;
     if let Some(md5) = content_md5(headers)?
@@ -168,7 +168,10 @@ fn body_length(headers: &HeaderMap) -> S3Result<u64> {
     let stated = stated.ok_or_else(|| s3_error!(MissingContentLength, "Content-Length is missing."))?;
     let length: u64 = stated.parse().map_err(|_| s3_error!(InvalidArgument, "Content-Length is not a number."))?;
     if length > UPLOAD_BYTES_MAX {
-        return Err(s3_error!(EntityTooLarge, "A single upload holds at most 5 GiB."));
+        return Err(s3_error!(
+            EntityTooLarge,
+            "A single upload cannot exceed 5 GiB; use a multipart upload with smaller parts."
+        ));
     }
     Ok(length)
 }
@@ -205,7 +208,7 @@ fn announced(headers: &HeaderMap, trailing: Option<TrailingHeaders>) -> S3Result
 }
 
 fn no_trailer() -> S3Error {
-    s3_error!(InvalidRequest, "x-amz-trailer needs a streaming body.")
+    s3_error!(InvalidRequest, "The x-amz-trailer header requires a streaming (aws-chunked) request body.")
 }
 
 fn trailer_values(handle: &TrailingHeaders) -> BTreeMap<String, String> {
@@ -216,7 +219,7 @@ fn trailer_values(handle: &TrailingHeaders) -> BTreeMap<String, String> {
     all.unwrap_or_default()
 }
 
-/// A header as text; it may occur only once.
+/// Returns the value of a header as text. Fails if the header is repeated or is not ASCII.
 pub fn text<'h>(headers: &'h HeaderMap, name: &str) -> S3Result<Option<&'h str>> {
     let mut all = headers.get_all(name).iter();
     let Some(value) = all.next() else { return Ok(None) };

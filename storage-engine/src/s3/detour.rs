@@ -19,11 +19,11 @@ use s3s::{Body, HttpError, HttpRequest, S3Error, S3ErrorCode, S3Request, S3Respo
 #[derive(Clone)]
 pub struct Trailers(pub TrailingHeaders);
 
-/// The bucket that a request names, percent-decoded. The gate puts it into the extensions of requests with an XML body.
+/// The bucket that a request names, percent-decoded. It is stored in the extensions of requests with an XML body.
 #[derive(Clone)]
 pub struct NamedBucket(pub String);
 
-/// The route from the outer s3s service to the inner one.
+/// The `s3s` route that normalizes an authenticated request and forwards it to the inner service, which runs the operation.
 pub struct Detour {
     pub inner: S3Service,
     pub authorizer: Authorizer,

@@ -13,7 +13,8 @@ use hyper::{HeaderMap, Method, Request, Uri, header};
 use s3s::dto::StreamingBlob;
 use s3s::{Body, HttpRequest, S3Error, S3Request, S3Result, s3_error};
 
-/// Largest document in bytes; 1,000 keys of 1,024 bytes to delete are smaller.
+/// The maximum size of an XML request body, in bytes. It is enough for a DeleteObjects request with 1,000 keys of 1,024
+/// bytes.
 pub const DOCUMENT_BYTES_MAX: usize = 2 << 20;
 
 /// Query parameters of a PUT whose body is a document.

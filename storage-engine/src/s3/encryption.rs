@@ -26,7 +26,7 @@ const HEADER: &str = "x-amz-server-side-encryption";
 /// The header by which it names a master key.
 const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 
-/// The prefixes of the SSE-C headers, for the object and for the source of a copy.
+/// The prefix of the SSE-C headers for the object itself, as opposed to the source of a copy.
 pub const OF_OBJECT: &str = "x-amz-server-side-encryption-customer-";
 pub const OF_SOURCE: &str = "x-amz-copy-source-server-side-encryption-customer-";
 
@@ -50,7 +50,8 @@ pub(super) use show_key;
 /// Reads and checks the SSE-C key in the headers with this prefix, if there is one. Errors never contain the key.
 ///
 /// # Errors
-/// 400 with the words of S3; also if the connection is not encrypted, unless the settings allow that.
+/// 400 with S3's message if the headers are invalid, or if the connection is not encrypted and the settings do not allow
+/// that.
 pub fn given_key(
     handler: &S3Handler,
     extensions: &Extensions,
@@ -120,7 +121,7 @@ pub fn unlock(opened: &mut OpenedVersion, given: Option<&GivenKey>) -> S3Result<
 /// Refuses encryption headers on requests that write nothing.
 ///
 /// # Errors
-/// 400 `InvalidArgument`, as S3 has it.
+/// 400 `InvalidArgument`, as in S3.
 pub fn check_header(method: &Method, headers: &HeaderMap) -> S3Result<()> {
     if matches!(*method, Method::GET | Method::HEAD | Method::DELETE)
         && (headers.contains_key(HEADER) || headers.contains_key(KEY_ID))
@@ -130,10 +131,11 @@ pub fn check_header(method: &Method, headers: &HeaderMap) -> S3Result<()> {
     Ok(())
 }
 
-/// The encryption that a request asks for; `None` means the bucket's default. `aws:kms` without a key means the newest one.
+/// Returns the encryption that a request asks for, or `None` for the bucket's default. `aws:kms` without a key ID selects the
+/// newest master key.
 ///
 /// # Errors
-/// 400 `InvalidArgument` for what S3 does not know; 501 if the store has no keys.
+/// 400 `InvalidArgument` for values that S3 does not define; 501 if the store has no master keys.
 pub fn asked(
     handler: &S3Handler,
     headers: &HeaderMap,
@@ -179,7 +181,7 @@ fn not_applicable() -> S3Error {
     s3_error!(InvalidArgument, "{why}")
 }
 
-/// The encryption as responses show it.
+/// Returns the value of the `x-amz-server-side-encryption` response header.
 pub fn shown(encryption: Option<&Encryption>) -> Option<ServerSideEncryption> {
     match &encryption?.method {
         EncryptionMethod::Store => Some(ServerSideEncryption::from_static(ServerSideEncryption::AES256)),
@@ -188,7 +190,7 @@ pub fn shown(encryption: Option<&Encryption>) -> Option<ServerSideEncryption> {
     }
 }
 
-/// The name of the master key that a client chose, or that was chosen for it.
+/// Returns the name of the master key to report as the SSE-KMS key ID, whether the client or the store chose it.
 pub fn shown_key(encryption: Option<&Encryption>) -> Option<String> {
     match &encryption?.method {
         EncryptionMethod::Named(name) => Some(name.clone()),

@@ -40,7 +40,7 @@ pub fn with_headers(mut error: S3Error, headers: impl IntoIterator<Item = (Heade
     error
 }
 
-/// A header name; `name` is in lower case.
+/// Creates a header name from `name`, which must be in lower case.
 pub const fn header(name: &'static str) -> HeaderName {
     HeaderName::from_static(name)
 }

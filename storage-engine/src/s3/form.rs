@@ -9,7 +9,8 @@ use s3s::{S3Error, S3Result};
 /// # Errors
 /// The S3 error code and message for what is wrong.
 pub fn check_document(kind: DocumentKind, document: &str) -> Result<(), String> {
-    let said = |e: S3Error| format!("{}: {}", e.code().as_str(), e.message().unwrap_or("it is refused"));
+    let said =
+        |e: S3Error| format!("{}: {}", e.code().as_str(), e.message().unwrap_or("the bucket configuration is invalid"));
     // For a stored document that cannot be parsed the codec reports an internal error.
     let unread = |_| "MalformedXML: the XML does not match its schema".to_string();
     match kind {

@@ -36,14 +36,15 @@ pub struct RequestGate {
     pub(super) codec: S3Service,
     pub(super) forms: Arc<FormHandler>,
     pub(super) proxies: TrustedProxies,
-    /// Shares its cache of bucket policies with `codec`.
+    /// The bucket provisioner, which shares its cache of bucket policies with the `s3s` service in `codec`.
     pub(crate) provisioner: Arc<super::provision::Provisioner>,
     pub(super) region: Arc<str>,
     pub(super) domains: Domains,
     pub(super) failures: Arc<Failures>,
     pub(super) audit: Option<Arc<AuditLog>>,
     pub(super) metrics: Arc<Metrics>,
-    /// Only for the CORS configuration of buckets, their fences, and whether clients may write yet.
+    /// The object layer. It is used here only to read CORS configurations, failover drill fences, and whether writes are
+    /// paused.
     pub(super) objects: Objects,
 }
 
@@ -214,7 +215,7 @@ fn names_fit(path: &str) -> S3Result<()> {
     }
     // Decoding only makes a key shorter.
     if key.len() > KEY_BYTES_MAX && percent_decode(key).is_none_or(|k| k.len() > KEY_BYTES_MAX) {
-        return Err(s3_error!(KeyTooLongError, "A key has at most {KEY_BYTES_MAX} bytes of UTF-8."));
+        return Err(s3_error!(KeyTooLongError, "An object key must not exceed {KEY_BYTES_MAX} bytes of UTF-8."));
     }
     Ok(())
 }
@@ -270,7 +271,7 @@ fn complete(document: &str, region: &str, id: &str) -> String {
         "SignatureDoesNotMatch" => {
             Some("The signature does not match; check the access key, the secret and the clock.")
         }
-        "IncompleteBody" => Some("The body is not as long as Content-Length says."),
+        "IncompleteBody" => Some("The length of the request body does not match Content-Length."),
         "InvalidURI" => Some("The path or query cannot be decoded."),
         "MalformedXML" => Some("The XML is not well-formed or does not match the schema of this operation."),
         "MissingContentLength" => Some("Content-Length is missing."),

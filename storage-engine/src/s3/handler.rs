@@ -112,7 +112,7 @@ impl S3Handler {
     }
 }
 
-/// Parses a version id of a request; an empty one counts as absent.
+/// Parses the version ID of a request. An empty ID is treated as absent.
 pub fn version_id(text: Option<&str>) -> S3Result<Option<VersionId>> {
     let parse = |id: &str| id.parse().map_err(|_| s3_error!(InvalidArgument, "Invalid version id specified."));
     text.filter(|id| !id.is_empty()).map(parse).transpose()
@@ -123,12 +123,12 @@ pub fn timestamp(millis: u64) -> Timestamp {
     Timestamp::from(SystemTime::UNIX_EPOCH + Duration::from_millis(millis))
 }
 
-/// A user as S3 shows owners.
+/// Converts a user name to the `Owner` element of S3 responses.
 pub fn owner(user: &str) -> Owner {
     Owner { display_name: Some(user.into()), id: Some(user.into()) }
 }
 
-/// Begins a request that may be traced, and passes the id of its trace to the gate, which records the duration.
+/// Starts the tracing span of a request, and passes the trace ID to `gate.rs`, which records the request's duration.
 pub fn traced(
     operation: &'static str,
     bucket: &str,

@@ -38,7 +38,7 @@ use std::ops::RangeInclusive;
 /// The most bytes that may follow the file. Fields after the file are ignored, as in S3.
 const REST_BYTES_MAX: usize = 1 << 20;
 
-/// Marks a PutObject request that was a form. It is stored in the request's extensions.
+/// Marks a PutObject request that was converted from a browser form upload. It is stored in the request's extensions.
 #[derive(Clone)]
 pub struct FormUpload {
     /// `Content-Type` and the other content headers. They bypass s3s, which accepts only ASCII in headers.
@@ -50,7 +50,7 @@ pub struct FormHandler {
     /// The s3s service that authorizes and runs requests whose signature is already verified.
     pub inner: S3Service,
     pub secrets: Secrets,
-    /// Used for its clock.
+    /// The object layer, used here only for its clock.
     pub objects: Objects,
 }
 
@@ -91,8 +91,9 @@ impl FormHandler {
         let location = super::host::url(parts.extensions.get::<Connection>(), &parts.headers, &target);
         let response = FormResponse::new(&fields, bucket, &key, location)?;
         (parts.method, parts.headers) = (Method::PUT, headers);
-        parts.uri =
-            target.parse().map_err(|_| s3_error!(InvalidArgument, "The field key is not a valid object key."))?;
+        parts.uri = target
+            .parse()
+            .map_err(|_| s3_error!(InvalidArgument, "The form field 'key' is not a valid object key."))?;
         parts.extensions.insert(FormUpload { content_headers: fields.content_headers()? });
         parts.extensions.insert(UnsizedBody::new(file(incoming, splitter, sizes)));
         if let Some(signed) = signed {
@@ -128,14 +129,14 @@ async fn read_head(headers: &HeaderMap, incoming: &mut Bytestream) -> S3Result<(
             let why = "Your POST request fields preceding the upload file were too large.";
             return Err(custom("MaxPostPreDataLengthExceeded", StatusCode::BAD_REQUEST, why));
         }
-        let next = incoming.next().await.ok_or_else(|| malformed("it ends before the file"))?;
+        let next = incoming.next().await.ok_or_else(|| malformed("it ends before the file field"))?;
         buffer.extend_from_slice(&next.map_err(error::from_body)?);
     }
 }
 
 /// Streams the file. The stream fails if the file's size is outside `allowed`.
 fn file(incoming: Bytestream, splitter: FileSplitter, allowed: RangeInclusive<u64>) -> Bytestream {
-    let cut = || io::Error::new(io::ErrorKind::UnexpectedEof, "the form ended before its file");
+    let cut = || io::Error::new(io::ErrorKind::UnexpectedEof, "the form data ended before the file was complete");
     let state = (incoming, splitter, 0u64, false);
     let bytes = stream::try_unfold(state, move |(mut incoming, mut splitter, mut size, has_ended)| {
         let allowed = allowed.clone();
@@ -170,7 +171,8 @@ fn file(incoming: Bytestream, splitter: FileSplitter, allowed: RangeInclusive<u6
 async fn drain(incoming: &mut Bytestream) -> io::Result<()> {
     let mut left = REST_BYTES_MAX;
     while let Some(bytes) = incoming.next().await {
-        let too_long = || io::Error::new(io::ErrorKind::InvalidInput, "more than 1 MiB follows the file of the form");
+        let too_long =
+            || io::Error::new(io::ErrorKind::InvalidInput, "the form has more than 1 MiB of data after the file");
         left = left.checked_sub(bytes?.len()).ok_or_else(too_long)?;
     }
     Ok(())

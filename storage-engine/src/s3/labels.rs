@@ -1,11 +1,12 @@
-//! [`RequestLabels`]: what the stages of a request find out about it, for metrics and the audit log.
+//! [`RequestLabels`]: details about a request that are collected while it is handled, for metrics and the audit log.
 use super::audit::{CopySource, KeyResult};
 use super::request_metrics::CountedRequest;
 use std::ops::Deref;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
-/// A handle to the labels of one request. The gate keeps one and puts another into the request's extensions.
+/// A shared handle to the metric and audit labels of one request. `gate.rs` keeps one and puts another into the request's
+/// extensions.
 #[derive(Clone, Default)]
 pub struct RequestLabels(Arc<Labels>);
 

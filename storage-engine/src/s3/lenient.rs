@@ -9,9 +9,9 @@ use hyper::{HeaderMap, Method};
 use jiff::fmt::strtime;
 use s3s::dto::{ETagCondition, Range, Timestamp, TimestampFormat};
 
-/// Holds an `Expires` value that is not a date.
+/// The internal header that carries an `Expires` value that is not a date.
 pub const EXPIRES: &str = "x-isthmus-expires";
-/// Hold conditions that list several ETags.
+/// The internal header that carries an `If-Match` condition with several ETags.
 pub const IF_MATCH: &str = "x-isthmus-if-match";
 pub const IF_NONE_MATCH: &str = "x-isthmus-if-none-match";
 
@@ -84,7 +84,7 @@ fn is_list(text: &str) -> bool {
     text.contains(',') && tags(text).is_some()
 }
 
-/// The entity tags of a list, without quotes; `None`: it is none.
+/// Parses a list of ETags and removes their quotes. Returns `None` if the text is not such a list.
 pub fn tags(list: &str) -> Option<Vec<String>> {
     let one = |tag: &str| tag.trim().parse::<ETagCondition>().ok()?.into_etag().map(|tag| tag.value().to_owned());
     list.split(',').map(one).collect()

@@ -76,7 +76,7 @@ pub async fn clear(
     Ok(S3Response::new(DeleteBucketLifecycleOutput::default()))
 }
 
-/// `x-amz-expiration` of the latest version of a key; `None`: no rule takes it.
+/// Returns the `x-amz-expiration` header for the current version of a key, or `None` if no lifecycle rule expires it.
 pub async fn expiration(handler: &S3Handler, bucket: &str, version: &Version) -> Option<String> {
     let (at, rule) = handler.objects.expiry(bucket, version).await?;
     let mut date = Vec::new();
@@ -151,7 +151,10 @@ fn check_transitions(rule: &LifecycleRule) -> S3Result<bool> {
     let of_latest = rule.transitions.as_deref().unwrap_or_default();
     let of_older = rule.noncurrent_version_transitions.as_deref().unwrap_or_default();
     if of_latest.len() > 1 || of_older.len() > 1 {
-        return Err(s3_error!(NotImplemented, "Objects do not move from tier to tier; give the rule one transition."));
+        return Err(s3_error!(
+            NotImplemented,
+            "Transitions between tiers are not supported; give the rule only one transition."
+        ));
     }
     let mut is_too_late = false;
     for transition in of_latest {

@@ -21,7 +21,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Events on their way to a client; the gate takes them.
+/// The event stream for a listening client. It travels in the response's extensions until `gate.rs` makes it the body.
 #[derive(Clone)]
 pub struct Heard(Arc<Mutex<Option<BoxStream<'static, Bytes>>>>);
 
@@ -29,12 +29,12 @@ const EVENTS: &str = "events";
 /// What `events` is called on the way through the codec.
 const HEARD: &str = "isthmus-events";
 
-/// Whether a client wants to listen to a bucket or to all.
+/// Whether a request is ListenBucketNotification, for one bucket or for the whole store.
 pub fn is_call(method: &Method, uri: &Uri) -> bool {
     method == Method::GET && !uri.path().trim_matches('/').contains('/') && has_parameter(uri, EVENTS)
 }
 
-/// The same address as the codec takes it.
+/// Rewrites the URI of a listen request so that `s3s` routes it as a listing.
 pub fn as_list(uri: &Uri) -> Uri {
     let renamed = |pair: &str| match pair.split_once('=').unwrap_or((pair, "")) {
         (EVENTS, value) => format!("{HEARD}={value}"),
@@ -44,7 +44,7 @@ pub fn as_list(uri: &Uri) -> Uri {
     format!("{}?{}", uri.path(), query.join("&")).parse().unwrap_or_else(|_| uri.clone())
 }
 
-/// Whether a list is to have events in its place.
+/// Whether a listing request is a rewritten listen request, which must be answered with an event stream.
 pub fn is_asked(uri: &Uri) -> bool {
     has_parameter(uri, HEARD)
 }
@@ -149,7 +149,7 @@ fn wanted(uri: &Uri) -> S3Result<Wanted> {
     Ok(wanted)
 }
 
-/// Puts the events into the answer, if it has any.
+/// Replaces the response body with the event stream, if the response carries one.
 pub fn tell(response: &mut HttpResponse) {
     let Some(Heard(heard)) = response.extensions_mut().remove::<Heard>() else { return };
     let Some(heard) = heard.lock().unwrap_or_else(PoisonError::into_inner).take() else { return };

@@ -28,10 +28,10 @@ use tokio_util::sync::CancellationToken;
 /// How long a connection must have stalled before it is closed for another client. It allows for a few retransmissions.
 const STALL: Duration = Duration::from_secs(2);
 
-/// What all connections of the listener share.
+/// The state that all connections of the S3 listener share.
 pub struct S3Listener {
     pub gate: RequestGate,
-    /// Without a certificate, the listener speaks plain HTTP.
+    /// The TLS certificate. Without one, the listener serves plain HTTP.
     pub certificate: Option<Arc<ServerCertificate>>,
     pub metrics: Arc<Metrics>,
 }

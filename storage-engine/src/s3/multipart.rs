@@ -142,7 +142,7 @@ pub async fn upload_part_copy(
     };
     let size_bytes = range.end - range.start;
     if size_bytes > checksum::UPLOAD_BYTES_MAX {
-        return Err(s3_error!(EntityTooLarge, "A part holds at most 5 GiB."));
+        return Err(s3_error!(EntityTooLarge, "A part cannot exceed 5 GiB."));
     }
     let expect = BodyClaims { size_bytes: Some(size_bytes), ..BodyClaims::default() };
     let expect = with_key(expect, own_key.as_ref());
@@ -175,7 +175,7 @@ fn copy_range(text: &str, size: u64) -> S3Result<std::ops::Range<u64>> {
     match Range::parse(text) {
         Ok(Range::Int { first, last: Some(last) }) if last < size => Ok(first..last + 1),
         Ok(Range::Int { last: Some(_), .. }) => {
-            Err(s3_error!(InvalidArgument, "The range is not within the source of {size} bytes."))
+            Err(s3_error!(InvalidArgument, "The copy range is outside the source object, which has {size} bytes."))
         }
         _ => Err(s3_error!(InvalidArgument, "The x-amz-copy-source-range value must be of the form bytes=first-last.")),
     }
@@ -236,9 +236,10 @@ fn type_matches(stated: Option<&ChecksumType>, held: Option<&UploadChecksum>) ->
 }
 
 fn part_ref(part: CompletedPart) -> S3Result<PartRef> {
-    let number = part_number(part.part_number.ok_or_else(|| s3_error!(MalformedXML, "A part has no number."))?)?;
+    let number =
+        part_number(part.part_number.ok_or_else(|| s3_error!(MalformedXML, "Each part must have a PartNumber."))?)?;
     let checksums = named_checksums!(part);
-    let etag = part.e_tag.ok_or_else(|| s3_error!(MalformedXML, "A part has no ETag."))?;
+    let etag = part.e_tag.ok_or_else(|| s3_error!(MalformedXML, "Each part must have an ETag."))?;
     Ok(PartRef { number, etag: etag.into_value(), checksums })
 }
 

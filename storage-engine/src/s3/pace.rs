@@ -20,18 +20,19 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// The slowest pace that is accepted.
+/// The minimum rate at which a request body must arrive.
 #[derive(Clone, Copy, Debug)]
 pub struct PaceLimit {
-    /// Waiting time that is always allowed.
+    /// The waiting time that is allowed regardless of how much data has arrived.
     pub grace: Duration,
-    /// Bytes that allow one more second of waiting after the grace.
+    /// The minimum rate after the grace period: each time this many bytes arrive, the client gets one more second.
     pub bytes_per_second: u64,
     /// Longest wait for the next byte, however much has arrived.
     pub silence_max: Duration,
 }
 
-/// 1 KiB/s after 30 s: any working connection is faster. After a minute of silence the client is gone.
+/// The minimum rate for request bodies: 1 KiB/s after the first 30 s, and no pause longer than a minute. Any working
+/// connection is faster.
 pub const PACE_LIMIT: PaceLimit =
     PaceLimit { grace: Duration::from_secs(30), bytes_per_second: 1024, silence_max: Duration::from_secs(60) };
 
@@ -50,7 +51,7 @@ impl PaceSoFar {
     }
 }
 
-/// Whether a body was read to its clean end; usable after the body is gone.
+/// A flag that says whether a request body was read to its end without error. It stays readable after the body is dropped.
 pub struct BodyEnd(Arc<AtomicBool>);
 
 impl BodyEnd {
@@ -65,7 +66,7 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub struct PacedBody<B>(BudgetedBody<CoalescedBody<TimedBody<B>>>);
 
 impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> PacedBody<B> {
-    /// Wraps a body. Call it in the task of the body's connection, whose account it uses.
+    /// Wraps a request body. Call it in the task of the body's connection, because it uses that task's memory account.
     pub fn new(body: B, floor: PaceLimit) -> (Self, BodyEnd) {
         let end = Arc::new(AtomicBool::new(body.is_end_stream()));
         let account = if body.is_end_stream() { None } else { Account::current() };
@@ -161,7 +162,8 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for TimedBody<B>
     }
 }
 
-/// Text of the error. s3s wraps it in private types, and only the text is passed on.
+/// The error text for a request body that is too slow. `s3s` wraps the error in private types, so only this text identifies
+/// it.
 pub const TOO_SLOW: &str = "the request body arrived too slowly";
 
 #[cfg(test)]

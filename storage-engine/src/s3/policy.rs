@@ -58,7 +58,7 @@ pub async fn clear(
     Ok(S3Response::new(DeleteBucketPolicyOutput::default()))
 }
 
-/// Checks a policy. Returns whether it is public.
+/// Validates a bucket policy and returns whether it is public.
 pub(super) fn check(text: &str, bucket: &str, users: &Users) -> S3Result<bool> {
     if text.len() > POLICY_BYTES_MAX {
         return Err(malformed("Policies must not be larger than 20 KiB."));

@@ -12,12 +12,13 @@ use std::sync::Arc;
 const FORWARDED_FOR: &str = "x-forwarded-for";
 const FORWARDED_PROTO: &str = "x-forwarded-proto";
 
-/// The networks whose `X-Forwarded-` headers the store believes.
+/// The networks of reverse proxies whose `X-Forwarded-` headers the store trusts.
 #[derive(Clone, Debug, Default)]
 pub struct TrustedProxies(Arc<[IpNet]>);
 
 impl TrustedProxies {
-    /// Entries that are neither an address nor a network are skipped; `Settings::check` reports them.
+    /// Parses the `trusted_proxies` setting. Entries that are neither an address nor a network are skipped; `Settings::check`
+    /// reports them.
     pub fn new(entries: &[String]) -> Self {
         TrustedProxies(entries.iter().filter_map(|entry| crate::config::parse_network(entry)).collect())
     }

@@ -22,7 +22,7 @@ use std::ops;
 /// Content type of objects stored without one.
 const CONTENT_TYPE_DEFAULT: &str = "binary/octet-stream";
 
-/// Entity tags of a condition.
+/// The ETags in an `If-Match` or `If-None-Match` header.
 #[derive(Debug, PartialEq, Eq)]
 pub enum WantedTags {
     Any,
@@ -51,7 +51,7 @@ impl From<&ETagCondition> for WantedTags {
     }
 }
 
-/// Conditions of a read.
+/// The preconditions of a read request, such as `If-Match` and `If-Modified-Since`.
 #[derive(Default)]
 pub struct ReadConditions {
     pub if_match: Option<WantedTags>,
@@ -60,7 +60,7 @@ pub struct ReadConditions {
     pub if_unmodified_since: Option<Timestamp>,
 }
 
-/// How a condition of a read can fail.
+/// The ways in which a precondition of a read request can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unmet {
     NotModified,
@@ -68,7 +68,7 @@ pub enum Unmet {
 }
 
 impl ReadConditions {
-    /// Checks all conditions for a version with this ETag, modified at `millis`; `None`: they hold.
+    /// Evaluates the preconditions for a version with this ETag, modified at `millis`. Returns `None` if all of them are met.
     ///
     /// # Source
     /// RFC 9110 section 13.2.2: entity tags come before dates, which count whole seconds.
@@ -140,7 +140,7 @@ fn part_bytes(birth: &Birth, number: i32) -> S3Result<(ops::Range<u64>, &Part)> 
         start += part.size_bytes;
     }
     if number < 1 {
-        return Err(s3_error!(InvalidArgument, "partNumber lies between 1 and 10000."));
+        return Err(s3_error!(InvalidArgument, "partNumber must be between 1 and 10000."));
     }
     Err(custom("InvalidPartNumber", StatusCode::RANGE_NOT_SATISFIABLE, "The requested part number is not satisfiable."))
 }
@@ -280,8 +280,8 @@ pub async fn attributes(
 }
 
 fn part_page(birth: &Birth, marker: Option<i32>, most: Option<i32>) -> S3Result<GetObjectAttributesParts> {
-    let most =
-        usize::try_from(most.unwrap_or(1000)).map_err(|_| s3_error!(InvalidArgument, "max-parts is negative."))?;
+    let most = usize::try_from(most.unwrap_or(1000))
+        .map_err(|_| s3_error!(InvalidArgument, "max-parts must not be negative."))?;
     let after = marker.unwrap_or(0);
     let rest: Vec<_> = birth.parts.iter().filter(|p| i32::from(p.number) > after).collect();
     let shown = &rest[..rest.len().min(most.min(1000))];
@@ -336,7 +336,7 @@ fn expires(birth: &Birth) -> Option<(HeaderName, HeaderValue)> {
     Some((header("expires"), HeaderValue::try_from(birth.headers.get("expires")?).ok()?))
 }
 
-/// The birth of an opened version; only versions with a birth can be opened.
+/// Returns the creation record of an opened version. Every version that can be opened has one.
 pub fn birth(opened: &OpenedVersion) -> S3Result<&Birth> {
     opened.version().birth.as_ref().ok_or_else(|| s3_error!(NoSuchKey, "The specified key does not exist."))
 }
@@ -363,7 +363,7 @@ fn hold(conditions: &ReadConditions, opened: &OpenedVersion, birth: &Birth) -> S
     match conditions.unmet(&birth.etag, millis) {
         None => Ok(()),
         Some(Unmet::PreconditionFailed) => {
-            Err(s3_error!(PreconditionFailed, "A condition of the request does not hold."))
+            Err(s3_error!(PreconditionFailed, "At least one of the preconditions you specified did not hold."))
         }
         Some(Unmet::NotModified) => {
             let mut headers =

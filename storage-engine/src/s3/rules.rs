@@ -14,18 +14,18 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What a bucket says about access.
+/// The access settings of a bucket: policy, owner, object ownership, ACL and public access block.
 pub struct BucketRules {
     pub policy: HeldPolicy,
-    /// The user who made the bucket, if that was noted.
+    /// The user who created the bucket, if recorded.
     pub owner: Option<String>,
     pub ownership: Ownership,
-    /// Its access control list, if it was ever given one.
+    /// The bucket's ACL, if one was ever set.
     pub acl: Option<Acl>,
     pub block: PublicAccessBlockConfiguration,
-    /// The prefixes whose requests are counted, by the id of their filter.
+    /// The key prefix of each request metrics filter, by filter ID.
     pub counted: BTreeMap<String, String>,
-    /// The reused user names with which the owner, policy and ACL were read.
+    /// The reused user names that were known when the owner, policy and ACL were read.
     pub recreated: Arc<RecreatedUsers>,
 }
 
@@ -33,26 +33,27 @@ pub struct BucketRules {
 pub enum HeldPolicy {
     None,
     Policy(Policy),
-    /// It was set when policies were not carried out, and cannot be.
+    /// The stored policy is invalid, for the given reason. It was set by a release that did not enforce policies.
     Unusable(String),
 }
 
 impl BucketRules {
-    /// Whether lists count here.
+    /// Whether ACLs are enabled for the bucket.
     pub fn has_lists(&self) -> bool {
         self.ownership != Ownership::Enforced
     }
 
-    /// Whether strangers are let in, by the policy or the list.
+    /// Whether the bucket policy or the bucket ACL makes the bucket public.
     pub fn is_public(&self) -> bool {
         let by_list = self.has_lists() && self.acl.as_ref().is_some_and(Acl::is_public);
         by_list || matches!(&self.policy, HeldPolicy::Policy(policy) if policy.is_public())
     }
 
-    /// What decides about a request of this user. `object`: the list of its object, if that was looked at.
+    /// Returns the policy, owner and ACLs that authorize a request by `user`. `object` is the object's ACL, if it has been
+    /// read.
     ///
     /// # Errors
-    /// 403 while the policy cannot be carried out: it may have denied something.
+    /// 403 for everyone but administrators while the stored policy is invalid, because it may contain a Deny.
     pub fn terms<'a>(&'a self, user: Option<&User>, object: Option<&'a Acl>) -> S3Result<Terms<'a>> {
         let is_restricted = self.block.restrict_public_buckets == Some(true);
         let policy = match &self.policy {
@@ -75,7 +76,7 @@ impl BucketRules {
     }
 }
 
-/// The rules of buckets, read once. That is only correct while every change goes through this process and these functions.
+/// A cache of each bucket's access settings. It is correct only while every change goes through this cache in this process.
 pub struct KnownRules(Mutex<Known>, Arc<Accounts>);
 
 #[derive(Default)]
@@ -94,7 +95,7 @@ impl KnownRules {
         KnownRules(Mutex::default(), accounts)
     }
 
-    /// The rules of a bucket.
+    /// Returns the access settings of a bucket, from the cache if possible.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -143,7 +144,7 @@ impl KnownRules {
         Ok(rules)
     }
 
-    /// Sets or removes a document that these rules are read from.
+    /// Sets or removes one of a bucket's access settings, and invalidates the cached copy.
     ///
     /// # Errors
     /// As [`Objects::set_bucket_document`].
@@ -201,10 +202,10 @@ impl Known {
     }
 }
 
-/// Reads the policy of a bucket.
+/// Parses and validates a bucket policy.
 ///
 /// # Errors
-/// A sentence about what cannot be carried out.
+/// A message that says which part is invalid or unsupported.
 pub fn read_policy(text: &str, bucket: &str) -> Result<Policy, String> {
     let document: Value = serde_json::from_str(text).map_err(|_| "Policies must be valid JSON.")?;
     Policy::parse(&document, Owner::Bucket(bucket))

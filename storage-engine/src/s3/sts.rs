@@ -29,7 +29,7 @@ const POLICY_BYTES_MAX: usize = 2048;
 const SECONDS: std::ops::RangeInclusive<u64> = 900..=43_200;
 const SECONDS_DEFAULT: u64 = 3_600;
 
-/// Whether a request is a call of STS and none of S3, which has no POST to its root.
+/// Whether a request is an STS call. S3 has no POST to the root path, so the two cannot be confused.
 pub fn is_call(method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     method == Method::POST
@@ -37,7 +37,7 @@ pub fn is_call(method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
         && (kind.starts_with("application/x-www-form-urlencoded") || has_parameter(uri, "Action"))
 }
 
-/// The route of such calls; everything else is for `detour`.
+/// The `s3s` route that handles STS calls. It passes all other requests to `detour`.
 pub struct StsRoute {
     pub accounts: Arc<Accounts>,
     pub objects: Objects,
@@ -98,9 +98,11 @@ impl StsRoute {
             ));
         };
         if fields.get("Version") != Some("2011-06-15") {
-            return Err(refusal("InvalidParameterValue", "Version must be 2011-06-15."));
+            return Err(refusal("InvalidParameterValue", "The STS Version parameter must be 2011-06-15."));
         }
-        let unsigned = || Refusal(StatusCode::FORBIDDEN, "MissingAuthenticationToken", "Sign the request.".into());
+        let unsigned = || {
+            Refusal(StatusCode::FORBIDDEN, "MissingAuthenticationToken", "AssumeRole requires a signed request.".into())
+        };
         let result = match action {
             "AssumeRoleWithWebIdentity" => self.with_web_identity(&fields, labels).await?,
             "AssumeRole" => self.assume(&fields, &signer.ok_or_else(unsigned)?, token, labels).await?,

@@ -15,29 +15,29 @@ use std::collections::BTreeMap;
 
 /// Most tags of an object, as in S3.
 const OBJECT_TAGS_MAX: usize = 10;
-/// Most tags of a bucket, as in S3.
+/// The maximum number of tags on a bucket, as in S3.
 pub(super) const BUCKET_TAGS_MAX: usize = 50;
 /// Most characters of a tag's key and of its value, as in S3.
 const TAG_CHARS_MAX: (usize, usize) = (128, 256);
 
-/// The tag set of `x-amz-tagging`.
+/// Parses and validates the tag set in an `x-amz-tagging` header.
 pub fn from_header(value: Option<&str>) -> S3Result<BTreeMap<String, String>> {
     let Some(value) = value else { return Ok(BTreeMap::new()) };
     let set = text::tags(value).ok_or_else(|| s3_error!(InvalidArgument, "The header x-amz-tagging is not valid."))?;
     as_clients_may(within_limits(set, OBJECT_TAGS_MAX)?)
 }
 
-/// The tag set in the field `tagging` of a form.
+/// Parses and validates the tag set in the `tagging` field of an upload form.
 pub fn from_form(document: &str) -> S3Result<BTreeMap<String, String>> {
     let tagging = text::from_xml(document)
-        .map_err(|_| s3_error!(MalformedXML, "The field tagging must hold a Tagging XML document."))?;
+        .map_err(|_| s3_error!(MalformedXML, "The form field 'tagging' must contain a Tagging XML document."))?;
     from_document(tagging, OBJECT_TAGS_MAX)
 }
 
 pub(super) fn from_document(document: Tagging, most: usize) -> S3Result<BTreeMap<String, String>> {
     let mut set = BTreeMap::new();
     for tag in document.tag_set {
-        let key = tag.key.ok_or_else(|| s3_error!(MalformedXML, "A tag has no key."))?;
+        let key = tag.key.ok_or_else(|| s3_error!(MalformedXML, "Each tag must have a Key."))?;
         if set.insert(key, tag.value.unwrap_or_default()).is_some() {
             return Err(s3_error!(InvalidTag, "Cannot provide multiple tags with the same key."));
         }
@@ -47,7 +47,7 @@ pub(super) fn from_document(document: Tagging, most: usize) -> S3Result<BTreeMap
 
 pub(super) fn within_limits(set: BTreeMap<String, String>, most: usize) -> S3Result<BTreeMap<String, String>> {
     if set.len() > most {
-        return Err(custom("BadRequest", StatusCode::BAD_REQUEST, format!("There are more than {most} tags.")));
+        return Err(custom("BadRequest", StatusCode::BAD_REQUEST, format!("A tag set can have at most {most} tags.")));
     }
     let fits = |(k, v): (&String, &String)| {
         !k.is_empty() && k.chars().count() <= TAG_CHARS_MAX.0 && v.chars().count() <= TAG_CHARS_MAX.1
@@ -55,7 +55,7 @@ pub(super) fn within_limits(set: BTreeMap<String, String>, most: usize) -> S3Res
     if set.iter().all(fits) {
         Ok(set)
     } else {
-        Err(s3_error!(InvalidTag, "A tag's key or value is empty or too long."))
+        Err(s3_error!(InvalidTag, "A tag key is empty, or a tag key or value is too long."))
     }
 }
 

@@ -32,12 +32,12 @@ pub fn date(millis: u64) -> Timestamp {
     i64::try_from(millis).ok().and_then(|millis| Timestamp::from_millisecond(millis).ok()).unwrap_or_default()
 }
 
-/// Decodes a component of a query string, where `+` is a space; `None`: it is not UTF-8 or a `%` is incomplete.
+/// Decodes a component of a query string, where `+` is a space. Returns `None` for invalid UTF-8 or an incomplete `%` escape.
 pub fn query_decode(text: &str) -> Option<String> {
     percent_decode(&text.replace('+', " "))
 }
 
-/// Decodes a path, where `+` is a plus; `None`: it is not UTF-8 or a `%` is incomplete.
+/// Decodes a path, where `+` stays a plus sign. Returns `None` for invalid UTF-8 or an incomplete `%` escape.
 pub fn percent_decode(text: &str) -> Option<String> {
     let mut out = Vec::with_capacity(text.len());
     let mut bytes = text.bytes();
@@ -63,7 +63,7 @@ pub fn query_pairs(query: &str) -> Option<Vec<(String, String)>> {
     query.split('&').filter(|part| !part.is_empty()).map(pair).collect()
 }
 
-/// The tag set of an `x-amz-tagging` header; `None`: it cannot be decoded or a key occurs twice.
+/// Parses the tag set of an `x-amz-tagging` header. Returns `None` if it cannot be decoded or has a duplicate key.
 pub fn tags(header: &str) -> Option<BTreeMap<String, String>> {
     let mut set = BTreeMap::new();
     for (key, value) in query_pairs(header)? {
@@ -102,7 +102,7 @@ pub fn from_xml<T: for<'xml> Deserialize<'xml>>(text: &str) -> S3Result<T> {
     Ok(value)
 }
 
-/// A tag set as a query string, which [`tags`] reads.
+/// Encodes a tag set as a query string, the format that [`tags`] parses.
 pub fn query(tags: &BTreeMap<String, String>) -> String {
     // The only plain `=` is between name and value; others are encoded.
     tags.iter().map(|(k, v)| format!("{}={}", percent_encode(k), percent_encode(v))).collect::<Vec<_>>().join("&")

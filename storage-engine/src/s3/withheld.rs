@@ -32,7 +32,7 @@ impl UnsizedBody {
     }
 }
 
-/// The reason why a body of unknown size failed, if it was its size.
+/// The error for a body of unknown length that turned out to be too small or too large.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub enum WrongSize {
     #[error("Your proposed upload is smaller than the minimum allowed object size.")]
@@ -42,7 +42,7 @@ pub enum WrongSize {
 }
 
 impl WrongSize {
-    /// The S3 error, if this is why a body failed.
+    /// Returns the S3 error if `error` was caused by a body that is too small or too large.
     pub fn of(error: &io::Error) -> Option<S3Error> {
         let size = error.get_ref()?.downcast_ref::<WrongSize>()?;
         Some(match size {

@@ -50,7 +50,7 @@ macro_rules! content_headers {
 }
 pub(crate) use content_headers;
 
-/// The body of PutObject or UploadPart, and what the request claims about it.
+/// Returns the body of PutObject or UploadPart, with the size and checksums that the request declares for it.
 ///
 /// # Errors
 /// Those of [`checksum::expect`].
@@ -135,7 +135,7 @@ pub async fn copy(handler: &S3Handler, request: S3Request<CopyObjectInput>) -> S
     if onto_itself && changes_nothing && !is_encrypted_anew {
         return Err(s3_error!(
             InvalidRequest,
-            "This copy request is illegal: it copies an object onto itself unchanged."
+            "This copy request is illegal: it copies an object onto itself without changing its metadata or other attributes."
         ));
     }
     if from.size_bytes > checksum::UPLOAD_BYTES_MAX {
@@ -321,7 +321,7 @@ pub fn expires(headers: &HeaderMap) -> Option<String> {
     (!value.is_empty()).then(|| value.to_owned())
 }
 
-/// User metadata with names in lower case, if it is within the limit.
+/// Returns the user metadata with lower-case names. Fails if it exceeds the size limit.
 pub fn metadata(given: Option<Metadata>) -> S3Result<BTreeMap<String, String>> {
     let kept: BTreeMap<String, String> =
         given.unwrap_or_default().into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
@@ -331,7 +331,7 @@ pub fn metadata(given: Option<Metadata>) -> S3Result<BTreeMap<String, String>> {
     Ok(kept)
 }
 
-/// Conditions of a write: an ETag or `*` that must match, and one that must not.
+/// Converts the `If-Match` and `If-None-Match` headers of a conditional write. Each holds an ETag or `*`.
 pub fn conditions(if_match: Option<ETagCondition>, if_none_match: Option<ETagCondition>) -> object::Conditions {
     let text = |condition: ETagCondition| condition.as_etag().map_or("*", ETag::value).to_owned();
     object::Conditions { if_match: if_match.map(text), if_none_match: if_none_match.map(text), ..Default::default() }
@@ -354,7 +354,7 @@ pub fn source(source: &CopySource) -> S3Result<(&str, &str, Option<&str>)> {
     }
 }
 
-/// If the source of a copy does not meet the conditions, the answer is 412, never 304.
+/// Fails with 412 if the source of a copy does not meet its preconditions. A copy never returns 304.
 pub fn source_holds(unmet: Option<Unmet>) -> S3Result<()> {
     match unmet {
         None => Ok(()),

@@ -7,49 +7,52 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKe
 use aws_lc_rs::hmac;
 use std::ops::Range;
 
-/// Bytes of a full sealed block. As large as a block of a shard, so that their borders meet where k is a power of two.
+/// The size of a full encrypted block, in bytes. It equals the block size of a shard, so that their boundaries align when the
+/// number of data shards is a power of two.
 pub const SEALED_BYTES: usize = 64 << 10;
 /// Bytes of the tag that ends each sealed block.
 const TAG_BYTES: usize = 16;
-/// Plain bytes in a full block.
+/// The number of plaintext bytes in a full encrypted block.
 pub const PLAIN_BYTES: usize = SEALED_BYTES - TAG_BYTES;
-/// Bytes of a key, of data or master.
+/// The size of a data key or master key, in bytes.
 pub const KEY_BYTES: usize = 32;
 /// Random bytes beside a sealed data key; no two are sealed in the same way.
 const SALT_BYTES: usize = 16;
-/// Random bytes that [`DataKey::new`] takes.
+/// The number of random bytes that [`DataKey::new`] needs.
 pub const RANDOM_BYTES: usize = KEY_BYTES + SALT_BYTES;
 
-/// Sealed bytes are not what was sealed, or the key is another one.
+/// The error for a failed decryption: the ciphertext was modified, or the key is wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("decryption failed: the key is wrong, or the data was modified or moved")]
 pub struct Unopened;
 
-/// Bytes on the drives of `plain` bytes.
+/// Returns the encrypted size of `plain` bytes of plaintext.
 pub fn sealed_bytes(plain: u64) -> u64 {
     plain + plain.div_ceil(PLAIN_BYTES as u64) * TAG_BYTES as u64
 }
 
-/// The reverse of [`sealed_bytes`]; what is no length of sealed bytes gives less than they could hold.
+/// Returns the plaintext size of `sealed` encrypted bytes: the inverse of [`sealed_bytes`]. An impossible encrypted size is
+/// rounded down.
 pub fn plain_bytes(sealed: u64) -> u64 {
     sealed.saturating_sub(sealed.div_ceil(SEALED_BYTES as u64) * TAG_BYTES as u64)
 }
 
-/// The sealed blocks that hold `range` of `plain` bytes: their place among the sealed bytes, and the number of the first.
+/// Maps a plaintext `range` of a blob with `plain` bytes to the encrypted blocks that contain it. Returns their byte range in
+/// the ciphertext and the number of the first block.
 pub fn blocks_of(range: &Range<u64>, plain: u64) -> (Range<u64>, u64) {
     let (first, end) = (range.start / PLAIN_BYTES as u64, range.end.div_ceil(PLAIN_BYTES as u64));
     let sealed = SEALED_BYTES as u64;
     (first * sealed..(end * sealed).min(sealed_bytes(plain)), first)
 }
 
-/// The key of one blob.
+/// The AES-256-GCM key that encrypts one blob.
 pub struct DataKey {
     key: LessSafeKey,
     random: [u8; RANDOM_BYTES],
 }
 
 impl DataKey {
-    /// A new key of random bytes.
+    /// Creates a data key from random bytes.
     pub fn new(random: [u8; RANDOM_BYTES]) -> DataKey {
         DataKey { key: cipher(&random[..KEY_BYTES]), random }
     }
@@ -64,10 +67,10 @@ impl DataKey {
         [salt, &wrapped].concat()
     }
 
-    /// The key that [`DataKey::wrap`] sealed.
+    /// Decrypts a data key that [`DataKey::wrap`] wrapped.
     ///
     /// # Errors
-    /// [`Unopened`]: another master key, or another place.
+    /// [`Unopened`] if the master key or the associated data `place` differs from the one used for wrapping.
     pub fn unwrap(wrapped: &[u8], master: &[u8; KEY_BYTES], place: &[u8]) -> Result<DataKey, Unopened> {
         let (salt, sealed) = wrapped.split_at_checked(SALT_BYTES).ok_or(Unopened)?;
         let mut sealed = sealed.to_vec();
@@ -76,7 +79,8 @@ impl DataKey {
         Ok(DataKey::new(random.try_into().map_err(|_| Unopened)?))
     }
 
-    /// Seals the bytes of whole blocks, the last one of the blob excepted; `first` is the number of the first.
+    /// Encrypts consecutive blocks, starting with block number `first`. Every block must be full, except the last one of the
+    /// blob.
     pub fn seal(&self, first: u64, plain: &[u8]) -> Vec<u8> {
         let length = usize::try_from(sealed_bytes(plain.len() as u64)).expect("they are in memory");
         let mut sealed = Vec::with_capacity(length);
@@ -89,10 +93,10 @@ impl DataKey {
         sealed
     }
 
-    /// Opens block `number` and adds its bytes to `plain`.
+    /// Decrypts block `number` and appends the plaintext to `plain`.
     ///
     /// # Errors
-    /// [`Unopened`]; `plain` is as it was.
+    /// [`Unopened`] if authentication fails. `plain` is then unchanged.
     pub fn open(&self, number: u64, sealed: &[u8], plain: &mut Vec<u8>) -> Result<(), Unopened> {
         let length = sealed.len().checked_sub(TAG_BYTES).filter(|length| *length > 0).ok_or(Unopened)?;
         let (start, (bytes, tag)) = (plain.len(), sealed.split_at(length));

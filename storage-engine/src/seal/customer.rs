@@ -3,7 +3,7 @@ use super::block::KEY_BYTES;
 use aws_lc_rs::hmac;
 use std::fmt;
 
-/// Random bytes in the check of a key.
+/// The size of the random salt in an SSE-C key's check value, in bytes.
 pub const SALT_BYTES: usize = 16;
 
 /// The key that a client sends with each request (SSE-C).
@@ -15,13 +15,13 @@ impl CustomerKey {
         CustomerKey(bytes)
     }
 
-    /// What is kept to know this key again: the salt, and a code of it that only this key makes.
+    /// Returns the check value that is stored to recognize this key later: the salt, followed by its HMAC under the key.
     pub fn check(&self, salt: [u8; SALT_BYTES]) -> Vec<u8> {
         let code = hmac::sign(&self.mac(), &salt);
         [&salt[..], code.as_ref()].concat()
     }
 
-    /// Whether this is the key of the check.
+    /// Whether this key produced the stored check value.
     pub fn is_of(&self, check: &[u8]) -> bool {
         let parts = check.split_at_checked(SALT_BYTES);
         parts.is_some_and(|(salt, code)| hmac::verify(&self.mac(), salt, code).is_ok())
@@ -31,7 +31,7 @@ impl CustomerKey {
         hmac::Key::new(hmac::HMAC_SHA256, &self.0)
     }
 
-    /// The key as its owner's data keys are sealed under it.
+    /// Returns the key's bytes, which wrap the object's data keys in place of a master key.
     pub(crate) fn master(&self) -> &[u8; KEY_BYTES] {
         &self.0
     }

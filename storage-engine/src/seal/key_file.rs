@@ -13,7 +13,7 @@ const ADVICE: &str = "write each line as name:key, where key is 32 random bytes 
 /// Most characters of a name.
 const NAME_MAX: usize = 64;
 
-/// A master key.
+/// A named master key, which wraps data keys.
 #[derive(Clone, PartialEq, Eq)]
 pub struct MasterKey {
     pub name: String,
@@ -21,27 +21,27 @@ pub struct MasterKey {
 }
 
 impl MasterKey {
-    /// Tells this key from others of its name, and says nothing about it.
+    /// Returns a fingerprint that distinguishes this key from others of the same name without revealing it.
     pub fn fingerprint(&self) -> String {
         let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.bytes), b"isthmus master key");
         BASE64.encode(&mac.as_ref()[..12])
     }
 }
 
-/// One line of the file.
+/// One line of the master key file.
 pub enum KeyLine {
     Plain(MasterKey),
-    /// Only a KMS can open it.
+    /// A master key that a KMS must decrypt before use.
     Encrypted {
         name: String,
         text: String,
     },
 }
 
-/// The keys in a file, the newest last; there is at least one.
+/// Parses the master key file. The result has at least one key, with the newest last.
 ///
 /// # Errors
-/// What is wrong with which line; never a key.
+/// A message that names the line and the problem. It never contains a key.
 pub fn parse(text: &str) -> Result<Vec<KeyLine>, String> {
     let (mut keys, mut names) = (Vec::new(), BTreeSet::new());
     // Editors on Windows begin a file with a byte order mark.

@@ -9,23 +9,21 @@ use std::sync::{OnceLock, PoisonError, RwLock, RwLockReadGuard};
 
 const NOT_LOADED: &str = "the master keys have not been loaded yet";
 
-/// Why bytes are neither sealed nor opened.
+/// The reason why a master key is not available for encryption or decryption.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// The settings name no keys.
-    #[error(
-        "this store has no keys for server-side encryption; name a file with keys in the setting store.encryption_keys_file"
-    )]
+    /// No master key file is configured.
+    #[error("this store has no keys for server-side encryption; set store.encryption_keys_file to a master key file")]
     Unset,
-    /// No key has this name.
+    /// No master key has this name.
     #[error("master key {0} not found")]
     Unknown(String),
-    /// A key is not there, or not the right one. Nothing is lost as long as somebody has it.
+    /// A required master key is missing or wrong. The data is readable again once the key is restored.
     #[error("{0}")]
     Missing(String),
 }
 
-/// The keys that may be used at the moment.
+/// The master keys that the store can currently use.
 #[derive(Default)]
 pub struct Keyring {
     file: OnceLock<PathBuf>,
@@ -33,16 +31,16 @@ pub struct Keyring {
     held: RwLock<HeldKeys>,
 }
 
-/// What the last reading of the file gave.
+/// The result of the last load of the master key file.
 #[derive(Clone, Default)]
 pub struct HeldKeys {
-    /// Each is the one that always had its name.
+    /// The usable master keys. A key that differs from an earlier key of the same name is left out.
     pub keys: Vec<MasterKey>,
-    /// Name of the key that seals; `None`: nothing can be sealed.
+    /// The name of the default master key for new data, or `None` if the store cannot encrypt.
     pub sealing: Option<String>,
-    /// What is wrong with the keys, a sentence each.
+    /// One message for each problem with the master keys.
     pub troubles: Vec<String>,
-    /// Fingerprints by name of the keys that ever were allowed to seal.
+    /// The fingerprint of every master key that was ever allowed to encrypt, by key name.
     pub known: BTreeMap<String, String>,
 }
 
@@ -56,32 +54,32 @@ impl HeldKeys {
 }
 
 impl Keyring {
-    /// Names the file. Only the first call counts.
+    /// Sets the path of the master key file. Only the first call has an effect.
     pub fn set_file(&self, file: PathBuf) {
         let _ = self.file.set(file);
     }
-    /// The file; `None`: the store has no keys.
+    /// Returns the path of the master key file, or `None` if none is configured.
     pub fn file(&self) -> Option<&PathBuf> {
         self.file.get()
     }
-    /// Names the KMS that opens the encrypted lines of the file. Only the first call counts.
+    /// Sets the KMS that decrypts the wrapped keys in the master key file. Only the first call has an effect.
     pub fn set_service(&self, service: Box<dyn KeyService>) {
         let _ = self.service.set(service);
     }
-    /// That KMS.
+    /// Returns the KMS that decrypts the master keys, if one is set.
     pub fn service(&self) -> Option<&dyn KeyService> {
         self.service.get().map(Box::as_ref)
     }
-    /// Replaces the keys.
+    /// Replaces the loaded master keys.
     pub fn hold(&self, held: HeldKeys) {
         *self.held.write().unwrap_or_else(PoisonError::into_inner) = held;
     }
-    /// The keys as they are.
+    /// Returns the currently loaded master keys.
     pub fn held(&self) -> RwLockReadGuard<'_, HeldKeys> {
         self.held.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether something could be sealed now.
+    /// Checks that a master key is available to encrypt new data.
     ///
     /// # Errors
     /// [`KeyError`] says why not.
@@ -95,7 +93,7 @@ impl Keyring {
         }
     }
 
-    /// The name of the key that seals what names none.
+    /// Returns the name of the master key that is used when a request names none.
     ///
     /// # Errors
     /// As [`Keyring::check`].
@@ -104,7 +102,7 @@ impl Keyring {
         self.held().sealing.clone().ok_or_else(|| KeyError::Missing(NOT_LOADED.into()))
     }
 
-    /// Whether something could be sealed under the key of this name.
+    /// Checks that the master key with this name is available to encrypt new data.
     ///
     /// # Errors
     /// As [`Keyring::check`]; [`KeyError::Unknown`].
@@ -119,7 +117,8 @@ impl Keyring {
         }
     }
 
-    /// Seals a data key under the master key of this name, or the newest one, for this place only.
+    /// Wraps a data key with the named master key, or with the newest one if `name` is `None`. `place` is the associated
+    /// data, which unwrapping must repeat.
     ///
     /// # Errors
     /// As [`Keyring::check_name`].
@@ -130,17 +129,17 @@ impl Keyring {
         Ok(Seal::new(&sealing.name, key.wrap(&sealing.bytes, place)))
     }
 
-    /// Opens a data key that was sealed for this place.
+    /// Unwraps a data key. `place` is the associated data that it was wrapped with.
     ///
     /// # Errors
-    /// [`KeyError::Missing`] if its master key is not there, or does not open it.
+    /// [`KeyError::Missing`] if its master key is not available or cannot decrypt it.
     pub fn unwrap(&self, seal: &Seal, place: &[u8]) -> Result<DataKey, KeyError> {
         let name = &seal.master_key;
         let Some(master) = self.master(name) else {
             let remedy = match self.file.get() {
                 Some(_) if self.held().explains_absence_of(name) => self.held().troubles.join("; "),
-                Some(file) => format!("put it back into {}", file.display()),
-                None => "name the file that has it in the setting store.encryption_keys_file".into(),
+                Some(file) => format!("restore the key to {}", file.display()),
+                None => "set store.encryption_keys_file to the file that contains the key".into(),
             };
             return Err(KeyError::Missing(format!(
                 "it is encrypted under master key {name}, which this store lacks: {remedy}"

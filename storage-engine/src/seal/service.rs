@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 /// Maximum concurrent requests. The start of the store waits for them, so timeouts must not add up key by key.
 const REQUESTS_MAX: usize = 32;
 
-/// Opens master keys.
+/// An external key management service (KMS) that decrypts master keys.
 #[async_trait]
 pub trait KeyService: Send + Sync {
-    /// The bytes that the service encrypted into this text.
+    /// Decrypts a ciphertext that this KMS produced.
     ///
     /// # Errors
-    /// Why not, as a sentence without secrets.
+    /// A message that gives the cause and contains no secrets.
     async fn decrypt(&self, text: &str) -> Result<Vec<u8>, String>;
 }
 

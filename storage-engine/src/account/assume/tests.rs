@@ -171,7 +171,7 @@ async fn a_web_identity_gets_the_policies_of_its_subject_and_its_claim() {
         (with("iss", json!("https://evil.example")), "unknown issuer"),
         (with("exp", json!(now - 60)), "expired"),
         (with("nbf", json!(now + 600)), "not valid yet"),
-        (claims("system:serviceaccount:web:shop"), "no policy is given"),
+        (claims("system:serviceaccount:web:shop"), "no policy is assigned"),
     ] {
         let why = begin(token(&first, "1", &claims)).await.unwrap_err().to_string();
         assert!(why.contains(said), "{said}: {why}");

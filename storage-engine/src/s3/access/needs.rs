@@ -27,7 +27,7 @@ impl Target {
     }
 }
 
-/// One action that a request needs.
+/// One IAM action that a request needs permission for.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Need {
     pub action: &'static str,
@@ -136,7 +136,8 @@ pub fn needs(operation: &str, target: &Target, headers: &HeaderMap) -> Vec<Need>
     needs
 }
 
-/// Bucket, key and version of a copy source. Where it cannot be read the operation refuses the request.
+/// Parses the bucket, key and version ID of `x-amz-copy-source`. Returns `None` if that fails; the operation then rejects the
+/// request itself.
 pub fn source_of(headers: &HeaderMap) -> Option<(String, String, Option<String>)> {
     let text = headers.get("x-amz-copy-source")?.to_str().ok()?;
     match CopySource::parse(text).ok()? {

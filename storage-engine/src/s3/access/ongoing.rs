@@ -40,7 +40,7 @@ pub fn capture<T>(handler: &S3Handler, request: &S3Request<T>) -> S3Result<(Opti
 }
 
 impl RequestContext {
-    /// The size of its keys and values.
+    /// Returns the total size of the condition keys and their values, in bytes.
     pub fn bytes(&self) -> usize {
         self.0.iter().map(|(key, values)| key.len() + values.iter().map(String::len).sum::<usize>()).sum()
     }

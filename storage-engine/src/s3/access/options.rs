@@ -7,7 +7,7 @@ use hyper::HeaderMap;
 use s3s::dto::{ObjectLockLegalHold, ObjectLockRetention, Tagging, TimestampFormat};
 use std::collections::BTreeMap;
 
-/// Options by header name.
+/// The options of a write request, by header name.
 pub type WriteOptions = BTreeMap<String, String>;
 
 pub const TAGGING: &str = "x-amz-tagging";

@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The file that lines are added to.
+/// The audit log file that is currently being written.
 pub struct AuditFile {
     pub name: FileName,
     pub file: File,
@@ -12,7 +12,8 @@ pub struct AuditFile {
     pub begun_millis: u64,
 }
 
-/// `audit-<time>.jsonl` or, for later ones of that second, `audit-<time>-<n>.jsonl`. Greater is later.
+/// The name of an audit log file: `audit-<time>.jsonl`, or `audit-<time>-<n>.jsonl` for further files in the same second.
+/// Names compare in chronological order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileName {
     time: String,

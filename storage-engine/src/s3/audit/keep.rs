@@ -56,10 +56,10 @@ impl AuditKeeper {
         }
     }
 
-    /// Moves the files that no line is added to any more.
+    /// Moves the finished audit log files into the audit bucket.
     ///
     /// # Errors
-    /// A file could not be read or written; it and those after it stay.
+    /// A file could not be read or uploaded. That file and all later ones stay in the directory.
     pub async fn keep_finished(&self) -> Result<(), Error> {
         for name in self.log.finished(self.objects.now_millis()).map_err(Error::Body)? {
             let path = name.within(&self.log.folder);

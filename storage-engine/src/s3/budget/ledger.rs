@@ -2,7 +2,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Each class has its own queue and leaves an eighth of the pool to the other, so that neither can starve the other.
+/// The size class of a memory reservation. Each class has its own queue and leaves an eighth of the pool to the other, so
+/// that neither can starve the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
     /// Listings and bodies up to 1 MiB, which are released soon.
@@ -11,7 +12,7 @@ pub(super) enum Class {
     Bulk,
 }
 
-/// A reservation, granted or wanted. `T` is whatever the caller keeps with it.
+/// A memory reservation, granted or requested. `T` is data that the caller attaches to it.
 pub(super) struct Claim<T> {
     pub(super) client: IpAddr,
     pub(super) class: Class,
@@ -51,7 +52,7 @@ impl<T> Ledger<T> {
         self.capacity_bytes - self.capacity_bytes / 8
     }
 
-    /// Whether the claim fits in place of what the account holds now.
+    /// Whether the pool has enough free memory for `claim` to replace the account's current reservation.
     pub(super) fn fits(&self, id: u64, claim: &Claim<T>) -> bool {
         let mut used = self.used_by_class;
         if let Some(held) = self.held.get(&id) {
@@ -64,7 +65,7 @@ impl<T> Ledger<T> {
         used[claim.class as usize] <= self.class_bytes_max() && used.iter().sum::<u64>() <= self.capacity_bytes
     }
 
-    /// Replaces what the account holds, whether that fits or not.
+    /// Replaces the account's reservation, even if that overdraws the pool.
     pub(super) fn set(&mut self, id: u64, claim: Claim<T>) {
         self.release(id);
         self.used_by_class[claim.class as usize] += claim.bytes;

@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(in crate::s3) struct MemoryPool {
     pub(super) capacity_bytes: u64,
-    /// The number of drives, which decides what an upload needs.
+    /// The number of drives, which determines how much memory an upload needs.
     pub(super) drives: usize,
     /// How long a connection must have stalled to be closed.
     stall: Duration,

@@ -27,7 +27,7 @@ const OBJECT_OPTIONS: [&str; 7] = [
     "x-amz-tagging",
 ];
 
-/// The fields before the file.
+/// The fields of an upload form that precede the file.
 pub struct FormFields {
     /// Values as they were sent, by name in lower case.
     values: BTreeMap<String, String>,
@@ -35,6 +35,8 @@ pub struct FormFields {
 }
 
 impl FormFields {
+    /// Collects the fields of a parsed form.
+    ///
     /// # Errors
     /// 400 if a field has two different values.
     pub fn new(head: FormHead) -> S3Result<FormFields> {

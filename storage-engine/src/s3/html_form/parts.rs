@@ -3,15 +3,15 @@
 //! Source: RFC 7578, RFC 2046 section 5.1.
 use bytes::{Buf, Bytes, BytesMut};
 
-/// Most bytes before the file, as in S3.
+/// The maximum size of the form data that precedes the file, in bytes, as in S3.
 pub const FIELDS_BYTES_MAX: usize = 20 << 10;
 
 /// The fields and the file name, which precede the bytes of the file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct FormHead {
-    /// Names as they were written, and values, in order.
+    /// The name and value of each field, in order. Names keep their original case.
     pub fields: Vec<(String, String)>,
-    /// Name of the file on the machine of the user.
+    /// The file name that the browser sent.
     pub filename: Option<String>,
 }
 
@@ -26,7 +26,7 @@ pub enum Malformed {
     NoFile,
 }
 
-/// The boundary in a content type.
+/// Extracts the multipart boundary from a `Content-Type` value.
 pub fn boundary(content_type: &str) -> Option<String> {
     let (_, value) = content_type.split(';').find_map(|parameter| {
         parameter.trim().split_once('=').filter(|(name, _)| name.trim().eq_ignore_ascii_case("boundary"))
@@ -35,10 +35,10 @@ pub fn boundary(content_type: &str) -> Option<String> {
     (1..=70).contains(&value.len()).then(|| value.to_owned())
 }
 
-/// Takes everything before the file from the front of `buffer`. `None`: more bytes are needed.
+/// Parses and removes everything that precedes the file from `buffer`. Returns `None` if more input is needed.
 ///
 /// # Errors
-/// [`Malformed`]: more bytes will not help.
+/// [`Malformed`] if the form is invalid.
 pub fn take_head(buffer: &mut BytesMut, boundary: &str) -> Result<Option<FormHead>, Malformed> {
     let delimiter = format!("--{boundary}");
     let between = format!("\r\n{delimiter}");
@@ -127,14 +127,14 @@ pub struct FileSplitter {
 }
 
 impl FileSplitter {
-    /// `held`: the bytes after the head.
+    /// Creates a splitter. `held` contains the bytes that were already read after the form's fields.
     pub fn new(boundary: &str, held: BytesMut) -> FileSplitter {
         FileSplitter { end: format!("\r\n--{boundary}").into_bytes(), held }
     }
     pub fn push(&mut self, bytes: &[u8]) {
         self.held.extend_from_slice(bytes);
     }
-    /// The bytes that are surely of the file, and whether it ends with them.
+    /// Returns the buffered bytes that cannot be part of the closing boundary, and whether the file ends with them.
     pub fn take(&mut self) -> (Bytes, bool) {
         if let Some(at) = find(&self.held, &self.end) {
             return (self.held.split_to(at).freeze(), true);

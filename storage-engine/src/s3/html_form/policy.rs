@@ -60,7 +60,7 @@ impl FormPolicy {
         let expiration = expiration.ok_or_else(|| invalid("write the expiration like 2030-01-31T12:00:00Z"))?;
         let mut policy = FormPolicy { expiration, conditions: Vec::new(), sizes: 0..=UPLOAD_BYTES_MAX };
         for condition in &json.conditions {
-            policy.add(condition).ok_or_else(|| invalid(format!("{condition} is not a condition")))?;
+            policy.add(condition).ok_or_else(|| invalid(format!("{condition} is not a valid condition")))?;
         }
         if policy.conditions.is_empty() {
             return Err(invalid("it has no conditions on fields"));
@@ -106,7 +106,7 @@ impl FormPolicy {
             return Err(denied("the policy has expired"));
         }
         if fields.get("bucket").is_some_and(|named| named != bucket) {
-            return Err(invalid("the field bucket names another bucket than the URL"));
+            return Err(invalid("the form field 'bucket' does not match the bucket in the URL"));
         }
         if let Some(failed) = self.conditions.iter().find(|condition| !condition.holds(fields, bucket)) {
             let test = if failed.is_prefix { "start with" } else { "be" };

@@ -17,6 +17,8 @@ pub struct FormResponse {
 }
 
 impl FormResponse {
+    /// Prepares the response that the form's fields ask for.
+    ///
     /// # Errors
     /// 400 if the redirect is not an absolute URL.
     pub fn new(fields: &FormFields, bucket: &str, key: &str, location: String) -> S3Result<FormResponse> {

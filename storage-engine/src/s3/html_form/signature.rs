@@ -58,6 +58,8 @@ impl<'a> FormSignature<'a> {
         self.scope.is_none()
     }
 
+    /// Verifies the form's signature.
+    ///
     /// # Errors
     /// 403 if the form was not signed with this secret key.
     pub fn verify(&self, secret: &str) -> S3Result<()> {

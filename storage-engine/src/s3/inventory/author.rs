@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// The contexts of all inventories of a bucket must fit into one bucket configuration.
 const CONTEXT_BYTES_MAX: usize = 2 << 10;
 
-/// Who set an inventory, when, and from where.
+/// The user who set an inventory configuration, with the time and context of that request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Author {
@@ -22,7 +22,7 @@ pub struct Author {
 }
 
 impl Author {
-    /// The sender of an authorized request.
+    /// Records the sender of an authorized request as the author of an inventory configuration.
     ///
     /// # Errors
     /// 403 if the credentials were revoked meanwhile; 400 if the context is too large to store.

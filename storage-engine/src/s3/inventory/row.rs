@@ -35,7 +35,7 @@ pub const OPTIONAL: [Column; 10] = [
     }),
 ];
 
-/// The columns after the first, which is the bucket.
+/// Returns the columns of an inventory report, except the first, which is always the bucket name.
 pub fn columns(inventory: &Inventory) -> Vec<Column> {
     let of_versions = OF_VERSIONS.into_iter().filter(|_| inventory.has_all_versions);
     let asked = OPTIONAL.into_iter().filter(|(name, _)| inventory.fields.iter().any(|field| field == name));

@@ -43,7 +43,7 @@ impl InventoryWriter {
         InventoryWriter { objects: handler.objects.clone(), handler: Some(handler) }
     }
 
-    /// Works until `stop` is cancelled. It may be dropped at any time.
+    /// Writes inventories as they become due, until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
         let work = async {
             loop {
@@ -56,10 +56,10 @@ impl InventoryWriter {
         stop.run_until_cancelled(work).await;
     }
 
-    /// Writes those that are due. The health of the store shows which of them fail.
+    /// Writes the inventories that are due. Failed ones are reported in the store's health status.
     ///
     /// # Errors
-    /// [`Error::Unavailable`]: the configurations cannot be read. [`Error::Incomplete`]: a list would lack objects.
+    /// [`Error::Unavailable`] if the configurations cannot be read. [`Error::Incomplete`] if an inventory would miss objects.
     pub async fn write_due(&self) -> Result<(), Error> {
         if self.objects.is_incomplete() {
             return Err(Error::Incomplete);

@@ -14,7 +14,7 @@ use std::task::{Context, Poll};
 
 static CONTENT_SHA256: HeaderName = HeaderName::from_static("x-amz-content-sha256");
 
-/// Answers a request within the connection's account.
+/// Answers a request, charging its memory to the connection's reservation.
 pub(super) async fn answer(
     gate: RequestGate,
     account: Arc<Account>,

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// Encrypts a connection.
+/// Performs the server side of the TLS handshake on a connection.
 ///
 /// # Errors
 /// `TimedOut` after `limit`; otherwise the client did not speak TLS or does not trust the certificate.

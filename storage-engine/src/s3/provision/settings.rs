@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BucketSettings {
-    /// A bucket that is deleted and created again gets another id.
+    /// The unique ID of the bucket. A bucket that is deleted and created again gets a new one.
     pub id: String,
     pub versioned: bool,
     pub object_lock: bool,
@@ -16,7 +16,7 @@ pub struct BucketSettings {
     pub owner: Option<BucketOwner>,
     pub default_retention: Option<RetentionSetting>,
     pub default_encryption: Option<EncryptionSetting>,
-    /// The public access block keeps anonymous clients from using a public policy.
+    /// Whether the bucket's public access block (`RestrictPublicBuckets`) keeps anonymous clients from using a public policy.
     pub restricts_public_policy: bool,
     /// The text of each setting that can be copied to another bucket.
     pub texts: BTreeMap<Copyable, String>,
@@ -51,7 +51,7 @@ pub struct RetentionSetting {
     /// `GOVERNANCE` or `COMPLIANCE`.
     pub mode: String,
     pub period: u32,
-    /// The unit of `period` is years; otherwise days.
+    /// Whether `period` is in years rather than days.
     pub is_in_years: bool,
 }
 
@@ -59,7 +59,7 @@ pub struct RetentionSetting {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EncryptionSetting {
-    /// Name of the master key (SSE-KMS); `None`: SSE-S3.
+    /// The name of the master key for SSE-KMS, or `None` for SSE-S3.
     pub key: Option<String>,
     pub uses_bucket_key: bool,
 }
@@ -98,7 +98,7 @@ pub struct BucketChange {
     pub existing_id: Option<String>,
     /// The settings of the source bucket. All of its `texts` are applied.
     pub source: BucketSettings,
-    /// Only validates the change.
+    /// Whether to validate the change without applying it.
     pub is_dry_run: bool,
 }
 
@@ -126,13 +126,13 @@ pub struct Fingerprint {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProvisionRequest {
-    /// Asks for [`ProvisionAnswer::settings`].
+    /// Reads the settings of a bucket, returned in [`ProvisionAnswer::settings`].
     Describe { bucket: String },
-    /// Asks for [`ProvisionAnswer::buckets`] and [`ProvisionAnswer::reserved`].
+    /// Lists the buckets, returned in [`ProvisionAnswer::buckets`] and [`ProvisionAnswer::reserved`].
     List,
-    /// Answered with the settings after the change, unless it is a dry run.
+    /// Creates or changes a bucket. The answer holds the resulting settings, unless it is a dry run.
     Change(Box<BucketChange>),
-    /// Asks for [`ProvisionAnswer::fingerprints`].
+    /// Reads salted digests of the store's accounts and keys, returned in [`ProvisionAnswer::fingerprints`].
     Fingerprints { salt: String },
 }
 
