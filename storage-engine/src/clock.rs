@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// A source of wall-clock time. It is injected so that tests and simulations can control time.
 pub trait Clock: Send + Sync + 'static {
-    /// Unix time in milliseconds.
+    /// Returns the current Unix time in milliseconds.
     fn now_millis(&self) -> u64;
     /// Sleeps for `millis` milliseconds. A simulated clock advances its own time instead.
     fn sleep(&self, millis: u64) -> BoxFuture<'static, ()> {
@@ -15,7 +15,7 @@ pub trait Clock: Send + Sync + 'static {
     }
 }
 
-/// The machine's clock.
+/// A [`Clock`] that reads the operating system's wall clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 impl Clock for SystemClock {
@@ -27,7 +27,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// A clock that only moves when it is set; for tests and simulations.
+/// A clock for tests and simulations, which only advances when it is set.
 #[derive(Debug, Default)]
 pub struct ManualClock(AtomicU64);
 impl ManualClock {
@@ -50,8 +50,8 @@ impl Clock for ManualClock {
 const SET_MILLIS: u64 = 1_767_225_600_000;
 /// The maximum tolerated clock skew between two machines. Within it, a store follows the clock that is ahead.
 pub const SKEW_MAX_MILLIS: u64 = 60_000;
-/// A timestamp further ahead of the wall clock than this (100 years) is invalid. The latest time that a broken clock is
-/// known to report is 2106, the end of 32-bit Unix time.
+/// The limit on how far a valid timestamp can be ahead of the wall clock (100 years). The latest time that a broken
+/// clock is known to report is 2106, the end of 32-bit Unix time.
 pub const DATE_AHEAD_MAX_MILLIS: u64 = 100 * 365 * DAY_MILLIS;
 /// A store that seems to have been off for longer than this has more likely a wrong clock.
 const OFF_MAX_MILLIS: u64 = 365 * DAY_MILLIS;
@@ -91,7 +91,8 @@ pub enum ClockDoubt {
 }
 
 impl HlcClock {
-    /// Creates a clock that starts above `ceiling`, the highest reading that any drive has durably promised.
+    /// Creates a clock whose readings start above `ceiling`, the highest value that any drive may have recorded before
+    /// this start.
     pub fn new(clock: Arc<dyn Clock>, ceiling: Hlc) -> Self {
         let started_millis = clock.now_millis();
         HlcClock { clock, last: Arc::new(AtomicU64::new(ceiling.bits())), past: ceiling, started_millis }
@@ -112,7 +113,8 @@ impl HlcClock {
     pub fn observe(&self, seen: Hlc) {
         self.last.fetch_max(seen.bits(), Ordering::Relaxed);
     }
-    /// Whether the readings have run ahead of the wall clock, so that they cannot be used as timestamps.
+    /// Whether the hybrid logical clock has run ahead of the wall clock, so that its readings cannot be used as
+    /// timestamps.
     pub fn runs_ahead(&self) -> bool {
         self.is_ahead(Hlc::from_bits(self.last.load(Ordering::Relaxed)))
     }
@@ -172,7 +174,7 @@ impl HlcClock {
     pub fn sleep(&self, millis: u64) -> BoxFuture<'static, ()> {
         self.clock.sleep(millis)
     }
-    /// Unix milliseconds of the wall clock.
+    /// Returns the wall-clock time in Unix milliseconds.
     pub fn now_millis(&self) -> u64 {
         self.clock.now_millis()
     }

@@ -65,8 +65,8 @@ use std::ops::Range;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// A log sequence number: the position of a record in the commit log of one drive incarnation. It increases by one per
-/// record.
+/// A log sequence number: the position of a record in one drive's commit log. It increases by one per record, and
+/// starts again when the drive is formatted.
 pub type Lsn = u64;
 
 /// An error from a drive. For a write, it means that the outcome is unknown.
@@ -89,7 +89,8 @@ pub enum Error {
 /// A writer for one shard on a drive. If it is dropped before [`seal`](ShardSink::seal), the shard is discarded.
 #[async_trait]
 pub trait ShardSink: Send {
-    /// Appends bytes; the caller frames and checksums them (`erasure/block.rs`).
+    /// Appends bytes to the shard. The caller must already have split them into checksummed blocks
+    /// (`erasure/block.rs`).
     async fn write(&mut self, bytes: Bytes) -> Result<(), Error>;
     /// Hints that the shard will not be read soon and may bypass the page cache. The shard will have at least the given
     /// size. Call this before the first write.
@@ -127,20 +128,23 @@ pub struct DriveStatus {
 /// The operations of one drive in a drive set.
 #[async_trait]
 pub trait Drive: Send + Sync + 'static {
-    /// Index of the drive in its set, 0-based.
+    /// Returns the drive's zero-based index in the drive set.
     fn slot(&self) -> usize;
     /// Returns the drive's incarnation: a random ID that changes whenever the drive is formatted. `None` if the slot
     /// has no voting drive.
     fn incarnation(&self) -> Option<Uuid>;
-    /// Returns the highest ballot that this drive has durably promised. A restarted store starts its clock above it.
+    /// Returns the drive's ballot ceiling: an upper bound on the Paxos ballots that it has promised, kept on disk. A
+    /// restarted store starts its clock above it.
     ///
     /// It is zero for an empty slot. After the drive is closed, it is the exact highest ballot promised or stored.
     fn ceiling(&self) -> Hlc;
-    /// Returns the epoch that the drive had when it was opened.
+    /// Returns the epoch that the drive had when it was opened. The epoch is a counter that increases when a new drive
+    /// joins the set.
     fn epoch(&self) -> u64 {
         1
     }
-    /// Returns the drive's membership state: whether it votes, and how far it is in sync.
+    /// Returns the drive's membership state: whether it counts towards quorum, and how far it is in sync with the other
+    /// drives.
     fn standing(&self) -> Membership {
         Membership::default()
     }
@@ -160,7 +164,7 @@ pub trait Drive: Send + Sync + 'static {
 
     /// Starts writing this drive's shard of a blob that is too large to be stored inline with its record.
     async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardSink>, Error>;
-    /// Reads bytes of this drive's shard, from the log or from its file.
+    /// Reads a byte range of this drive's shard of a blob, from the commit log or from the shard's own file.
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error>;
     /// Returns the length of this drive's shard, after checking that its last byte is readable. It waits for an active
     /// writer, which may still discard the file.
@@ -181,7 +185,7 @@ pub trait Drive: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Returns all records and aborted attempts that this drive stores for a key.
+    /// Returns all records and aborted write attempts that this drive stores for an object key.
     async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, Error>;
     /// Returns up to `limit` keys of a bucket, in order after `after`. Each has the versions that
     /// [`read_newest`](Drive::read_newest) returns.
@@ -191,8 +195,8 @@ pub trait Drive: Send + Sync + 'static {
     async fn read_newest(&self, bucket: BucketId, key: &str, _also: &[VersionId]) -> Result<KeyView, Error> {
         self.read_key(bucket, key).await
     }
-    /// Returns about `limit` possibly live versions of a key that were created at or before the given time, newest
-    /// first. For a key with few versions it returns all of them.
+    /// Returns about `limit` versions of a key that were created at or before the given time and are not known to be
+    /// deleted, newest first. For a key with few versions it returns all of them.
     async fn read_older(
         &self,
         bucket: BucketId,
@@ -206,7 +210,7 @@ pub trait Drive: Send + Sync + 'static {
     async fn last_change(&self, _bucket: BucketId, _key: &str, _version: VersionId) -> Result<Option<Logged>, Error> {
         Ok(None)
     }
-    /// Changes of a bucket with `lsn > after`, in log order, at most `limit`.
+    /// Returns up to `limit` changes of a bucket that follow LSN `after` in this drive's log, in log order.
     async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, Error>;
     /// Returns up to `limit` blobs that a version stopped referencing between the two LSNs, oldest first.
     async fn dropped_blobs(&self, _from: Lsn, _through: Lsn, _limit: usize) -> Result<Vec<DroppedBlob>, Error> {
@@ -244,22 +248,23 @@ pub trait Drive: Send + Sync + 'static {
         Ok(false)
     }
 
-    /// Promises to refuse undecided write attempts at or below the ballot (commit protocol rule 29).
+    /// Makes the drive refuse undecided write attempts at or below the given ballot. This is the first step of
+    /// tombstone garbage collection (commit protocol rule 29).
     async fn refuse_through(&self, _ballot: Ballot) -> Result<(), Error> {
         Ok(())
     }
-    /// Durably raises the GC floor. The drive then refuses all attempts at or below it, and may drop tombstones up to
-    /// it.
+    /// Durably raises the garbage collection (GC) floor. The drive then refuses all write attempts at or below that
+    /// ballot, and may drop tombstones up to it.
     async fn raise_floor(&self, _floor: Ballot) -> Result<(), Error> {
         Ok(())
     }
-    /// Drops the given versions if they are deleted and all their attempts are at or below the GC floor. Returns how
-    /// many of them the drive had.
+    /// Drops the tombstones of the given versions, if all their write attempts are at or below the garbage collection
+    /// floor. Returns how many of the versions the drive had.
     async fn forget(&self, _floor: Ballot, _versions: Vec<DeletedVersion>) -> Result<usize, Error> {
         Ok(0)
     }
 
-    /// Watches the LSN of the last record that is durable and indexed.
+    /// Returns a watch receiver for the LSN of the last log record that is durable and indexed.
     fn head(&self) -> watch::Receiver<Lsn>;
     /// Like [`head`](Drive::head), but only changes to the given bucket need to trigger a notification. Spurious
     /// notifications are allowed.
@@ -274,6 +279,6 @@ pub trait Drive: Send + Sync + 'static {
     }
     /// Returns the free and total bytes of the drive's file system.
     fn space(&self) -> (u64, u64);
-    /// Stops taking requests, finishes those that wait, and syncs. The drive is offline afterwards.
+    /// Closes the drive: stops accepting requests, finishes the queued ones and syncs. The drive is offline afterwards.
     async fn close(&self);
 }

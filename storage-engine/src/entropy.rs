@@ -49,7 +49,7 @@ pub fn request_id() -> Uuid {
     uuid::Builder::from_random_bytes(pooled()).into_uuid()
 }
 
-/// Random bytes for keys.
+/// Generates random bytes for use as a cryptographic key.
 pub fn secret<const N: usize>() -> [u8; N] {
     let mut random = [0u8; N];
     getrandom::fill(&mut random).expect("the operating system gives random bytes");

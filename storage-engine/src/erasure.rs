@@ -79,7 +79,7 @@ pub fn decode(code: &Code, pieces: &[Option<&[u8]>], data_bytes: usize) -> Resul
 /// One stripe of a blob, and the byte range to read from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Slice {
-    /// Number of the stripe in its blob.
+    /// The zero-based number of the stripe within its blob.
     pub stripe: u64,
     /// The number of data bytes in the stripe.
     pub data_bytes: usize,
@@ -87,7 +87,8 @@ pub struct Slice {
     pub wanted: Range<usize>,
 }
 
-/// The stripes of `blob` that `range` touches, in order. The part of the range beyond the blob is ignored.
+/// Returns the stripes of `blob` that the byte `range` overlaps, in order. Any part of the range beyond the end of the
+/// blob is ignored.
 pub fn slices(blob: &Blob, range: Range<u64>) -> impl Iterator<Item = Slice> + Send + 'static {
     let (size, stripe_bytes) = (blob.size_bytes, u64::from(blob.stripe_bytes.max(1)));
     let range = range.start.min(size)..range.end.min(size);
@@ -108,7 +109,7 @@ pub fn shard_bytes(size_bytes: u64, stripe_bytes: u32, k: usize) -> u64 {
     size_bytes / stripe * full + framed_bytes(piece_bytes(rest, k)) as u64
 }
 
-/// Finds the blocks of a shard that hold the range `wanted` of its piece of `stripe`. `data_bytes` is the size of that
+/// Finds the blocks that hold the byte range `wanted` of one shard's part of `stripe`. `data_bytes` is the size of that
 /// stripe.
 pub fn place(blob: &Blob, stripe: u64, data_bytes: usize, wanted: Range<usize>) -> BlockRange {
     let k = usize::from(blob.k.max(1));

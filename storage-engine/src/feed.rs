@@ -25,11 +25,11 @@ pub struct FeedEvent {
     pub traceparent: Option<String>,
 }
 
-/// A position in the feed of a bucket; opaque and versioned.
+/// An opaque position in a bucket's change feed. Its encoding includes a format version.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Cursor(pub Bytes);
 
-/// A page of the feed: the events up to a position.
+/// A page of change feed events, with the cursor that follows them.
 #[derive(Clone, Debug)]
 pub struct FeedBatch {
     /// The events, sorted by HLC timestamp. Empty only if the cursor advanced past changes that need not be delivered.

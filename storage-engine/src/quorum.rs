@@ -26,8 +26,8 @@ impl Quorum {
         let wanted = if self.k + 1 > majority { self.k + 1 } else { majority };
         if wanted < self.n { wanted } else { self.n }
     }
-    /// The read quorum, N-W+1: any this many drives include every acknowledged record. The same number of denials
-    /// aborts a write attempt.
+    /// Returns the read quorum, N-W+1: the number of drives that together are sure to have every acknowledged record.
+    /// The same number of refusals aborts a write attempt.
     pub const fn read(self) -> usize {
         self.n - self.write() + 1
     }

@@ -26,7 +26,7 @@ impl BucketId {
 
 /// The key prefix of the system objects that locate a version's data in a storage tier.
 pub const COLD_COPIES: &str = "cold/";
-/// The key prefix of the system objects that hold tombstone packs.
+/// The key prefix of the system objects that hold tombstone packs, which are archives of deleted versions.
 pub const PACKS: &str = "packed/";
 
 /// A group of shards, one per drive, that encode the bytes of one part.
@@ -40,9 +40,9 @@ pub struct Blob {
     pub k: u8,
     /// The number of parity shards.
     pub m: u8,
-    /// Drive that holds shard 0; shard i is on drive (first + i) mod n.
+    /// The slot of the drive that holds shard 0. With n drives, shard i is on drive (`first` + i) mod n.
     pub first: u8,
-    /// Data bytes per stripe.
+    /// The number of data bytes in each full stripe.
     pub stripe_bytes: u32,
     /// The blob's wrapped data key, or `None` if it is unencrypted. If it is encrypted, the other sizes refer to the
     /// ciphertext.
@@ -52,7 +52,7 @@ pub struct Blob {
 }
 
 impl Blob {
-    /// Slot of the drive that holds shard `index` in a set of `drives`.
+    /// Returns the slot of the drive that holds shard `index`, in a set of `drives` drives.
     pub fn slot(&self, index: usize, drives: usize) -> usize {
         (usize::from(self.first) + index) % drives
     }
@@ -67,7 +67,7 @@ impl Blob {
 /// The data key of an encrypted blob, wrapped with one of this store's master keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seal {
-    /// Name of the master key.
+    /// The name of the master key that wraps the data key.
     pub master_key: String,
     /// The wrapped data key.
     pub data_key: Vec<u8>,
@@ -102,11 +102,12 @@ impl Seal {
 /// A version as a drive stores it: the replicated state plus this store's local details.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Bucket of the key.
+    /// The bucket that contains the object.
     pub bucket: BucketId,
     /// The state that all sites share.
     pub version: Version,
-    /// The ballot of the attempt that wrote the record here. Zero if only later changes of the version have arrived.
+    /// The Paxos ballot of the write attempt that stored the record here. Zero if only tag, Object Lock or delete
+    /// changes of the version have arrived.
     pub ballot: Ballot,
     /// For a conditional write, the ballot of the version that its condition was checked against, or zero if the key
     /// had none. `None` for an unconditional write.
@@ -117,14 +118,14 @@ pub struct Record {
     pub acked: bool,
     /// A bitmask of the drives that are known to lack their shard.
     pub missing: u32,
-    /// Unix milliseconds when the oldest change not yet replicated was committed here.
+    /// When the version's oldest unreplicated change was committed in this store, in Unix milliseconds.
     pub pending_since: u64,
     /// Whether a write quorum is known to have exactly this record's later changes (tags, locks, deletes).
     pub settled: bool,
-    /// W3C traceparent of the request that wrote it.
+    /// The W3C traceparent of the request that wrote the record.
     pub traceparent: Option<String>,
-    /// Whether this voting drive received the record late, through healing. It is then left out of this drive's change
-    /// feed, to avoid duplicates.
+    /// Whether the drive missed the original write and received this record through healing. The record is then left
+    /// out of this drive's change feed, to avoid duplicates.
     pub is_late: bool,
     /// How this store has encrypted a replica that arrived unencrypted, following the default of the bucket.
     pub default_encryption: Option<Box<Encryption>>,
@@ -157,11 +158,11 @@ impl Record {
             unknown: Fields::default(),
         }
     }
-    /// Key of the object.
+    /// Returns the object key.
     pub fn key(&self) -> &str {
         &self.version.key
     }
-    /// Id of the version.
+    /// Returns the version ID.
     pub fn id(&self) -> VersionId {
         self.version.id
     }
@@ -173,8 +174,8 @@ impl Record {
     pub fn is_encrypted(&self) -> bool {
         self.encryption().is_some() || self.blobs.iter().any(|blob| blob.seal.is_some())
     }
-    /// Whether the record is a cold copy or a tombstone pack, which replace data that the drives no longer store. Older
-    /// releases would overlook it.
+    /// Whether the record is a system object that replaces data no longer on the drives: the location of tiered data,
+    /// or an archive of tombstones. Older releases would overlook it.
     pub fn is_stand_in(&self) -> bool {
         self.bucket == BucketId::SYSTEM && [COLD_COPIES, PACKS].iter().any(|kind| self.key().starts_with(kind))
     }
@@ -201,13 +202,14 @@ impl Record {
         }
         f.to_bytes()
     }
-    /// Decodes a record from tagged fields or from its short form.
+    /// Decodes a record from either encoding: tagged fields or the compact short form.
     ///
     /// # Errors
     /// [`wire::Error`] if the bytes are malformed.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
         if bytes.first() == Some(&short::TAG) {
-            return short::read(bytes).ok_or_else(|| wire::Error::Malformed("invalid short-form record".into()));
+            return short::read(bytes)
+                .ok_or_else(|| wire::Error::Malformed("cannot decode a record in the compact encoding".into()));
         }
         let mut f = Borrowed::parse(bytes)?;
         Ok(Record {
@@ -254,11 +256,11 @@ impl EncodedRecord {
         let bytes = OnceLock::from(Bytes::copy_from_slice(bytes));
         Ok(EncodedRecord(Arc::new(SharedRecord { record, bytes, flagged: OnceLock::new() })))
     }
-    /// Returns the encoding that drives store, which is the short form where possible.
+    /// Returns the record as drives store it, in the compact short form where possible.
     pub fn bytes(&self) -> &Bytes {
         self.0.bytes.get_or_init(|| short::write(self).unwrap_or_else(|| self.to_bytes()).into())
     }
-    /// Whether the record is encoded in the short form, which older releases cannot read.
+    /// Whether the record uses the compact encoding (short form), which older releases cannot read.
     pub fn has_short_form(&self) -> bool {
         self.bytes().first() == Some(&short::TAG)
     }

@@ -35,7 +35,7 @@ pub trait TracedWork: Send + Sync {
     fn trace_id(&self) -> String;
     /// Records the ID of the version that the operation created.
     fn made(&self, version: VersionId);
-    /// Records how many drives had synced when the write was acked.
+    /// Records how many drives had synced the write when it was acknowledged.
     fn acked(&self, acks: usize, drives: usize);
     /// Marks the span as failed, with the given reason.
     fn failed(&self, why: &str);
@@ -51,7 +51,7 @@ pub(crate) fn commit(version: VersionId, parent: Option<&str>) -> Option<Box<dyn
     TRACER.get()?.commit(version, parent?)
 }
 
-/// A request of a client that may be traced.
+/// The tracing state of a client request, which may or may not be sampled.
 pub(crate) struct TracedRequest {
     work: Option<Box<dyn TracedWork>>,
     traceparent: Option<String>,

@@ -30,16 +30,16 @@ pub enum VersionKind {
     DeleteMarker,
 }
 
-/// One part of an object as it was uploaded; a simple PUT has exactly one.
+/// One part of an object as it was uploaded. An object from a single PUT has exactly one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Part {
-    /// Part number, 1..=10000; 1 for a simple PUT.
+    /// The part number, from 1 to 10,000. It is 1 for an object from a single PUT.
     pub number: u16,
-    /// Bytes in the part.
+    /// The size of the part in bytes.
     pub size_bytes: u64,
-    /// MD5 of the part, hexadecimal.
+    /// The MD5 of the part, in hexadecimal.
     pub etag: String,
-    /// Additional checksums of the part: lower-case algorithm (`crc32`, `sha256` …) to base64.
+    /// The part's additional checksums in base64, by lower-case algorithm name (such as `crc32` or `sha256`).
     pub checksums: BTreeMap<String, String>,
     /// How the part is encrypted with a customer-provided key (SSE-C), or `None` if it is not.
     pub seal: Option<PartSeal>,
@@ -64,24 +64,26 @@ pub struct PartSeal {
 /// The immutable part of a version, which is written when the version is created.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Birth {
-    /// Position among the versions of the key.
+    /// The version's position in the order of its key's versions.
     pub order: Order,
     /// The order of the key's newest version at the origin when this one was created. It is used to detect concurrent
     /// writes.
     pub base: Option<Order>,
-    /// Object or delete marker.
+    /// Whether the version is an object or a delete marker.
     pub kind: VersionKind,
-    /// Bytes of the object; 0 for a marker.
+    /// The object's size in bytes, or 0 for a delete marker.
     pub size_bytes: u64,
-    /// ETag without quotes, as S3 makes it: MD5, or MD5 of part MD5s with `-N`.
+    /// The S3 ETag without quotes: the MD5 of the data or, for a multipart upload of N parts, the MD5 of the parts'
+    /// MD5s followed by `-N`.
     pub etag: String,
-    /// CRC-64/NVME of the whole body, by which every reader can verify it.
+    /// The CRC-64/NVME of the object's data, which every reader can use to verify it.
     pub crc64nvme: u64,
-    /// Additional checksums the client asked for: lower-case algorithm to base64 (`-N` when composite).
+    /// The additional checksums that the client requested, in base64, by lower-case algorithm name. A composite
+    /// checksum of N parts ends in `-N`.
     pub checksums: BTreeMap<String, String>,
-    /// Part boundaries; empty for a marker.
+    /// The object's parts in order. Empty for a delete marker.
     pub parts: Vec<Part>,
-    /// Content headers, names in lower case (`content-type`, `cache-control` …).
+    /// The object's content headers, such as `content-type` and `cache-control`, by lower-case name.
     pub headers: BTreeMap<String, String>,
     /// User metadata, names in lower case without the `x-amz-meta-` prefix.
     pub metadata: BTreeMap<String, String>,
@@ -111,7 +113,7 @@ impl MadeBy {
 }
 
 impl Birth {
-    /// An object without bytes, or a delete marker, with all other fields empty.
+    /// Creates the immutable part of an empty object or a delete marker, with all other fields empty.
     pub fn blank(order: Order, kind: VersionKind) -> Self {
         Birth {
             order,
@@ -157,7 +159,7 @@ impl Birth {
 pub struct Tags {
     /// When and where the tags were last set.
     pub stamp: Stamp,
-    /// The tags.
+    /// The tag values, by tag key.
     pub set: BTreeMap<String, String>,
     /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
@@ -180,11 +182,12 @@ pub struct AccessList {
 pub struct Version {
     /// The object key, at most 1,024 bytes of UTF-8.
     pub key: String,
-    /// Id of the version, the same on every site.
+    /// The version ID, which is the same at every site.
     pub id: VersionId,
-    /// The immutable part of the version. It is absent if only later changes have arrived so far.
+    /// The immutable part of the version, written at its creation. It is absent if only tag, Object Lock or delete
+    /// changes have arrived so far.
     pub birth: Option<Birth>,
-    /// Tags, if any were set.
+    /// The version's tags, or `None` if they were never set.
     pub tags: Option<Tags>,
     /// The version's ACL. If absent, the version is private and belongs to the bucket owner.
     pub access: Option<AccessList>,
@@ -226,7 +229,8 @@ impl Version {
     pub fn has_void_purge(&self) -> bool {
         !self.purges.is_empty() && self.purged().is_none()
     }
-    /// Whether the version is visible in S3: its birth has arrived, and it is not permanently deleted.
+    /// Whether the version is visible in S3: its creation record (`birth`) has arrived, and it is not permanently
+    /// deleted.
     pub fn is_live(&self) -> bool {
         self.birth.is_some() && self.purged().is_none()
     }
@@ -259,7 +263,7 @@ impl Version {
         let purge = self.purges.iter().map(|(_, p)| p.hlc).max().unwrap_or(Hlc::ZERO);
         birth.max(tags).max(access).max(purge).max(self.guards().max_hlc())
     }
-    /// CRC-64/NVME of the encoded version; equal on all sites that hold the same state.
+    /// Returns the CRC-64/NVME of the encoded version. It is equal at all sites that have the same state.
     pub fn state_hash(&self) -> u64 {
         crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &self.to_bytes())
     }

@@ -33,7 +33,7 @@ pub const ERROR_TRAILER: &str = "isthmus-error";
 /// A private API operation and its arguments. Each variant is named after its operation on the wire.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ApiCall {
-    /// Asks for the store's name and protocol version.
+    /// Requests the store's name and protocol version.
     Hello,
     Health,
     Bucket {
@@ -87,7 +87,8 @@ pub enum ApiCall {
         after: Option<(String, VersionId)>,
         limit: u32,
     },
-    /// Returns the full state of about `limit` keys that begin with `prefix` and sort after `after`.
+    /// Returns the full replicated state, including tombstones, of about `limit` keys that begin with `prefix` and sort
+    /// after `after`.
     Stretch {
         bucket: String,
         prefix: String,
@@ -105,8 +106,8 @@ pub enum ApiCall {
         cursor: Cursor,
         floor: Cursor,
     },
-    /// Reports which versions have reached the consumer's destination, and commits `place` (cursor and floor) if it is
-    /// set.
+    /// Reports which versions have reached a change feed consumer's destination. If `place` is set, it also saves the
+    /// consumer's read position and its durably processed position.
     CommitProgress {
         bucket: String,
         consumer: String,
@@ -190,32 +191,32 @@ pub enum ApiAnswer {
         origin: Origin,
     },
     Bucket(BucketInfo),
-    /// Change feed events follow, one message each, until the end of the body.
+    /// A reply that is followed by change feed events, one message each, until the end of the body.
     Changes {
         cursor: Cursor,
         bucket: String,
     },
     Version(Option<Box<Version>>),
-    /// This many bytes of object data follow.
+    /// A reply that is followed by this many bytes of object data.
     Bytes {
         size_bytes: u64,
     },
     Applied(Applied),
-    /// Versions follow, one message each, to the end of the body.
+    /// A reply that is followed by versions, one message each, until the end of the body.
     Versions,
     Cursor(Option<Cursor>),
     Done,
     Backlog(Backlog),
     /// The ID of the version that was created.
     Made(VersionId),
-    /// Versions follow, one message each, until the end of the body. The result is complete up to the given key, or to
-    /// the end of the bucket if that is `None`.
+    /// The reply to a key range scan. Versions follow it, one message each, until the end of the body. The result is
+    /// complete up to the given key, or to the end of the bucket if that is `None`.
     Stretch {
         through: Option<String>,
     },
     /// The numbers of the transfer chunks that are stored durably.
     Held(Vec<u32>),
-    /// The number of items that were deleted.
+    /// The number of abandoned transfer chunks that were deleted.
     Forgotten(u64),
     /// A read for the replicator to proxy, or `None` if the poll timed out.
     Wanted(Option<RemoteRead>),
@@ -235,7 +236,7 @@ pub struct ApiReply {
 }
 
 impl ApiCall {
-    /// Name of the operation: the last part of the path, and a label in the metrics.
+    /// Returns the operation's name, which is the last part of the URL path and a label in the metrics.
     pub fn operation(&self) -> &'static str {
         match self {
             ApiCall::Hello => "Hello",

@@ -38,17 +38,17 @@ use tokio_util::sync::CancellationToken;
 const CONNECTIONS_MAX: usize = 64;
 /// How long a TLS handshake must have taken before a new connection may replace it at that limit.
 const STALL: Duration = Duration::from_millis(500);
-/// Most requests in progress per connection; more wait at the caller.
+/// The maximum number of concurrent requests per connection. Further requests wait at the caller.
 pub const REQUESTS_MAX: u32 = 2048;
-/// Flow control window of one request; with a round trip of 1 ms it allows 500 MB/s.
+/// The HTTP/2 flow control window of one request. With a round trip of 1 ms, it allows 500 MB/s.
 pub const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 /// Flow control window of a connection: bytes of all its bodies that are not stored yet.
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 /// Bytes of one answer that wait to be sent.
 const SEND_BYTES: usize = 512 << 10;
-/// Largest HTTP/2 frame: four TLS records, so that a body needs few frames.
+/// The maximum size of an HTTP/2 frame. It spans four TLS records, so that a body needs few frames.
 pub const FRAME_BYTES: u32 = 64 << 10;
-/// How often a connection is pinged, and after how much silence it is given up.
+/// The interval between keep-alive pings, and the timeout after which an unresponsive connection is closed.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(5);
 pub const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Age at which a connection is closed; callers replace theirs earlier.
@@ -56,18 +56,18 @@ const LIFETIME: Duration = Duration::from_secs(3600);
 /// Longest wait of a replicator for reads; then it asks again.
 const WANTED_MAX: Duration = Duration::from_secs(30);
 
-/// Where the private API listens, and who may use it.
+/// The listen address, TLS files and allowed clients of the private API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiSettings {
-    /// Address; port 0: any free port.
+    /// The address to listen on. Port 0 selects any free port.
     pub listen: SocketAddr,
-    /// The certificate and key of the store, and the CAs of its callers.
+    /// The files with the store's certificate and private key, and with the CAs that verify client certificates.
     pub files: identity::IdentityFiles,
-    /// The URI in the certificate of each caller that is allowed; nobody else is.
+    /// The certificate URIs of the clients that may connect. All other clients are refused.
     pub clients: Vec<String>,
 }
 
-/// The private API of a store.
+/// The server for a store's private API, which replicators call over mutual TLS.
 pub struct ApiServer {
     objects: Objects,
     /// Reads for the replicator to answer.
@@ -84,8 +84,8 @@ pub struct ApiServer {
 }
 
 impl ApiServer {
-    /// A server for `objects` that only admits `clients`. From now on versions that are not here can be read through
-    /// them.
+    /// Creates a server for `objects` that only accepts `clients`. From then on, the store can proxy reads of versions
+    /// that it lacks through those clients.
     pub fn new(
         objects: Objects,
         identity: Arc<Identity>,
@@ -108,19 +108,19 @@ impl ApiServer {
         }
     }
 
-    /// Also reports the certificate of the S3 listener to callers.
+    /// Adds the S3 listener's certificate to the health report that callers receive.
     pub fn with_s3_certificate(mut self, s3: Option<Arc<ServerCertificate>>) -> Self {
         self.s3 = s3;
         self
     }
 
-    /// Also lets callers change who may sign S3 requests.
+    /// Enables the operations that manage the store's users, groups, policies and access keys.
     pub fn with_accounts(mut self, accounts: Arc<Accounts>) -> Self {
         self.accounts = Some(accounts);
         self
     }
 
-    /// Also lets callers describe and create buckets.
+    /// Enables the operations that describe, create and change buckets.
     pub fn with_provisioner(mut self, provisioner: Arc<Provisioner>) -> Self {
         self.provisioner = Some(provisioner);
         self
@@ -137,12 +137,12 @@ impl ApiServer {
         s3.chain(self.identity.valid_millis().map(|valid| shown("the private API's", valid))).collect()
     }
 
-    /// Its own certificate, and the CAs it trusts.
+    /// Returns the server's TLS identity: its certificate and the CAs that it trusts.
     pub fn identity(&self) -> &Arc<Identity> {
         &self.identity
     }
 
-    /// Serves until `stop`, then lets the requests in progress finish.
+    /// Serves requests until `stop` is cancelled, then lets the in-flight requests finish.
     pub async fn run(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
         let connections_max = OpenFileLimit::of_process().for_control(CONNECTIONS_MAX);
         let limits = SlotLimits { connections_max, per_address_max: usize::MAX, stall: STALL, waits_when_full: true };
@@ -342,7 +342,7 @@ impl ApiServer {
             }
             ApiCall::Accounts { request } => match &self.accounts {
                 Some(accounts) => ApiAnswer::Accounts(accounts.carry_out(request).await?),
-                None => return Err(Error::Invalid("this store has no accounts".into())),
+                None => return Err(Error::Invalid("account management is not available on this store".into())),
             },
             ApiCall::Provision { request } => match &self.provisioner {
                 Some(provisioner) => ApiAnswer::Provision(Box::new(provisioner.answer(request).await?)),
@@ -405,7 +405,8 @@ async fn read(request: hyper::Request<Incoming>) -> Result<(ApiCall, MessageRead
     };
     let operation = operation.ok_or_else(unknown)?;
     let mut reader = MessageReader::new(body);
-    let message = reader.message().await?.ok_or_else(|| Error::Invalid("the request body has no message".into()))?;
+    let message =
+        reader.message().await?.ok_or_else(|| Error::Invalid("the private API request has an empty body".into()))?;
     let question = ApiRequest::from_bytes(operation, &message);
     let question = question.map_err(|err| Error::Invalid(format!("{operation}: {err}")))?;
     Ok((question.ok_or_else(unknown)?.call, reader))

@@ -59,7 +59,7 @@ pub struct CommitJob {
     pub request: DriveRequest,
     /// The channel for the reply. The caller may have dropped its end.
     pub answer: oneshot::Sender<Result<DriveReply, Error>>,
-    /// The request's share of the queue's capacity, released with the reply.
+    /// The permit for the queue capacity that this request uses. It is released when the reply is sent.
     pub room: OwnedSemaphorePermit,
 }
 
@@ -71,7 +71,7 @@ pub enum CommitMessage {
     Reclaim(ReclaimMessage),
     /// Save this membership state in the superblock, and reply once it is durable.
     Stand(Box<Membership>, oneshot::Sender<Result<(), Error>>),
-    /// Finish waiting requests, sync, persist the exact ceiling, and end.
+    /// Finish the queued requests, sync, save the exact ballot ceiling, and stop the committer thread.
     Close(oneshot::Sender<()>),
 }
 
@@ -85,13 +85,13 @@ pub struct Committer {
     pub log: CommitLog,
     /// The index derived from the log.
     pub index: Index,
-    /// The superblock as last written.
+    /// The drive's superblock, as it was last written.
     pub superblock: Superblock,
-    /// Shared with the users of the drive.
+    /// The state that the committer thread shares with the drive's callers, such as whether the drive is offline.
     pub state: Arc<DriveState>,
-    /// The known incarnations and log positions of all drives in the set.
+    /// The incarnation (format ID) and synced log position of every drive in the set.
     pub members: Members,
-    /// The ballots promised since startup.
+    /// The Paxos ballots that this drive has promised since startup.
     pub promises: Promises,
     /// The number and size of each bucket's versions.
     pub buckets: BucketCounts,
@@ -103,7 +103,7 @@ pub struct Committer {
     pub checked_at: Instant,
     /// Whether the superblock has changes that are not urgent and have not been written yet.
     pub has_news: bool,
-    /// Bytes that were logged since the last checkpoint.
+    /// The number of bytes written to the log since the last index checkpoint.
     pub unsaved_bytes: usize,
 }
 
@@ -123,7 +123,7 @@ pub(super) struct CommitBatch {
     changes: Vec<EncodedChange>,
     pub(super) rows: RowChanges,
     answers: Vec<(CommitJob, DriveVerdict)>,
-    /// The highest ballot that the batch promises or stores.
+    /// The highest Paxos ballot that any request in the batch promises or stores.
     pub(super) raised: Ballot,
     pub(super) needs_sync: bool,
 }
@@ -333,7 +333,7 @@ impl Committer {
         Ok(decision.verdict)
     }
 
-    /// Adds an entry to the bytes of a batch.
+    /// Encodes a log entry and appends it to a batch.
     pub(super) fn encode(&self, batch: &mut CommitBatch, entry: LogEntry, staged: Staged) {
         let lsn = self.log.next() + batch.changes.len() as u64;
         let unsynced = u32::try_from(lsn - self.log.synced() - 1).expect("acks are synced within 100 ms");
@@ -485,7 +485,7 @@ fn began_above(request: &DriveRequest, floor: Ballot) -> bool {
     }
 }
 
-/// Bytes of inline shards in a request.
+/// Returns the total size in bytes of the inline shards in a request.
 pub fn weight(request: &DriveRequest) -> usize {
     match &request.op {
         DriveOp::Accept { shards, .. } | DriveOp::Forward { shards, .. } | DriveOp::Insert { shards, .. } => {
@@ -503,18 +503,19 @@ fn answer(job: CommitJob, reply: Result<DriveReply, Error>) {
 
 type KeyName = (BucketId, String);
 
-/// The ballots promised per key since startup. Promises only increase; an evicted one is covered by raising the promise
-/// for all keys.
+/// The Paxos promises per key since startup: the ballot below which the drive refuses writes. When a key's entry is
+/// evicted, the promise for all keys is raised to cover it.
 pub struct Promises {
     by_key: BTreeMap<KeyName, Ballot>,
-    /// The ballot that is promised for all keys.
+    /// The ballot below which the drive refuses writes to any key.
     pub floor: Ballot,
     /// The highest ballot promised or stored since startup.
     pub highest: Ballot,
 }
 
 impl Promises {
-    /// Creates the promises at startup, when the ceiling is promised for every key (commit protocol rule 9).
+    /// Creates the initial promises. At startup, the drive's saved ballot ceiling counts as promised for every key
+    /// (commit protocol rule 9).
     pub fn new(ceiling: Ballot) -> Self {
         Promises { by_key: BTreeMap::new(), floor: ceiling, highest: ceiling }
     }

@@ -23,7 +23,7 @@ use uuid::Uuid;
 /// Bytes of a segment that are logged again at a time.
 const STEP_BYTES: u64 = 512 << 10;
 
-/// A version that has entries in the segment to be freed.
+/// A version with entries in the log segment that is being compacted. Its state is rewritten at the end of the log.
 pub struct RestatedVersion {
     bucket: BucketId,
     key: String,
@@ -114,7 +114,7 @@ impl Compaction {
 }
 
 impl LocalDrive {
-    /// Compacts the segment with the most dead bytes, if at least the fraction `least_dead` of it is dead. Returns
+    /// Compacts the log segment with the most dead bytes, if at least the fraction `least_dead` of it is dead. Returns
     /// `false` if no segment qualifies.
     ///
     /// # Errors

@@ -31,7 +31,7 @@ impl BucketCounts {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds `more` to a bucket's count.
+    /// Adds `more` to a bucket's version count and total size.
     pub fn add(&self, bucket: BucketId, more: Count) {
         if more != Count::default() {
             let mut counts = self.lock();
@@ -41,12 +41,13 @@ impl BucketCounts {
         }
     }
 
-    /// Returns the count of a bucket.
+    /// Returns the number and total size of a bucket's versions.
     pub fn of(&self, bucket: BucketId) -> Count {
         self.lock().buckets.get(&bucket).copied().unwrap_or_default()
     }
 
-    /// Returns the counts that changed since the last call. `None` means that the bucket is now empty.
+    /// Returns the bucket usage counts that changed since the last call. A count of `None` means that the bucket is now
+    /// empty.
     pub fn news(&self) -> Vec<(BucketId, Option<Count>)> {
         let mut counts = self.lock();
         let news: Vec<_> =

@@ -16,7 +16,7 @@ pub(super) fn of_one_cache() -> usize {
     (limit / 64).clamp(24, 1_024) as usize
 }
 
-/// Returns how many files this many drives keep open at most.
+/// Returns the maximum number of files that the given number of drives keep open.
 pub(crate) fn of_drives(drives: usize) -> usize {
     2 * drives * of_one_cache()
 }

@@ -19,7 +19,7 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 /// The alignment of direct I/O, in the file and in memory. It is the largest sector size of common disks.
 pub const DIRECT_BYTES: usize = 4 << 10;
-/// The longest read for which the kernel is asked whether all of it is in the page cache.
+/// The maximum size of a read for which the page cache check covers every byte. Longer reads only probe the cache.
 pub const SHORT_READ_BYTES: usize = 64 << 10;
 
 /// The file system of one drive. Paths are relative and use `/`. A missing directory is created on the first write.
@@ -73,7 +73,7 @@ pub trait Disk: Send + Sync + 'static {
     fn sync(&self, name: &str) -> io::Result<()>;
     /// Makes a directory's entries, and its own entry in its parent, durable. `""` is the drive's root directory.
     fn sync_folder(&self, folder: &str) -> io::Result<()>;
-    /// Removes a file; a missing one is fine.
+    /// Deletes a file. It succeeds if the file does not exist.
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Drops any cached handle of the file, so that the next access opens whatever is at that path then.
     fn forget(&self, _name: &str) {}

@@ -11,11 +11,11 @@ use crate::quorum::participant::{Effect, VersionState};
 use crate::version::Ballot;
 use tokio::sync::oneshot;
 
-/// A step of tombstone garbage collection, sent to the committer.
+/// A step of tombstone garbage collection, sent to the drive's committer thread.
 pub enum FloorMessage {
-    /// Promise, for all keys, to refuse write attempts up to this ballot.
+    /// Refuse write attempts up to this ballot, for all keys.
     Refuse(Ballot, oneshot::Sender<Result<(), Error>>),
-    /// Durably raise the GC floor to this ballot.
+    /// Durably raise the garbage collection floor, up to which tombstones may be dropped, to this ballot.
     Raise(Ballot, oneshot::Sender<Result<(), Error>>),
     /// Drop these versions if only their tombstones are stored. The reply is the number of versions that the drive had.
     Forget(Ballot, Vec<DeletedVersion>, oneshot::Sender<Result<usize, Error>>),
@@ -31,7 +31,7 @@ impl LocalDrive {
 }
 
 impl Committer {
-    /// Runs one step of tombstone garbage collection, between two batches.
+    /// Runs one step of tombstone garbage collection, between two group commits.
     pub(super) fn step(&mut self, message: FloorMessage) {
         // The receivers may be gone.
         match message {

@@ -39,7 +39,7 @@ pub struct FoundDrive {
     pub lock: Arc<File>,
 }
 
-/// The directory of one slot of a store.
+/// The directory that is configured for one drive of a store.
 pub struct DriveFolder {
     /// The directories of all slots.
     dirs: Arc<[PathBuf]>,
@@ -97,7 +97,7 @@ impl DriveFolder {
         if mounted.peek().is_some() && mounted.all(|is| is) && !mounts::is_mounted(dir) {
             return Err(OpenError::Unmounted {
                 dir: dir.to_path_buf(),
-                why: "every other drive is on its own disk".into(),
+                why: "all other drives are on separately mounted disks".into(),
             });
         }
         Ok(())
@@ -182,7 +182,7 @@ impl SetLayout {
         Ok(())
     }
 
-    /// The superblock of a new drive that joins the set.
+    /// Creates the superblock for a new drive that joins an existing drive set.
     pub fn joining(&self, slot: usize, plan: JoinPlan, members: &Members) -> Superblock {
         let slot = u8::try_from(slot).expect("a set has at most 16 drives");
         let new = Superblock::new(self.store, entropy::id(), plan.incarnation, slot, self.drives, self.parity);
@@ -206,7 +206,8 @@ fn set_aside(dir: &Path) -> io::Result<()> {
     Directory::new(dir).sync_folder("")
 }
 
-/// The files and directories at the top of a drive, whether they exist or not. Empty if the directory holds no drive.
+/// Returns the paths that a drive uses at the top of its directory, whether they exist or not. Empty if the directory
+/// holds no drive.
 pub fn top_level_paths(dir: &Path) -> Vec<PathBuf> {
     let names = FILES.into_iter().chain([LOCK, SET_ASIDE]);
     if holds_drive(dir) { names.map(|name| dir.join(name)).collect() } else { Vec::new() }

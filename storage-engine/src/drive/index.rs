@@ -47,7 +47,7 @@ pub struct Index {
 }
 
 impl Index {
-    /// An index whose rows are in `table`.
+    /// Creates an index that stores its rows in `table`.
     pub fn new(table: Arc<dyn RowTable>, recent: Recent) -> Self {
         Index { table, recent }
     }
@@ -107,7 +107,7 @@ impl Index {
         Ok(held)
     }
 
-    /// Loads version `id` of a partly loaded key into `held`.
+    /// Loads version `id` into `held`, the state of a key of which only some versions have been loaded.
     pub fn add_version(&self, bucket: BucketId, key: &str, id: VersionId, held: &mut IndexedKey) -> Result<(), Error> {
         if held.is_spread && !held.read.contains(&id) {
             held.add(self.spread_version(&rows::key_prefix(bucket, key), id)?);
@@ -169,7 +169,8 @@ impl Index {
         }
     }
 
-    /// Returns the head entries of up to `limit` keys that begin with `prefix` and sort after `after`.
+    /// Returns the head entries (the main index row of each key) of up to `limit` keys that begin with `prefix` and
+    /// sort after `after`.
     pub fn scan(&self, bucket: BucketId, prefix: &str, after: Option<&str>, limit: usize) -> Result<Heads, Error> {
         let start = rows::prefix_of_keys(bucket, prefix);
         let end = rows::after_prefix(&start);
@@ -179,7 +180,7 @@ impl Index {
         is_whole.then_some(heads).ok_or_else(|| Error::Damaged("the head entry of a key".into()))
     }
 
-    /// Changes of a bucket after `after` in log order, at most `limit`.
+    /// Returns up to `limit` changes of a bucket that follow LSN `after`, in log order.
     ///
     /// Versions whose attempts were all aborted are skipped.
     pub fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, Error> {
@@ -290,8 +291,8 @@ impl Index {
         Staged { replaced: was.filter(|_| place != was), grown }
     }
 
-    /// Adds the rows that locate an entry's inline shards. `at` is the segment and offset of the buffer that `placed`
-    /// refers to.
+    /// Adds the index rows that locate a log entry's inline shards. `at` is the log segment and offset to which the
+    /// positions in `placed` are relative.
     pub fn stage_shards(entry: &LogEntry, placed: &ShardPlaces, at: (u64, u64), out: &mut RowChanges) {
         for (blob, offset, len) in &placed.shards {
             let locator = Locator::Log { segment: at.0, offset: at.1 + *offset as u64, len: *len as u32 };
@@ -319,7 +320,7 @@ impl Index {
         found.iter().map(|found| row(found).ok_or_else(|| Error::Damaged("a bucket usage entry".into()))).collect()
     }
 
-    /// Whether a record references the blob as a shard file.
+    /// Whether some record references the blob's shard file.
     pub fn names_file(&self, blob: Uuid) -> Result<bool, Error> {
         Ok(self.table.get(&rows::shard_file(blob))?.is_some())
     }
@@ -346,7 +347,7 @@ impl Index {
         found.iter().map(|row| entry(row).ok_or_else(|| Error::Damaged("a garbage collection entry".into()))).collect()
     }
 
-    /// The dead bytes of each segment.
+    /// Returns the dead bytes of each log segment, which compaction can free.
     pub fn dead_bytes(&self) -> Result<BTreeMap<u64, u64>, Error> {
         let found = self.table.range(&rows::dead_bytes(0), &rows::after_prefix(b"g"), usize::MAX)?;
         let row = |(name, value): &RowValue| Some((rows::number(&name[1..])?, rows::number(value)?));
@@ -382,7 +383,7 @@ impl Index {
         self.table.commit(rows)
     }
 
-    /// All rows, for comparing two indexes.
+    /// Returns all rows of the index, so that two indexes can be compared.
     pub fn dump(&self) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Error> {
         Ok(self.table.range(&[], &[0xff], usize::MAX)?.into_iter().collect())
     }

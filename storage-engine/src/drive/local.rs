@@ -110,7 +110,7 @@ pub enum DriveStartError {
 type OpenTable<'a> = &'a dyn Fn(bool) -> Result<Arc<dyn RowTable>, index::Error>;
 
 impl LocalDrive {
-    /// Replays the log and starts the committer. `dir` names the drive in the log lines of the process.
+    /// Replays the commit log and starts the committer thread. `dir` identifies the drive in log messages.
     pub(super) fn start(
         dir: &Path,
         disk: Arc<dyn Disk>,
@@ -175,7 +175,7 @@ impl LocalDrive {
         &self.0.files.state
     }
 
-    /// Takes the drive offline as a failed write would; nothing more is written.
+    /// Takes the drive offline as if a write had failed. Nothing more is written to it.
     pub(super) fn fail(&self, why: &str) -> Error {
         self.state().go_offline(why)
     }
@@ -210,7 +210,8 @@ impl LocalDrive {
         self.0.queue.send(message).map_err(|Ended| self.closed())
     }
 
-    /// Reads a few rows: on this thread if they are in memory, otherwise on one that may wait for the disk.
+    /// Runs a small index lookup. It runs on the current thread if the rows are cached, and otherwise on a blocking
+    /// thread.
     pub(super) async fn look_up<T: Send + 'static>(
         &self,
         read: impl Fn(&Index) -> Result<T, index::Error> + Send + 'static,

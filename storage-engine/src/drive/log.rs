@@ -65,13 +65,14 @@ pub struct CommitLog {
     synced: Lsn,
 }
 
-/// File name of a segment.
+/// Returns the file name of a log segment.
 pub fn name(segment: u64) -> String {
     format!("log/{segment:08}.seg")
 }
 
 impl CommitLog {
-    /// The incarnation of the drive that writes these records.
+    /// Returns the incarnation of the drive that owns this log: a random ID that changes whenever the drive is
+    /// formatted.
     pub fn incarnation(&self) -> Uuid {
         self.layout.incarnation
     }
@@ -117,7 +118,7 @@ impl CommitLog {
         Ok((self.segment, at))
     }
 
-    /// Makes everything appended durable.
+    /// Syncs the log, which makes all appended records durable.
     pub fn sync(&mut self) -> Result<(), Error> {
         if self.synced + 1 < self.next {
             self.disk.sync(&name(self.segment))?;

@@ -6,16 +6,17 @@ use crate::version::Ballot;
 use std::sync::{Arc, Mutex, PoisonError};
 use uuid::Uuid;
 
-/// The incarnation and a log position of each drive, indexed by slot.
+/// The incarnation (format ID) and a log position of each drive, indexed by slot.
 pub type LogPlaces = Vec<(Uuid, Lsn)>;
 
 /// The membership state of a drive: whether it votes, and how far it is in sync with the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Set while the drive is being rebuilt. It accepts writes, but only votes on attempts above this ballot, which
-    /// began after its predecessor was gone.
+    /// Set while the drive is being rebuilt. The drive stores writes, but only counts towards quorum for write attempts
+    /// above this ballot, which began after the drive that it replaces was gone.
     pub joins_above: Option<Ballot>,
-    /// The drive has everything in the set's logs up to these positions. `None` if that has not been checked.
+    /// The positions in all drives' logs up to which this drive is known to be in sync. `None` if that has not been
+    /// checked.
     pub whole_through: Option<LogPlaces>,
     /// Set if the drive was rebuilt from the other drives.
     pub filled: Option<FilledLog>,
@@ -41,7 +42,8 @@ pub struct ScrubPlace {
 /// Describes the initial part of a rebuilt drive's log, which was copied from the other drives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FilledLog {
-    /// Up to this LSN, the log repeats what the other logs contain up to `others`.
+    /// The last LSN that the rebuild wrote. Up to here, this log repeats the contents of the other drives' logs up to
+    /// `others`.
     pub head: Lsn,
     pub others: LogPlaces,
 }

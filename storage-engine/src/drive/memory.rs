@@ -98,15 +98,16 @@ impl MemoryDrive {
         self.drive.fail("power cut");
         MemoryDrive::open(self.disk.power_cut(Loss::All)).expect("a drive recovers from a power cut")
     }
-    /// While `true` every call fails as if the drive were unreachable; nothing is lost.
+    /// Simulates an unreachable drive: while set to `true`, every call fails. No data is lost.
     pub fn set_offline(&self, offline: bool) {
         self.offline.store(offline, Ordering::Release);
     }
-    /// While `true`, no request reaches the committer, but shards can still be written and read.
+    /// Simulates an unresponsive drive: while set to `true`, no commit request reaches it, but shards can still be
+    /// written and read.
     pub fn set_mute(&self, mute: bool) {
         self.mute.store(mute, Ordering::Release);
     }
-    /// While `true`, the published head of the log does not advance, although new records are already readable.
+    /// Freezes the last LSN that the drive announces while set to `true`, although newer records are already readable.
     pub fn hold_head(&self, held: bool) {
         let now = || watch::Sender::new(*self.drive.head().borrow());
         *self.held_head.lock().unwrap_or_else(PoisonError::into_inner) = held.then(now);
@@ -144,7 +145,7 @@ impl MemoryDrive {
     pub fn saved(&self) -> Lsn {
         self.drive.index().saved().expect("an in-memory index is readable")
     }
-    /// Every row of the index.
+    /// Returns all rows of the drive's index.
     pub fn rows(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         self.drive.index().dump().expect("an in-memory index is readable")
     }

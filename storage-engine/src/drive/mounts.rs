@@ -10,7 +10,7 @@ const TABLE: &str = "/etc/fstab";
 /// The mounts that this process sees.
 const MOUNTS: &str = "/proc/self/mountinfo";
 
-/// Whether everything is mounted that the machine should mount for this directory.
+/// Checks that every file system that the machine is configured to mount for this directory is mounted.
 ///
 /// # Errors
 /// [`OpenError::Unmounted`], naming the mount point.

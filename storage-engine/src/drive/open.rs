@@ -111,7 +111,7 @@ impl OpenError {
         text
     }
 
-    /// The error for a drive in `dir` that did not start.
+    /// Converts the startup error of the drive in `dir` into an error that names the directory.
     pub(super) fn at(dir: &Path, error: DriveStartError) -> Self {
         let dir = dir.to_path_buf();
         match error {
@@ -122,7 +122,7 @@ impl OpenError {
     }
 }
 
-/// The drives of a store.
+/// The drives of a store after they have been opened.
 pub struct OpenedStore {
     /// The drive slots in order. A slot without an intact drive is empty.
     pub slots: Vec<Arc<DriveSlot>>,
@@ -221,7 +221,7 @@ fn typical(found: &[Result<FoundDrive, OpenError>]) -> Option<Superblock> {
     blocks().rev().max_by_key(|block| alike(block)).cloned()
 }
 
-/// Combines the superblocks' knowledge of which drive is in each slot and how far its log was synced. For a slot whose
+/// Determines from all superblocks which drive belongs in each slot and how far its log was synced. For a slot whose
 /// drive was replaced, the superblocks with the latest epoch take precedence.
 pub(super) fn members(blocks: &[&Superblock], store: Uuid) -> LogPlaces {
     let mut blocks: Vec<_> = blocks.iter().filter(|block| block.store == store).collect();

@@ -12,7 +12,7 @@ pub enum Planted {
     ShardsForgotten,
     /// A rebuild does not copy tombstones.
     PurgesForgotten,
-    /// A voting drive never receives the writes that it missed.
+    /// A drive that counts towards quorum never receives the writes that it missed.
     MissedForGood,
     /// A drive that lacks a version or a flag is not scheduled for healing when a change is merged into that version.
     HalfJoined,

@@ -12,7 +12,7 @@ use crate::record::{BucketId, Record};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-/// A step of space reclamation, sent to the committer.
+/// A step of space reclamation, sent to the drive's committer thread.
 pub enum ReclaimMessage {
     /// Drop the shards of these blobs unless a version references them. The reply lists the files to delete.
     Forget(Vec<DroppedBlob>, oneshot::Sender<Result<Vec<String>, Error>>),
@@ -72,7 +72,7 @@ impl LocalDrive {
 }
 
 impl Committer {
-    /// Runs one step of space reclamation, between two batches.
+    /// Runs one step of space reclamation, between two group commits.
     pub(super) fn reclaim(&mut self, message: ReclaimMessage) {
         // The receivers may be gone.
         match message {

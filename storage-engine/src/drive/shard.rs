@@ -36,7 +36,7 @@ impl ShardFiles {
         drop(self.state.new_shards.subscribe().wait_for(|blobs| !blobs.contains(&blob)).await);
     }
 
-    /// The length of the file of a shard.
+    /// Returns the length of a shard file in bytes.
     pub fn len(&self, blob: Uuid) -> Result<u64, Error> {
         let slot = self.state.slot;
         let len = self.disk.len(&shard_name(blob));
@@ -44,7 +44,7 @@ impl ShardFiles {
             .ok_or(Error::NoShard { slot, blob })
     }
 
-    /// Reads a range of a shard from the file `name`, which may be a segment of the log.
+    /// Reads a byte range of a shard from the file `name`, which is a shard file or a log segment.
     pub fn read(&self, blob: Uuid, name: &str, range: Range<u64>) -> Result<Bytes, Error> {
         let slot = self.state.slot;
         let corrupt = |why: String| Error::Corrupt { slot, what: format!("shard {blob} ({why})") };
@@ -65,7 +65,7 @@ impl ShardFiles {
         written.and_then(|()| self.disk.sync_folder(folder)).map_err(|e| self.write_failed(&e))
     }
 
-    /// Runs `work` on a thread that may block, once the drive has one free.
+    /// Runs `work` on a blocking thread, after waiting until the drive is below its limit of such threads.
     pub async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&Self) -> T + Send + 'static) -> T {
         let files = self.clone();
         let thread = self.state.threads.clone().acquire_owned().await.expect("the semaphore is never closed");

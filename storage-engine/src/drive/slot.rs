@@ -23,9 +23,9 @@ pub struct JoinPlan {
     pub incarnation: Uuid,
     /// The epoch in which the drive joins. Drives refuse operations that began in earlier epochs.
     pub epoch: u64,
-    /// The join floor, which is higher than every ballot of an earlier epoch.
+    /// A ballot that is higher than every ballot of an earlier epoch. The new drive refuses write attempts up to it.
     pub floor: Ballot,
-    /// No earlier drive in this slot can have accepted an attempt above this ballot.
+    /// The highest ballot that a previous drive in this slot can have accepted.
     pub vacant_above: Ballot,
 }
 
@@ -36,7 +36,7 @@ pub trait DriveSource: Send + Sync + 'static {
     /// # Errors
     /// [`OpenError::can_be_filled`] tells whether a new drive may replace it.
     fn open(&self) -> Result<Arc<dyn Drive>, OpenError>;
-    /// Whether the drive with this incarnation is still there.
+    /// Whether this location still contains the drive with the given incarnation (format ID).
     fn holds(&self, incarnation: Option<Uuid>) -> bool;
     /// Checks that a new drive could be formatted here.
     ///
@@ -60,9 +60,9 @@ pub enum HealingStage {
     /// The drive is being compared with the others, because it may have missed writes.
     #[default]
     Compared,
-    /// The drive is receiving the writes that it missed. It still votes.
+    /// The drive is receiving the writes that it missed. It still counts towards quorum.
     CatchingUp,
-    /// The drive is new and is being rebuilt. It does not vote yet.
+    /// The drive is new and is being rebuilt. It does not count towards quorum yet.
     Filled,
 }
 
@@ -75,7 +75,7 @@ impl HealingStage {
             HealingStage::Filled => "filled",
         }
     }
-    /// The stage with this name.
+    /// Looks up a healing stage by its name.
     pub fn by_name(name: &str) -> Option<Self> {
         [HealingStage::Compared, HealingStage::CatchingUp, HealingStage::Filled].into_iter().find(|s| s.name() == name)
     }
@@ -90,7 +90,7 @@ pub struct Healing {
 }
 
 impl Healing {
-    /// Returns the progress at the start of `stage`.
+    /// Returns the initial progress of a healing stage that has just begun.
     pub fn begun(stage: HealingStage) -> Self {
         Healing { stage, ..Healing::default() }
     }
@@ -108,7 +108,7 @@ impl std::fmt::Display for Healing {
 pub enum Occupant {
     /// The slot has no usable drive, for the given reason.
     Nobody { why: String },
-    /// A drive that is being rebuilt. It accepts writes, but does not vote.
+    /// A drive that is being rebuilt. It accepts writes, but does not count towards quorum.
     Joining { drive: Arc<dyn Drive>, healing: Healing },
     /// A drive that counts towards quorum. `healing` is set if it may have missed writes.
     Voting { drive: Arc<dyn Drive>, healing: Option<Healing> },
@@ -151,7 +151,7 @@ impl DriveSlot {
         *self.occupant.write().unwrap_or_else(PoisonError::into_inner) = occupant;
     }
 
-    /// Returns the slot's drive if it votes but may have missed writes.
+    /// Returns the slot's drive if it counts towards quorum but may have missed writes.
     pub fn lagging(&self) -> Option<Arc<dyn Drive>> {
         match &*self.read() {
             Occupant::Voting { drive, healing: Some(_) } => Some(drive.clone()),

@@ -18,16 +18,16 @@ const THREADS_MAX: usize = 16;
 
 /// The state of an open drive.
 pub struct DriveState {
-    /// Index of the drive in its set.
+    /// The drive's zero-based index in the drive set.
     pub slot: usize,
     offline: OnceLock<String>,
     /// Its directory holds something else by now, or nothing.
     folder_lost: AtomicBool,
-    /// The last lsn that is durable and in the index.
+    /// Publishes the LSN of the last log record that is durable and indexed.
     pub head: watch::Sender<Lsn>,
-    /// Readers that wait for changes of a bucket.
+    /// The change feed readers that are waiting for changes to a bucket.
     pub listeners: Listeners,
-    /// Blobs whose shard file is being written.
+    /// The blobs whose shard files are currently being written.
     pub new_shards: watch::Sender<BTreeSet<Uuid>>,
     /// Limits the threads that block on this drive, other than those writing its log and shard files.
     pub threads: Arc<Semaphore>,
@@ -42,7 +42,7 @@ pub struct DriveState {
 }
 
 impl DriveState {
-    /// The state of a drive whose log ends at `head`.
+    /// Creates the state of a drive whose log ends at LSN `head`.
     pub fn new(slot: usize, head: Lsn, ceiling: Hlc, gc_floor: Hlc) -> Self {
         DriveState {
             slot,
@@ -96,19 +96,20 @@ impl DriveState {
         self.folder_lost.load(Ordering::Acquire)
     }
 
-    /// Returns the highest ballot that the drive has durably promised.
+    /// Returns the drive's ballot ceiling: an upper bound on the Paxos ballots that it has promised, kept on disk.
     pub fn ceiling(&self) -> Hlc {
         Hlc::from_bits(self.ceiling.load(Ordering::Acquire))
     }
-    /// Returns the GC floor. Tombstones at or below this ballot may be dropped from this drive.
+    /// Returns the garbage collection floor. Tombstones at or below this ballot may be dropped from this drive.
     pub fn gc_floor(&self) -> Hlc {
         Hlc::from_bits(self.gc_floor.load(Ordering::Acquire))
     }
-    /// Publishes a GC floor that has been made durable.
+    /// Updates the garbage collection floor that callers see. The new value must already be durable.
     pub fn set_gc_floor(&self, floor: Hlc) {
         self.gc_floor.store(floor.bits(), Ordering::Release);
     }
-    /// Publishes a ballot ceiling that has been made durable, or the exact ceiling of a drive that has stopped.
+    /// Updates the ballot ceiling (the upper bound on promised ballots) that callers see. The value must be durable, or
+    /// be the exact ceiling of a drive that has stopped.
     pub fn set_ceiling(&self, ceiling: Hlc) {
         self.ceiling.store(ceiling.bits(), Ordering::Release);
     }

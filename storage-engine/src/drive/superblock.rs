@@ -47,11 +47,13 @@ pub struct Superblock {
     pub drives: u8,
     /// The number of parity shards.
     pub parity: u8,
-    /// The highest epoch that the drive has adopted.
+    /// The highest epoch that the drive has adopted. The epoch is a counter that increases when a new drive joins the
+    /// set.
     pub epoch: u64,
-    /// An upper bound on the ballots of all promises and records on this drive.
+    /// An upper bound on the Paxos ballots of all promises and records on this drive.
     pub ceiling: Hlc,
-    /// Increases with each write. Of two intact copies, the one with the higher generation is current.
+    /// A counter that increases each time the superblock is written. Of two intact copies, the one with the higher
+    /// generation is current.
     pub generation: u64,
     /// The log was synced at least up to this LSN when the superblock was written. A shorter log has lost data.
     pub synced: Lsn,
@@ -61,14 +63,17 @@ pub struct Superblock {
     pub is_compacted: bool,
     /// Whether the log contains an encrypted version, or is about to.
     pub is_encrypted: bool,
-    /// Whether the log contains a cold copy or a tombstone pack, or is about to.
+    /// Whether the log contains, or is about to contain, a record of tiered data or an archive of tombstones. Older
+    /// releases would overlook both.
     pub has_stand_ins: bool,
-    /// Whether the log contains a short-form record, or is about to.
+    /// Whether the log contains, or is about to contain, a record in the compact encoding (short form) that older
+    /// releases cannot read.
     pub has_short_records: bool,
-    /// The GC floor. Deleted versions whose attempts are at or below this ballot may have been dropped.
+    /// The garbage collection floor. Deleted versions whose write attempts are at or below this ballot may have been
+    /// dropped.
     pub gc_floor: Hlc,
-    /// The incarnations and synced positions of all drives when the superblock was written. Empty if an older release
-    /// wrote it.
+    /// The incarnation (format ID) and synced log position of every drive when the superblock was written. Empty if an
+    /// older release wrote it.
     pub members: LogPlaces,
     /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,

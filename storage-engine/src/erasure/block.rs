@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 /// The size of a full block. 64 KiB is small enough for range reads, and makes the 8-byte checksum negligible.
 pub const BLOCK_BYTES: usize = 64 << 10;
-/// Bytes of the checksum before each block.
+/// The size in bytes of the checksum that precedes each block.
 pub const CHECKSUM_BYTES: usize = 8;
 /// Bytes of a page, of memory and of a file.
 const PAGE_BYTES: usize = 4 << 10;
@@ -37,15 +37,15 @@ pub struct ShardId {
 /// A range of consecutive blocks within one stripe of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockRange {
-    /// Number of the first block.
+    /// The number of the first block, counted from the start of the shard.
     pub first_block: u64,
     /// The blocks' byte range in the stored shard, including checksums.
     pub on_drive: Range<u64>,
-    /// The byte range that the blocks cover within the stripe's piece. It includes the requested range.
+    /// The byte range that the blocks cover within the shard's part of the stripe. It includes the requested range.
     pub in_piece: Range<usize>,
 }
 
-/// Returns the on-disk size of a piece of `piece_bytes`, including checksums.
+/// Returns the on-disk size, including checksums, of a shard's part of a stripe that has `piece_bytes` of data.
 pub fn framed_bytes(piece_bytes: usize) -> usize {
     piece_bytes + piece_bytes.div_ceil(BLOCK_BYTES) * CHECKSUM_BYTES
 }
@@ -58,7 +58,7 @@ pub fn blocks(piece_bytes: usize) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-/// A buffer that holds one shard's piece of a stripe in the on-disk layout, while it is being built.
+/// A buffer in which one shard's part of a stripe is built in the on-disk layout.
 pub struct LaidOut {
     buffer: Vec<u8>,
     start: usize,
@@ -97,7 +97,8 @@ impl LaidOut {
 }
 
 impl ShardId {
-    /// Fills in the checksums of a piece (or whole blocks of one) that is [laid out](LaidOut).
+    /// Computes and writes the block checksums in a buffer that has the [on-disk layout](LaidOut). The buffer holds a
+    /// shard's part of a stripe, or whole blocks of it.
     pub fn seal(self, first_block: u64, framed: &mut [u8]) {
         for (block, framed) in (first_block..).zip(framed.chunks_mut(CHECKSUM_BYTES + BLOCK_BYTES)) {
             let (checksum, bytes) = framed.split_at_mut(CHECKSUM_BYTES);

@@ -17,9 +17,9 @@ const READERS_MAX: usize = 4_096;
 pub struct Interest {
     /// Match only keys with this prefix.
     pub prefix: String,
-    /// Match only versions that this origin created or modified.
+    /// Match only versions that were created or modified at this origin (site).
     pub made_at: Option<Origin>,
-    /// Match only versions that some other origin than this one created or modified.
+    /// Match only versions that were created or modified at some origin (site) other than this one.
     pub not_only_at: Option<Origin>,
 }
 
@@ -48,7 +48,7 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    /// Counts one more version.
+    /// Adds one changed version to the backlog.
     pub fn add(&mut self, version: &Version, pending_since: u64) {
         self.versions += 1;
         self.bytes += bytes_to_send(version);
@@ -76,12 +76,12 @@ fn bytes_to_send(version: &Version) -> u64 {
 #[derive(Debug, Default)]
 pub struct QuietSpans(BTreeMap<(BucketId, Interest), QuietSpan>);
 
-/// A range between two feed positions that contains no changes matching a reader's filter.
+/// A range of the change feed that is known to contain no changes that match a reader's filter.
 #[derive(Clone, Debug)]
 pub struct QuietSpan {
     pub from: Position,
     pub to: Position,
-    /// When all drives were last queried, or `None` if never.
+    /// When all drives were last queried for this range, or `None` if they never were.
     pub asked_at: Option<Instant>,
 }
 
@@ -91,8 +91,8 @@ impl QuietSpan {
         QuietSpan { from: position.clone(), to: position.clone(), asked_at: None }
     }
 
-    /// Adjusts the range for a reader at `position`, which can then start scanning at its `to`. `heads` is the last LSN
-    /// of each slot.
+    /// Adjusts the range for a reader at `position`, which can then skip to the range's end (`to`). `heads` is the last
+    /// LSN of each drive.
     pub fn for_reader_at(self, position: &Position, heads: &[Lsn]) -> QuietSpan {
         if heads.iter().enumerate().any(|(slot, head)| self.to.place(slot) > *head) {
             // A log is shorter than it was: the drive lost its end, and all logs must be read again.
@@ -110,13 +110,13 @@ impl QuietSpan {
 }
 
 impl QuietSpans {
-    /// Returns the reader's known empty range, if it covers `position`.
+    /// Returns the range that is known to contain no changes for this reader, if it covers `position`.
     pub fn covering(&self, reader: &(BucketId, Interest), position: &Position) -> Option<QuietSpan> {
         let known = self.0.get(reader)?;
         let is_same = known.from.incarnations().eq(position.incarnations());
         (is_same && known.from.is_at_or_before(position)).then(|| known.clone())
     }
-    /// Stores the known empty range of a reader.
+    /// Stores a range that is known to contain no changes for a reader.
     pub fn insert(&mut self, reader: (BucketId, Interest), span: QuietSpan) {
         if self.0.len() >= READERS_MAX && !self.0.contains_key(&reader) {
             self.0.clear();

@@ -32,11 +32,11 @@ pub struct DriveLog {
 /// The logs of a drive set that are currently readable.
 #[derive(Clone, Copy, Debug)]
 pub struct SetLogs<'a> {
-    /// The current epoch of the drive set.
+    /// The current epoch of the drive set: a counter that increases when a new drive joins.
     pub epoch: u64,
-    /// The log of each slot, or `None` if the slot has no voting drive.
+    /// The log of each slot, or `None` if the slot has no drive that counts towards quorum.
     pub drives: &'a [Option<DriveLog>],
-    /// The read quorum: any this many logs together contain every acknowledged change.
+    /// The read quorum: the number of drive logs that together are sure to contain every acknowledged change.
     pub read_quorum: usize,
 }
 
@@ -55,7 +55,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// The beginning of the feed.
+    /// Returns the position at the beginning of the change feed.
     pub fn start(logs: SetLogs<'_>) -> Self {
         Position::after(&[], logs)
     }
@@ -84,7 +84,7 @@ impl Position {
         Ok(Position { unknown: found.unknown, ..Position::after(&found.places, logs) })
     }
 
-    /// The position of a reader that has read the logs up to `known`.
+    /// Returns the position of a reader that has read the drives' logs up to the positions in `known`.
     pub fn after(known: &[(Uuid, Lsn)], logs: SetLogs<'_>) -> Self {
         let (mut places, mut kept) = (vec![NOT_READ; logs.drives.len()], BTreeMap::new());
         let mut copies = Vec::new();
@@ -118,17 +118,17 @@ impl Position {
     pub fn reads(&self, slot: usize) -> bool {
         self.places.get(slot).is_some_and(|place| place.0 != NOT_READ.0)
     }
-    /// Returns the incarnation and LSN reached for each drive.
+    /// Returns the incarnation (format ID) of each drive and the LSN reached in its log.
     pub fn places(&self) -> LogPlaces {
         let read = |(slot, place): (usize, &(Uuid, Lsn))| *self.kept.get(&slot).unwrap_or(place);
         self.places.iter().enumerate().map(read).collect()
     }
 
-    /// The lsn on the drive in `slot`.
+    /// Returns the LSN reached in the log of the drive in `slot`.
     pub fn place(&self, slot: usize) -> Lsn {
         self.places.get(slot).map_or(0, |(_, lsn)| *lsn)
     }
-    /// Sets the lsn on the drive in `slot`.
+    /// Sets the LSN reached in the log of the drive in `slot`.
     pub fn set(&mut self, slot: usize, lsn: Lsn) {
         if let Some(place) = self.places.get_mut(slot) {
             place.1 = lsn;
@@ -150,7 +150,7 @@ impl Position {
         let unknown = self.places.iter().zip(&mark.places).filter(is_unknown).count();
         (logs_past(&self.places, &mark.places) + unknown) * 2 < mark.places.len()
     }
-    /// The incarnations of the drives, by slot.
+    /// Returns the incarnation (format ID) of each drive, indexed by slot.
     pub fn incarnations(&self) -> impl Iterator<Item = Uuid> + '_ {
         self.places.iter().map(|(incarnation, _)| *incarnation)
     }
@@ -203,7 +203,8 @@ impl Cursor {
             _ => false,
         }
     }
-    /// Whether the store has lost data, given that this is the current end of its feed and `mark` was an earlier end.
+    /// Whether the store has lost data, judged by comparing this position (the current end of the change feed) with
+    /// `mark`, an earlier end.
     pub fn has_lost(&self, mark: &Cursor) -> bool {
         match (Position::from_bytes(&self.0), Position::from_bytes(&mark.0)) {
             (Ok(here), Ok(mark)) => here.has_lost(&mark),

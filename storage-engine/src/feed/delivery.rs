@@ -11,26 +11,27 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum number of exceptions in one [`Progress`]. The list is written with every commit of its consumer, and
-/// takes 10 KiB at this length.
+/// The maximum number of pending and failed versions that one [`Progress`] report lists. The list is written with every
+/// commit of its consumer, and takes 10 KiB at this length.
 pub const EXCEPTIONS_MAX: usize = 512;
 
 /// How far the date of a version may be ahead of the clock of a consumer.
 const SKEW_MAX_MILLIS: u64 = 60_000;
 
-/// The destinations of all buckets that have any, by bucket name.
+/// The replication destinations of each bucket that has any, by bucket name.
 pub type Destinations = BTreeMap<String, Vec<Destination>>;
 
-/// The value of `x-amz-replication-status`. With several destinations, the greatest status is reported.
+/// The value of the `x-amz-replication-status` header. With several destinations, the variant that is declared last
+/// takes precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReplicationStatus {
-    /// Another store wrote the version.
+    /// The version is a replica of one that was written at another store.
     Replica,
     /// The destination has the version in its present state.
     Completed,
     /// The destination is not known to have the version in its present state.
     Pending,
-    /// The version is not sent again until an operator asks for it.
+    /// Replication of the version has failed. It is not sent again until an operator requests a retry.
     Failed,
 }
 
@@ -46,7 +47,7 @@ impl ReplicationStatus {
     }
 }
 
-/// Matches the versions whose key begins with the prefix and that have all of the tags.
+/// A filter that matches versions by key prefix and tags. A version must have all of the tags.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectFilter {
     pub prefix: String,
@@ -78,12 +79,12 @@ impl Selection {
 pub struct Destination {
     /// Identifies the destination together with its filters. A [`Progress`] with a different ID is ignored.
     pub id: String,
-    /// The name that clients see, unique in the source bucket.
+    /// The destination's name as shown to clients. It is unique within the source bucket.
     pub name: String,
     /// The name of the destination bucket.
     pub bucket: String,
     pub selection: Selection,
-    /// Versions with user metadata of one of these names are never sent.
+    /// User metadata names that exclude a version from replication to this destination.
     pub excluded_metadata: Vec<String>,
     pub priority: u32,
     pub is_suspended: bool,
@@ -94,55 +95,57 @@ pub struct Destination {
 /// A consumer's report of which selected versions have reached its destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// The [`Destination::id`] that the consumer works for.
+    /// The [`Destination::id`] of the destination that this report is about.
     pub destination: String,
-    /// A version has been replicated if it was logged before all of these positions, unless another field excludes it.
-    /// If empty, none has.
+    /// The change feed positions up to which replication is complete. A version has been replicated if it was logged
+    /// before all of them and no other field excludes it. If the list is empty, no version has been replicated.
     pub through: Vec<Cursor>,
     /// The [`fingerprint`]s of versions that are queued, in flight or retried.
     pub pending: BTreeSet<u64>,
     /// The [`fingerprint`]s of versions that the consumer has given up on.
     pub failed: BTreeSet<u64>,
-    /// Set while the consumer reads older versions a second time.
+    /// The backfill in progress, if the consumer is rereading older versions to send those that the destination may
+    /// lack.
     pub backfill: Option<Backfill>,
-    /// Set if the consumer does not send older versions.
+    /// The point at which replication starts, if the consumer skips older versions.
     pub start: Option<Start>,
 }
 
 /// A second pass over the versions before a feed position, which sends those that the destination may lack.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backfill {
-    /// Versions after this position do not depend on the pass.
+    /// The change feed position at which the backfill ends. Later versions are replicated independently of it.
     pub until: Cursor,
-    /// The position that the pass has reached, or `None` if its progress is not a feed position.
+    /// The change feed position that the backfill has reached, or `None` if its progress is not measured that way.
     pub through: Option<Cursor>,
-    /// Versions that were sent before the pass began.
+    /// A filter for the versions that had already been replicated before the backfill began.
     pub sent: Option<Selection>,
 }
 
-/// The point from which a consumer sends versions.
+/// The point in the change feed at which a consumer starts replicating. Older versions are skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Start {
-    /// Versions last changed before this time are not sent. Unix milliseconds by the clock of the consumer.
+    /// The start time in Unix milliseconds, by the consumer's clock. Versions last changed before it are not
+    /// replicated.
     pub millis: u64,
-    /// A position that the consumer had at that time or later; `None`: the beginning of the feed. It decides for
-    /// versions dated soon after `millis`, because the clocks of store and consumer may differ.
+    /// The consumer's change feed position at or after the start time, or `None` for the beginning of the feed. It is
+    /// used for versions dated shortly after `millis`, because the clocks of the store and the consumer may differ.
     pub position: Option<Cursor>,
 }
 
 /// Where a version's current state was logged, relative to a change feed position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// Some drive logged it before the position, so a reader at that position has received it.
+    /// Some drive logged the version before the position, so a reader at that position has received it.
     Before,
-    /// No drive logged it before the position.
+    /// No drive logged the version before the position.
     After,
     /// Not all drives have answered, or the position is not in this store's feed.
     Unknown,
 }
 
-/// Hashes a version's key and ID for the exception lists of a [`Progress`]. A collision can only make a replicated
-/// version appear unreplicated.
+/// Hashes a version's key and ID for the `pending` and `failed` lists of a [`Progress`]. A collision can only make a
+/// replicated version appear unreplicated.
 pub fn fingerprint(key: &str, id: VersionId) -> u64 {
     let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme);
     digest.update(id.as_bytes());
@@ -176,7 +179,8 @@ impl Destination {
 }
 
 impl Progress {
-    /// Keeps the start position of an earlier report of the same start: a consumer that restarts no longer knows it.
+    /// Copies the start position from an earlier report with the same start time, because a consumer forgets that
+    /// position when it restarts.
     pub fn keep_start_of(&mut self, earlier: &Progress) {
         if let (Some(start), Some(earlier)) = (&mut self.start, &earlier.start)
             && start.millis == earlier.millis

@@ -21,7 +21,7 @@ pub struct Reach<'a> {
     /// The number of logs that had no new entries.
     pub silent: usize,
     pub read_quorum: usize,
-    /// This store's origin. Timestamps from other origins say nothing about the order of its logs.
+    /// This store's origin (site ID). Timestamps from other origins say nothing about the order of this store's logs.
     pub origin: &'a Origin,
 }
 

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// A page of one drive's log.
 #[derive(Clone, Debug)]
 pub struct DriveTail {
-    /// Slot of the drive.
+    /// The drive's zero-based index in the drive set.
     pub slot: usize,
     /// The changes in the page, in log order.
     pub entries: Vec<Logged>,
@@ -30,7 +30,7 @@ pub struct SettledChange {
     pub event: FeedEvent,
     /// The change's record, from one of the drives.
     pub record: EncodedRecord,
-    /// The slots and LSNs at which exactly this state is logged.
+    /// The drive slots and log positions (LSNs) at which exactly this state of the version is logged.
     pub seen: Vec<(usize, Lsn)>,
 }
 
@@ -51,7 +51,7 @@ pub struct MergedFeed {
     /// The changes to deliver, up to the limit, in HLC order. `places` lie after all of them, so a reader gets each
     /// change once.
     pub settled: Vec<SettledChange>,
-    /// Changes to wait for or to resolve.
+    /// The changes that are not yet known to be committed. The caller must wait for them or resolve them.
     pub undecided: Vec<UndecidedChange>,
     /// The new LSN of each slot after `settled` is processed. Slots that are not listed keep their position.
     pub places: Vec<(usize, Lsn)>,

@@ -26,20 +26,21 @@ pub enum Applied {
 pub(super) enum BytesSource {
     Nowhere,
     Stream(Body),
-    /// Pieces that are durable here.
+    /// The data is in transfer chunks that this store has already stored durably.
     Pieces(PieceLayout),
-    /// The bytes of another version in this store, and how that one is encrypted.
+    /// The data is copied from another version in this store, whose encryption setting is given too.
     Copy(Body, Option<Encryption>),
-    /// Bytes that an earlier attempt has stored.
+    /// The data was already stored by an earlier attempt.
     Stored(BlobSet),
 }
 
 /// Whether a version gets the default retention of the bucket when it is stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protect {
-    /// It is new in this store, so it does unless it has a retention.
+    /// Apply the bucket's default retention, unless the version has its own. Used for a version that is new to this
+    /// store.
     ByDefault,
-    /// It only changes its ID.
+    /// Leave the retention unchanged. Used when an existing version is only stored under a different ID.
     AsItIs,
 }
 

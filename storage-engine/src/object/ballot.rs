@@ -40,15 +40,15 @@ pub(crate) type Make<'a> = &'a (dyn Fn(Hlc, VersionId, Option<Order>) -> Version
 /// How the version ID of a new record is chosen.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NewId {
-    /// A new id, the same for all attempts.
+    /// Generate a new version ID, which all attempts of this write reuse.
     Fresh,
-    /// The null version.
+    /// Write the null version.
     Null,
-    /// An id that exists already, with its date.
+    /// Use an existing version ID. The version keeps its existing timestamp.
     Given(VersionId),
 }
 
-/// A record to be written.
+/// The parameters of a quorum write: the key, the version to create, its data and an optional precondition.
 pub(crate) struct RecordDraft<'a> {
     pub(crate) bucket: BucketId,
     pub(crate) key: &'a str,
@@ -337,8 +337,8 @@ impl Inner {
         }
     }
 
-    /// Whether the operation failed because of a newer epoch that this process has entered too, so that it can be
-    /// restarted.
+    /// Whether the operation failed only because the drive set changed (a new epoch began), so that this process can
+    /// restart it.
     pub(super) fn is_overtaken(&self, asked: &Fanout) -> bool {
         asked.tally.is_outdated() && asked.epoch < self.epoch()
     }
@@ -444,13 +444,13 @@ impl Fanout {
         Some((slot, reply))
     }
 
-    /// Waits only until the replies decide the outcome, or can no longer decide it.
+    /// Waits until the replies decide the write's outcome, or until it is clear that they cannot.
     pub(crate) async fn outcome(&mut self) -> TallyState {
         while self.tally.progress() == TallyState::Open && self.next().await.is_some() {}
         self.tally.progress()
     }
 
-    /// Waits for the other replies.
+    /// Waits for the replies of the remaining drives.
     pub(crate) async fn drain(self) {
         self.drain_and_count().await;
     }
@@ -460,7 +460,7 @@ impl Fanout {
         self.tally
     }
 
-    /// The error for an unknown outcome.
+    /// Returns the error to report when the write did not reach a quorum, which leaves its outcome unknown.
     pub(crate) fn error(&self) -> Error {
         if self.full > 0 {
             return Error::Full;

@@ -40,19 +40,20 @@ fn needs_files(size_bytes: u64, k: usize) -> bool {
     size_bytes > (INLINE_SHARD_BYTES * k) as u64
 }
 
-/// The bytes that a record names: blobs, and the small shards that travel inside the record.
+/// The stored data that a record references: its blobs, and the small shards that are stored inline with the record.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BlobSet {
-    /// One blob per part, in order; none if there are no bytes.
+    /// One blob per part, in order. Empty if the object has no data.
     pub(crate) blobs: Vec<Blob>,
-    /// By slot, the small shards that are stored inside that drive's record; empty where shards are files.
+    /// The inline shards to store with each drive's record, indexed by slot. Empty if the shards are separate files.
     pub(crate) shards: Vec<Vec<(Uuid, Bytes)>>,
-    /// Drives that lack a shard, one bit per slot: the debt of the record.
+    /// A bitmask of the slots whose drives lack their shard and need healing.
     pub(crate) missing: u32,
-    /// No record names these bytes yet; then a drive without its shard cannot confirm them. Until one does, their shards
-    /// stay because of this.
+    /// Set while no record references this data yet. The pin protects the shards from garbage collection, and a drive
+    /// that lacks its shard does not count towards the write quorum.
     pub(crate) fresh: Option<Arc<Pin>>,
-    /// See [`Record::default_encryption`].
+    /// The encryption that the bucket's default applied to a replica that arrived unencrypted. See
+    /// [`Record::default_encryption`].
     pub(crate) default_encryption: Option<Box<Encryption>>,
 }
 
@@ -63,34 +64,34 @@ impl PartialEq for BlobSet {
 }
 
 impl BlobSet {
-    /// Bytes that a committed record names already.
+    /// Creates a set from blobs that a committed record already references.
     pub(crate) fn held(blobs: Vec<Blob>, missing: u32) -> Self {
         BlobSet { blobs, missing, ..BlobSet::default() }
     }
-    /// The bytes of a committed record.
+    /// Returns the blobs that a committed record references.
     pub(crate) fn of(record: &Record) -> Self {
         let default_encryption = record.default_encryption.clone();
         BlobSet { default_encryption, ..BlobSet::held(record.blobs.clone(), record.missing) }
     }
-    /// Appends the bytes of another committed record.
+    /// Appends the blobs of another committed record to this set.
     pub(crate) fn append(&mut self, next: &BlobSet) {
         self.blobs.extend(next.blobs.iter().cloned());
         self.missing |= next.missing;
     }
-    /// Whether the drive's reply counts towards the ack of a record with these bytes.
+    /// Whether the reply of the drive in `slot` counts towards the write quorum for a record with this data.
     ///
-    /// New bytes are only acked by drives that hold their shard, so that a write quorum of records is also a write
-    /// quorum of shards: at least k+1 where there are so many drives, one more than a read needs.
+    /// For new data, only drives that store their shard count. A write quorum of records is then also a write quorum of
+    /// shards: at least k+1 if there are that many drives, which is one more than a read needs.
     pub(crate) fn can_confirm(&self, slot: usize) -> bool {
         self.fresh.is_none() || self.missing & (1 << slot) == 0
     }
-    /// The same with the small shards of these drives only, one bit per slot.
+    /// Returns a copy that only has the inline shards of the drives in the bitmask `slots`.
     pub(crate) fn only_for(&self, slots: u64) -> BlobSet {
         let of = |slot: usize| if slots & (1 << slot) == 0 { Vec::new() } else { self.shards_of(slot) };
         let shards = (0..self.shards.len()).map(of).collect();
         BlobSet { shards, fresh: self.fresh.clone(), ..BlobSet::held(self.blobs.clone(), self.missing) }
     }
-    /// The small shards of one drive.
+    /// Returns the inline shards for the drive in `slot`.
     pub(crate) fn shards_of(&self, slot: usize) -> Vec<(Uuid, Bytes)> {
         self.shards.get(slot).cloned().unwrap_or_default()
     }

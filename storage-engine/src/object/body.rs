@@ -15,9 +15,10 @@ pub struct BodyClaims {
     /// The expected checksums in base64, by lower-case algorithm name (`crc32`, `crc32c`, `crc64nvme`, `sha1`,
     /// `sha256`). For `None`, the checksum is computed and stored, and any expected value arrives in a trailer.
     pub checksums: BTreeMap<String, Option<String>>,
-    /// Called once the body has ended cleanly; returns the trailing checksums (algorithm to base64).
+    /// A callback that returns the checksums from the request's trailer, in base64 by algorithm name. It is called
+    /// after the body has been read successfully.
     pub trailer: Option<Box<dyn FnOnce() -> BTreeMap<String, String> + Send>>,
-    /// Exact length of the body, if known.
+    /// The exact length of the body in bytes, if it is known.
     pub size_bytes: Option<u64>,
     /// The customer-provided key (SSE-C) with which to encrypt the body.
     pub customer_key: Option<CustomerKey>,

@@ -367,7 +367,7 @@ fn to_content(bucket: &Bucket, is_marked: bool) -> DocumentContent {
 
 fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
     let fields = &document.content.fields;
-    let broken = |what: &str| Error::Corrupt(format!("system object {} ({what})", document.key));
+    let broken = |what: &str| Error::Corrupt(format!("cannot decode system object {} ({what})", document.key));
     let field = |name: &'static str| fields.get(name).ok_or_else(|| broken(name));
     let versioning = match field(VERSIONING)?.as_str() {
         "unversioned" => Versioning::Unversioned,

@@ -167,7 +167,7 @@ impl Objects {
 }
 
 impl Inner {
-    /// The logs that can be read now, by slot.
+    /// Returns the currently readable log of each drive, indexed by slot.
     pub(super) fn logs(&self) -> Vec<Option<DriveLog>> {
         let log = |drive: &Arc<dyn Drive>| {
             let incarnation = drive.incarnation()?;

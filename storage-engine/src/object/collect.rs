@@ -44,9 +44,9 @@ pub struct Collector {
 /// System objects that are no longer needed and are waiting for garbage collection.
 #[derive(Debug)]
 pub(crate) enum Leftover {
-    /// Those of an upload that has ended; the key of its own one.
+    /// The system objects of a finished multipart upload, identified by the key of the upload's own system object.
     Upload(String),
-    /// The pieces of a version that was applied.
+    /// The transfer chunks of a version that has been committed.
     Pieces(BucketId, VersionId),
 }
 
@@ -68,7 +68,7 @@ struct DrivePlace {
 }
 
 impl Collector {
-    /// A collector for the drives of `objects`.
+    /// Creates a garbage collector for the drives of `objects`.
     pub fn new(objects: Objects) -> Self {
         Collector::with_grace(objects, GRACE)
     }

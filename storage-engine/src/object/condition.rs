@@ -7,9 +7,9 @@ use crate::version::VersionKind;
 /// The preconditions of a write. Within one store, only one of several writers with the same condition succeeds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Conditions {
-    /// ETag, without quotes, that the latest version must have; `*`: any.
+    /// The ETag, without quotes, that the latest version must have (If-Match). `*` matches any ETag.
     pub if_match: Option<String>,
-    /// ETag that the latest version must not have; `*`: the key must not exist.
+    /// The ETag that the latest version must not have (If-None-Match). `*` requires that the key does not exist.
     pub if_none_match: Option<String>,
     /// The size in bytes that the latest version must have.
     pub size_bytes: Option<u64>,

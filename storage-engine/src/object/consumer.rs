@@ -19,7 +19,7 @@ use std::sync::{Arc, PoisonError};
 /// Longest name of a consumer in bytes of UTF-8; with its prefix it is still a key of usual length.
 const NAME_BYTES_MAX: usize = 256;
 
-/// A registered reader of one bucket's feed.
+/// A registered consumer of one bucket's change feed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Consumer {
     /// The consumer's name, which is unique within the bucket.
@@ -116,8 +116,8 @@ impl Objects {
         self.0.move_consumer(self.bucket(bucket).await?.id, consumer, &place).await
     }
 
-    /// Records which versions have reached a consumer's destination. If `place` is given, the same write also commits
-    /// that cursor and floor, as [`Objects::commit`] does.
+    /// Records which versions have reached a consumer's destination. If `place` is given, the same write also saves the
+    /// consumer's positions, as [`Objects::commit`] does.
     ///
     /// # Errors
     /// As [`Objects::commit`].
@@ -143,8 +143,8 @@ impl Objects {
         self.0.move_consumer(self.bucket(bucket).await?.id, consumer, &change).await
     }
 
-    /// Registers an internal consumer at the end of the change feed, unless it is already registered. It is not a site
-    /// that could resurrect versions, so tombstones can be dropped once it has read them.
+    /// Registers an internal consumer at the end of the change feed, unless it is already registered. Unlike a remote
+    /// site, it cannot bring deleted versions back, so tombstones can be dropped once it has read them.
     ///
     /// # Errors
     /// As [`Objects::register`].
@@ -169,7 +169,7 @@ impl Objects {
         Ok(held.map(|document| from_document(bucket, &document)))
     }
 
-    /// The names of the consumers of a bucket.
+    /// Returns the names of a bucket's change feed consumers.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -211,7 +211,7 @@ pub(super) struct Floors(Vec<(Option<Position>, String)>);
 type ConsumerChange<'a> = &'a (dyn Fn(Option<Consumer>) -> Result<Option<Consumer>, Error> + Sync);
 
 impl Inner {
-    /// Deletes the consumers of buckets that are gone.
+    /// Deletes the change feed consumers of buckets that no longer exist.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -231,7 +231,7 @@ impl Inner {
         Ok(())
     }
 
-    /// The consumers of a bucket by name.
+    /// Returns the change feed consumers of a bucket, sorted by name.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -240,7 +240,7 @@ impl Inner {
         Ok(documents.iter().map(|d| from_document(bucket, d)).collect())
     }
 
-    /// Whether some consumer needs the versioning of the bucket to stay on.
+    /// Whether any change feed consumer requires the bucket's versioning to stay enabled.
     ///
     /// # Errors
     /// [`Error::Unavailable`].

@@ -27,7 +27,7 @@ pub struct Deleted {
 #[derive(Clone, Debug)]
 pub(crate) struct DeleteOptions {
     pub(crate) conditions: Conditions,
-    /// The user may delete versions under governance retention.
+    /// Whether the request may delete versions that are under governance retention.
     pub(crate) bypass: bool,
     /// W3C traceparent of the request.
     pub(crate) traceparent: Option<String>,
@@ -56,7 +56,7 @@ impl Objects {
         self.delete_for(bucket, key, version, DeleteOptions { conditions, bypass, traceparent: None }).await
     }
 
-    /// As [`Objects::delete`], with all options.
+    /// Like [`Objects::delete`], but takes the full [`DeleteOptions`].
     pub(crate) async fn delete_for(
         &self,
         bucket: &str,

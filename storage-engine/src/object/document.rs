@@ -29,8 +29,8 @@ pub(crate) struct DocumentContent {
     pub(crate) crc64nvme: u64,
     pub(crate) checksums: BTreeMap<String, String>,
     pub(crate) parts: Vec<Part>,
-    /// The encryption that it requires for the objects it describes. Setting it makes older releases refuse the drives,
-    /// because they would ignore it.
+    /// The encryption required for the objects that this system object describes. Setting it makes older releases
+    /// refuse to open the drives, because they would ignore it.
     pub(crate) encryption: Option<Encryption>,
     /// The blobs with the system object's data.
     pub(crate) data: BlobSet,
@@ -39,7 +39,7 @@ pub(crate) struct DocumentContent {
 /// A system object as it was read from the drives.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct SystemDocument {
-    /// Key in [`BucketId::SYSTEM`].
+    /// The system object's key in the internal bucket [`BucketId::SYSTEM`].
     pub(crate) key: String,
     /// Identifies this state of the system object, for compare-and-set.
     pub(crate) order: Order,

@@ -37,7 +37,7 @@ pub enum Error {
     /// The body does not match its declared length or checksum. Nothing was written.
     #[error("{0} does not match the body")]
     BadDigest(String),
-    /// The body ended early or was refused; nothing was written.
+    /// The request body ended early or was rejected. Nothing was written.
     #[error("cannot read the request body: {0}")]
     Body(#[source] std::io::Error),
     /// Too few drives answered, or the request conflicted with concurrent requests. The outcome of a write is unknown;

@@ -38,7 +38,7 @@ struct BucketFence {
 /// Describes the failover drill fence that rejected a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fenced {
-    /// Id of the drill that set the fence.
+    /// The ID of the failover drill that set the fence.
     pub drill: String,
     /// Whether reads are rejected as well as writes.
     pub shuts_reads: bool,

@@ -8,8 +8,8 @@ use crate::version::Ballot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The committed records whose `acked` flags are in flight, keyed by ballot, which is unique within a process. Cheap to
-/// clone.
+/// The committed records whose `acked` flag (which marks them as committed) is still being sent to the drives. They are
+/// keyed by ballot, which is unique within a process. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct PendingFlags(Arc<Mutex<BTreeMap<Ballot, EncodedRecord>>>);
 
@@ -35,7 +35,8 @@ impl PendingFlags {
         self.lock().values().filter(|record| record.bucket == bucket).map(|record| record.ballot).collect()
     }
 
-    /// Sets the `acked` flag on the records of a view whose flags are still in flight.
+    /// Sets the `acked` flag on those records in a drive's view that this process has committed but not yet flagged on
+    /// the drive.
     pub(super) fn set_in(&self, view: &mut KeyView) {
         for record in view.records.iter_mut().filter(|record| !record.acked) {
             let committed = self.lock().get(&record.ballot).filter(|committed| *committed == record).cloned();

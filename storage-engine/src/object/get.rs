@@ -130,8 +130,8 @@ impl Objects {
         })
     }
 
-    /// Returns the full state of a version, even if it is a tombstone or only its later changes have arrived. Returns
-    /// `None` if the store has nothing for it.
+    /// Returns the full state of a version, even if it is a tombstone or only its tag or Object Lock changes have
+    /// arrived so far. Returns `None` if the store has nothing for it.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -267,7 +267,7 @@ impl OpenedVersion {
         }
     }
 
-    /// Streams the data as it is replicated to other sites.
+    /// Streams the version's data in the form in which it is replicated to other sites. SSE-C data stays encrypted.
     pub(super) fn read_sent(&self, range: Range<u64>) -> Body {
         match &self.elsewhere {
             Some(elsewhere) => (elsewhere.read)(range),

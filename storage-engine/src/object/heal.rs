@@ -75,8 +75,8 @@ impl Healer {
         *vacant.entry(slot).or_insert_with(|| self.inner().clock.tick(Hlc::ZERO))
     }
 
-    /// Checks every empty slot for a drive. If this runs before the first write, a new drive knows that its predecessor
-    /// cannot have accepted any of this process's writes.
+    /// Checks every empty slot for a new drive. Running this before the first write proves that the slot's previous
+    /// drive cannot have accepted any of this process's writes.
     pub async fn look_at_vacant(&self) {
         join_all(self.vacant().map(|slot| self.occupy(slot))).await;
     }
@@ -222,7 +222,8 @@ impl Healer {
         self.slots.iter().filter_map(voter).collect()
     }
 
-    /// Whether every drive votes and has everything that was written before the last [`heal`](Self::heal).
+    /// Whether every drive counts towards quorum and has everything that was written before the last
+    /// [`heal`](Self::heal).
     pub fn is_done(&self) -> bool {
         self.voters().len() == self.slots.len() && !self.slots.iter().any(|slot| slot.lagging().is_some())
     }
@@ -307,7 +308,9 @@ impl Healer {
                 tracing::info!(drive = slot.slot(), "Drive rebuild finished; the drive counts towards quorum again.");
                 with_source(slot, |source| source.clean()).await;
             }
-            Err(err) => tracing::warn!(drive = slot.slot(), %err, "Cannot activate the rebuilt drive."),
+            Err(err) => {
+                tracing::warn!(drive = slot.slot(), %err, "Cannot add the rebuilt drive to the quorum.")
+            }
         }
     }
 

@@ -10,8 +10,8 @@ use crate::trace;
 use crate::version::{Version, merge};
 
 impl Inner {
-    /// Merges the later changes in `version` into a version that was read as `held`, and returns once a write quorum
-    /// has synced them.
+    /// Merges the tag, Object Lock and delete changes in `version` into the version that was read as `held`. Returns
+    /// once a write quorum has synced them.
     ///
     /// The changes in `held` are sent along, so that the settled flag covers all of them. This is not for null
     /// versions, which are rewritten as a whole.

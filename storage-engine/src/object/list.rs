@@ -19,7 +19,7 @@ const KEYS_AT_FIRST: usize = 32;
 /// Most keys read at a time: so many fit into the cache of a processor, and other requests wait little for them.
 const KEYS_AT_ONCE: usize = PAGE_MAX / 4 + 1;
 
-/// Longest key S3 allows, in bytes of UTF-8.
+/// The maximum length of an object key in S3, in bytes of UTF-8.
 pub(crate) const KEY_BYTES_MAX: usize = 1_024;
 
 /// One object or version in a listing.
@@ -30,7 +30,8 @@ pub struct ListEntry {
     /// Set if the version's data is in a storage tier.
     pub cold: Option<Box<ColdCopy>>,
     cold_id: Option<ColdId>,
-    /// See [`Record::default_encryption`].
+    /// The encryption that the bucket's default applied to a replica that arrived unencrypted. See
+    /// [`Record::default_encryption`].
     pub(crate) default_encryption: Option<Box<Encryption>>,
 }
 
@@ -41,7 +42,7 @@ pub struct ListPage {
     pub entries: Vec<ListEntry>,
     /// The common prefixes up to the delimiter, in ascending order. They count towards the page limit.
     pub common_prefixes: Vec<String>,
-    /// Where the next page begins; `None` at the end.
+    /// The position at which the next page begins, or `None` if this is the last page.
     pub next: Option<ListMarker>,
 }
 

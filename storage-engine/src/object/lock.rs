@@ -31,7 +31,7 @@ impl Objects {
         self.set_retention_for(bucket, key, version, retention, bypass, None).await
     }
 
-    /// As [`Objects::set_retention`], with the traceparent of the request.
+    /// Like [`Objects::set_retention`], but also records the request's W3C traceparent.
     pub(crate) async fn set_retention_for(
         &self,
         bucket: &str,
@@ -45,10 +45,11 @@ impl Objects {
         self.guard(bucket, key, version, |now, stamp| now.retain(retention, bypass, stamp), traceparent).await
     }
 
-    /// Sets or lifts the legal hold of a version (`None`: the latest) and returns the id of the version.
+    /// Sets or removes the legal hold of a version, and returns the version's ID. `version: None` selects the latest
+    /// version.
     ///
     /// # Errors
-    /// As [`Objects::set_retention`], without [`Error::Guarded`].
+    /// As [`Objects::set_retention`], except for [`Error::Guarded`].
     pub async fn set_hold(
         &self,
         bucket: &str,
@@ -59,7 +60,7 @@ impl Objects {
         self.set_hold_for(bucket, key, version, on, None).await
     }
 
-    /// As [`Objects::set_hold`], with the traceparent of the request.
+    /// Like [`Objects::set_hold`], but also records the request's W3C traceparent.
     pub(crate) async fn set_hold_for(
         &self,
         bucket: &str,

@@ -15,11 +15,12 @@ const PREFIX: &str = "master-key/";
 const FINGERPRINT: &str = "fingerprint";
 
 impl Objects {
-    /// Reads the key file again, if there is one. What is wrong with the keys is kept for `status`; what could be used
-    /// before still can, unless its key is gone.
+    /// Reloads the master key file, if one is configured. Problems with the keys are saved for `isthmus status`. If the
+    /// file cannot be read, the keys that were loaded before stay in use.
     ///
     /// # Errors
-    /// [`Error::Unavailable`]: too few drives answer to know the keys. Nothing can be sealed with a new one until then.
+    /// [`Error::Unavailable`] if too few drives answer to check the keys' fingerprints. A new key cannot be used for
+    /// encryption until that check succeeds.
     pub async fn read_master_keys(&self) -> Result<(), Error> {
         let inner = &self.0;
         let Some(file) = inner.keys.file() else { return Ok(()) };
@@ -55,10 +56,11 @@ impl Objects {
 }
 
 impl Inner {
-    /// Allows the key of this name to seal: from now on it is remembered.
+    /// Approves the named master key for encryption, and saves its fingerprint on first use.
     ///
     /// # Errors
-    /// [`Error::Keys`]: there is none, or it is another one than it was. [`Error::Unavailable`].
+    /// [`Error::Keys`] if there is no such key, or it differs from the key that had this name before. Also
+    /// [`Error::Unavailable`].
     pub(super) async fn admit_master_key(&self, name: &str) -> Result<(), Error> {
         self.keys.check_name(name)?;
         let is_known = || self.keys.held().known.contains_key(name);
@@ -150,8 +152,9 @@ impl FileKeys {
                     "master key {name} in {file} differs from the key that encrypted objects here; restore the original"
                 )),
                 None if unopened.iter().any(|failure| failure.name == *name) => {}
-                None => troubles
-                    .push(format!("master key {name}, which encrypted objects here, is not in {file}; put it back")),
+                None => troubles.push(format!(
+                    "master key {name}, which encrypted objects here, is not in {file}; restore it there"
+                )),
             }
         }
         keys.retain(|key| known.get(&key.name).is_none_or(|fingerprint| key.fingerprint() == *fingerprint));

@@ -41,32 +41,33 @@ use std::collections::BTreeMap;
 /// Part numbers S3 allows.
 const PARTS: std::ops::RangeInclusive<u16> = 1..=10_000;
 
-/// An upload in progress.
+/// A multipart upload that is in progress.
 #[derive(Clone, Debug)]
 pub struct Upload {
     pub id: String,
     pub key: String,
     pub initiated_millis: u64,
-    /// The user who began it, if that was noted.
+    /// The user who started the upload, or `None` if that was not recorded.
     pub initiator: Option<String>,
     /// The access control list that the object will have.
     pub access: Option<String>,
-    /// The checksum of every part besides MD5, and of the object.
+    /// The additional checksum that is computed for every part and for the completed object, besides MD5.
     pub checksum: Option<UploadChecksum>,
-    /// Of all its parts.
+    /// The encryption of all parts of the upload.
     pub encryption: Option<Encryption>,
 }
 
-/// The additional checksum of an upload.
+/// The additional checksum algorithm and type that a multipart upload uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UploadChecksum {
-    /// In lower case, as in [`BodyClaims::checksums`].
+    /// The algorithm's name in lower case, as in [`BodyClaims::checksums`].
     pub algorithm: String,
-    /// Whether it covers the bytes of the object; otherwise it covers the checksums of its parts.
+    /// Whether the checksum covers the object's data (`FULL_OBJECT`) rather than the checksums of its parts
+    /// (`COMPOSITE`).
     pub is_of_whole: bool,
 }
 
-/// A part of an upload in progress.
+/// A part that has been uploaded to an incomplete multipart upload.
 #[derive(Clone, Debug)]
 pub struct UploadedPart {
     pub number: u16,
@@ -74,11 +75,11 @@ pub struct UploadedPart {
     pub etag: String,
     pub checksums: BTreeMap<String, String>,
     pub modified_millis: u64,
-    /// That of its upload.
+    /// The encryption of the multipart upload that this part belongs to.
     pub encryption: Option<Encryption>,
 }
 
-/// A part as CompleteMultipartUpload names it.
+/// A part as listed in a CompleteMultipartUpload request.
 #[derive(Clone, Debug)]
 pub struct PartRef {
     pub number: u16,
@@ -87,12 +88,14 @@ pub struct PartRef {
 }
 
 impl Objects {
-    /// Begins an upload. The object gets headers, metadata, tags, protection and traceparent from `put`.
+    /// Starts a multipart upload. The object will get its headers, metadata, tags, Object Lock settings and traceparent
+    /// from `put`.
     ///
-    /// The algorithm of `checksum` is computed for every part.
+    /// If `checksum` is set, that checksum is computed for every part.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: the checksum is unknown or cannot be computed for the whole object. [`Error::LockMissing`].
+    /// [`Error::Invalid`] if the checksum algorithm is unknown or does not support the requested checksum type. Also
+    /// [`Error::LockMissing`].
     pub async fn create_upload(
         &self,
         bucket: &str,
@@ -141,11 +144,11 @@ impl Objects {
         Ok(document.upload)
     }
 
-    /// Stores a part; it replaces an earlier one with the same number.
+    /// Stores a part of a multipart upload, replacing any earlier part with the same number.
     ///
     /// # Errors
-    /// [`Error::NoSuchUpload`] unless the upload is open; [`Error::BadDigest`], [`Error::Body`],
-    /// [`Error::QuotaReached`]: nothing was written.
+    /// [`Error::NoSuchUpload`] unless the upload is open. After [`Error::BadDigest`], [`Error::Body`] or
+    /// [`Error::QuotaReached`], nothing was written.
     pub async fn upload_part(
         &self,
         bucket: &str,
@@ -214,14 +217,15 @@ impl Objects {
         })
     }
 
-    /// Makes the object from parts, in one record that names their blobs. Repeating the call returns the same result.
-    /// `stated`: checksums of the whole object according to the client, algorithm to base64.
+    /// Completes a multipart upload by committing one record that references the parts' blobs. Repeating the call
+    /// returns the same result. `stated` has the client's checksums of the whole object, in base64 by algorithm name.
     ///
     /// # Errors
-    /// [`Error::InvalidPart`], [`Error::InvalidPartOrder`], [`Error::EntityTooSmall`], [`Error::BadDigest`],
-    /// [`Error::PreconditionFailed`] by what was there before: the upload stays open.
-    /// [`Error::Conflict`]: the key was written concurrently; start a new upload a condition and this one: start a new upload.
-    /// [`Error::Unavailable`]: unknown; ask again.
+    /// - [`Error::InvalidPart`], [`Error::InvalidPartOrder`], [`Error::EntityTooSmall`], [`Error::BadDigest`]: the
+    ///   upload stays open.
+    /// - [`Error::PreconditionFailed`]: the upload stays open if the condition was already false before this call.
+    /// - [`Error::Conflict`]: the key was written concurrently with a conditional completion; start a new upload.
+    /// - [`Error::Unavailable`]: the outcome is unknown; retry.
     pub async fn complete_upload(
         &self,
         bucket: &str,
@@ -256,10 +260,11 @@ impl Objects {
         Err(Error::Unavailable("the upload is being modified concurrently; retry the request".into()))
     }
 
-    /// Aborts an open upload; nothing of it appears afterwards.
+    /// Aborts an open multipart upload. No object is created from it afterwards.
     ///
     /// # Errors
-    /// [`Error::NoSuchUpload`]: it has ended, or a Complete had begun, which is then finished.
+    /// [`Error::NoSuchUpload`] if the upload has already ended. The same error is returned if its completion had begun,
+    /// which this call then finishes.
     pub async fn abort_upload(&self, bucket: &str, key: &str, upload: &str) -> Result<(), Error> {
         let bucket = self.0.bucket_by_name(bucket).await?;
         let document_key = upload_key(bucket.id, key, upload);
@@ -290,7 +295,7 @@ impl Objects {
         Err(Error::Unavailable("the upload is being modified concurrently; retry the request".into()))
     }
 
-    /// An open upload and its parts, by number.
+    /// Returns an open multipart upload and its parts, sorted by part number.
     pub async fn parts(&self, bucket: &str, key: &str, upload: &str) -> Result<(Upload, Vec<UploadedPart>), Error> {
         let bucket = self.0.bucket_by_name(bucket).await?;
         let (_, open) = self.0.upload(bucket.id, key, upload).await?;
@@ -311,7 +316,7 @@ impl Objects {
         Ok((open.upload, listed))
     }
 
-    /// Uploads in progress whose key begins with `prefix`, by key, then by age.
+    /// Lists the incomplete multipart uploads whose key begins with `prefix`, sorted by key and then by start time.
     pub async fn uploads(&self, bucket: &str, prefix: &str) -> Result<Vec<Upload>, Error> {
         let bucket = self.0.bucket_by_name(bucket).await?;
         let base = upload_prefix(bucket.id);
@@ -342,7 +347,9 @@ impl Inner {
         let prefix = part_prefix(upload);
         let numbered = |d: SystemDocument| {
             let number = d.key.strip_prefix(&prefix).and_then(|n| n.parse().ok());
-            number.map(|n| (n, d)).ok_or_else(|| Error::Corrupt(format!("a part of upload {upload}")))
+            number
+                .map(|n| (n, d))
+                .ok_or_else(|| Error::Corrupt(format!("a stored part of upload {upload} has an invalid part number")))
         };
         self.documents(&prefix).await?.into_iter().map(numbered).collect()
     }
@@ -426,7 +433,9 @@ impl Inner {
             }
             // With a newer version above it, nobody has tested the condition at the place of this one.
             if records.iter().any(|r| r.version.birth.as_ref().is_some_and(|b| b.order > whole.order)) {
-                return Err(Error::Conflict("another write came in between".into()));
+                return Err(Error::Conflict(
+                    "the object was overwritten during the conditional completion; start a new upload".into(),
+                ));
             }
             conditions_hold(records, &whole.conditions)
         };

@@ -15,7 +15,7 @@ pub type ReadRange = Arc<dyn Fn(Range<u64>) -> Body + Send + Sync>;
 /// A version that another store holds.
 #[derive(Clone)]
 pub struct RemoteVersion {
-    /// The version's location, as text for the client.
+    /// A description of where the version is stored, for display to the client.
     pub place: String,
     pub version: Version,
     pub read: ReadRange,

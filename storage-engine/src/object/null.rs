@@ -15,7 +15,8 @@ const RACES_MAX: usize = 16;
 const RACE: &str = "null version unchanged since it was compared";
 
 impl Objects {
-    /// Applies a null version of another site. No content is lost: the one that loses is kept under its derived ID.
+    /// Applies a null version from another site. No data is lost: if the key already has a different null version, the
+    /// older of the two is kept under a derived version ID.
     pub(super) async fn apply_null(
         &self,
         bucket: &Bucket,
@@ -132,10 +133,10 @@ impl Inner {
         Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
     }
 
-    /// Writes a draft for a client, as [`Inner::write`] does.
+    /// Commits a client's write, as [`Inner::write`] does, and handles the null version that it may overwrite.
     ///
-    /// If it replaces a null version that other sites may hold, a tombstone for the displaced form of that version is written
-    /// too. It keeps the old content from coming back in that form, and replicates like any permanent delete.
+    /// Other sites may hold the overwritten null version under a derived version ID, so a tombstone for that ID is
+    /// written too. It keeps the old content from coming back, and replicates like any permanent delete.
     pub(super) async fn write_for_client(&self, bucket: &Bucket, draft: RecordDraft<'_>) -> Result<Record, Error> {
         if !matches!(draft.id, NewId::Null) || !bucket.may_share_null_versions() {
             return self.write(draft).await;

@@ -30,19 +30,19 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// The object layer over one set of drives; cheap to clone.
+/// A handle to the buckets and objects on one set of drives. Cheap to clone.
 #[derive(Clone)]
 pub struct Objects(pub(crate) Arc<Inner>);
 
 /// The state that all operations of the object layer share.
 pub(crate) struct Inner {
-    /// The drives of the set, by slot.
+    /// The store's drives, indexed by slot.
     pub(crate) drives: Vec<Arc<dyn Drive>>,
     pub(crate) quorum: Quorum,
     /// The erasure code of new blobs.
     pub(super) code: Result<Arc<Code>, code::Error>,
     pub(crate) clock: HlcClock,
-    /// The origin that this store records in the versions that it creates.
+    /// The origin (site ID) that this store records in the versions that it creates.
     pub(crate) origin: Origin,
     /// Map epoch that new operations carry. It rises when a new drive joins.
     epoch: AtomicU64,
@@ -55,11 +55,11 @@ pub(crate) struct Inner {
     pub(super) requests: AtomicU64,
     /// The tracker of in-flight writes and of the drives that miss them.
     pub(super) misses: Misses,
-    /// Committed writes whose `acked` flags have not reached all drives yet.
+    /// Committed writes that are not yet flagged as committed (`acked`) on all drives.
     pub(super) pending_flags: PendingFlags,
-    /// Blobs that are being read or written.
+    /// The blobs that are being read or written, which garbage collection must not free.
     pub(super) pins: Pins,
-    /// Whether new shard files are worth caching.
+    /// Tracks whether recently written data is being read, to decide if new shard files should use the page cache.
     pub(super) unread: UnreadBytes,
     /// Delays writes while garbage collection frees space.
     pub(super) backpressure: Backpressure,
@@ -69,7 +69,7 @@ pub(crate) struct Inner {
     pub(super) turns: Turns,
     /// The cache of bucket metadata.
     pub(crate) buckets: BucketCache,
-    /// What counts towards their quotas beyond the counts of the drives.
+    /// The quota accounting state of the buckets, which supplements the usage that the drives have counted.
     pub(super) quotas: QuotaLedgers,
     /// The cache of lifecycle rules, for the expiration dates that clients see.
     pub(super) lifecycles: KnownLifecycles,
@@ -144,12 +144,12 @@ impl Objects {
         }))
     }
 
-    /// Returns the origin that this store records in the versions that it creates.
+    /// Returns the origin (site ID) that this store records in the versions that it creates.
     pub fn origin(&self) -> &Origin {
         &self.0.origin
     }
 
-    /// The drives of the set, by slot.
+    /// Returns the store's drives, indexed by slot.
     pub fn drives(&self) -> &[Arc<dyn Drive>] {
         &self.0.drives
     }
@@ -159,7 +159,7 @@ impl Objects {
         &self.0.metrics
     }
 
-    /// The time of this machine in Unix milliseconds.
+    /// Returns this machine's wall-clock time in Unix milliseconds.
     pub fn now_millis(&self) -> u64 {
         self.0.clock.now_millis()
     }
@@ -181,7 +181,7 @@ impl Objects {
         drop(timeout(SETTLE_MAX, all).await);
     }
 
-    /// The master keys of this store.
+    /// Returns the store's master keys for server-side encryption.
     pub fn keys(&self) -> &Keyring {
         &self.0.keys
     }
@@ -253,11 +253,12 @@ impl Objects {
 }
 
 impl Inner {
-    /// The epoch for an operation that begins now. All its requests carry it.
+    /// Returns the drive set's current epoch, a counter that increases when a new drive joins. An operation reads it at
+    /// its start and sends it with all its requests.
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Acquire)
     }
-    /// Makes new operations use this epoch.
+    /// Sets the drive set's epoch for operations that start from now on.
     pub(super) fn enter_epoch(&self, epoch: u64) {
         self.epoch.fetch_max(epoch, Ordering::AcqRel);
     }
@@ -267,7 +268,7 @@ impl Inner {
         self.leftovers.lock().unwrap_or_else(PoisonError::into_inner).push(leftover);
     }
 
-    /// Creates a stamp with this store's origin.
+    /// Creates a [`Stamp`], which records the time of a change and this store as its origin.
     pub(super) fn stamp(&self, hlc: Hlc) -> Stamp {
         Stamp::new(hlc, self.origin.clone())
     }

@@ -35,7 +35,7 @@ fn documents_of(bucket: BucketId) -> String {
     format!("{PACKS}{}/", bucket.0.as_simple())
 }
 
-/// Merges the stored record of a version with its packed tombstone.
+/// Merges the stored record of a version with its archived (packed) tombstone.
 pub(super) fn joined(held: Option<Version>, packed: Option<Version>) -> Option<Version> {
     match (held, packed) {
         (Some(held), Some(mut packed)) if held.birth.is_none() => {
@@ -124,7 +124,7 @@ impl Inner {
                 let SystemDocument { key, order, mut content } = document;
                 let read: Result<Vec<Bytes>, _> = self.read_blobs(record, 0..content.size_bytes).try_collect().await;
                 let pack = Pack::from_bytes(&read.map_err(|err| Error::Unavailable(err.to_string()))?.concat());
-                let pack = pack.ok_or_else(|| Error::Corrupt(format!("system object {key:?}")))?;
+                let pack = pack.ok_or_else(|| Error::Corrupt(format!("cannot decode system object {key:?}")))?;
                 let range = content.fields.remove(FROM).unwrap_or_default()..key[prefix.len()..].to_owned();
                 return Ok(StoredPack { pack, range, seen: Some(order) });
             }
@@ -141,8 +141,8 @@ impl Inner {
         }
     }
 
-    /// Looks up the packed tombstone of a version. `born` is its creation time, if known, which lets recent versions
-    /// skip the search.
+    /// Looks up the archived (packed) tombstone of a version. `born` is its creation time, if known, which lets recent
+    /// versions skip the search.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::NoSuchBucket`].
@@ -161,8 +161,8 @@ impl Inner {
         Ok(Box::pin(self.pack_at(bucket.id, &place)).await?.pack.0.remove(&place))
     }
 
-    /// Adds the packed tombstones to a key range that was read after `after`. The range is cut short if there are more
-    /// than `limit`.
+    /// Adds the archived (packed) tombstones to the result of a key range scan that started after `after`. The range is
+    /// cut short if there are more than `limit`.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::NoSuchBucket`].
@@ -200,7 +200,7 @@ impl Inner {
         Ok(Stretch { versions: all.into_values().collect(), through: stretch.through })
     }
 
-    /// Deletes the packs of a bucket that is gone.
+    /// Deletes the tombstone archives (packs) of a bucket that no longer exists.
     ///
     /// # Errors
     /// [`Error::Unavailable`].

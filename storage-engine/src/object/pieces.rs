@@ -193,7 +193,9 @@ impl Inner {
         let mut held = BTreeMap::new();
         for document in self.documents(&prefix).await? {
             let number = document.key.strip_prefix(&prefix).and_then(|n| n.parse().ok());
-            let number: u32 = number.ok_or_else(|| Error::Corrupt(format!("a transfer chunk of version {version}")))?;
+            let number: u32 = number.ok_or_else(|| {
+                Error::Corrupt(format!("a stored transfer chunk of version {version} has an invalid number"))
+            })?;
             // A piece of another size belongs to another layout and does not count, nor does a plain one of an encrypted version.
             let bytes = layout.range(number).map(|range| range.end - range.start);
             let is_encrypted = document.content.data.blobs.iter().all(|blob| blob.seal.is_some());

@@ -20,11 +20,11 @@ impl Pins {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Pins one blob.
+    /// Protects one blob from garbage collection until the returned guard is dropped.
     pub(crate) fn keep(&self, blob: Uuid) -> Pin {
         self.keep_ids(vec![blob])
     }
-    /// Pins all of these blobs.
+    /// Protects these blobs from garbage collection until the returned guard is dropped.
     pub(crate) fn keep_all(&self, blobs: &[Blob]) -> Pin {
         self.keep_ids(blobs.iter().map(|blob| blob.id).collect())
     }

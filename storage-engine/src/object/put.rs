@@ -39,7 +39,7 @@ pub struct NewObject {
 #[derive(Clone, Debug)]
 pub struct WrittenVersion {
     pub version: Version,
-    /// Whether S3 shows its version id (the bucket is or was versioned).
+    /// Whether S3 responses include the version ID, which they do if versioning is enabled or suspended.
     pub versioned: bool,
 }
 
@@ -172,7 +172,7 @@ pub(super) fn encryption_of(key: &CustomerKey) -> Encryption {
     Encryption::by_customer(key.check(entropy::secret()))
 }
 
-/// The id of a new version in a bucket with this versioning.
+/// Chooses how a new version gets its ID, given the bucket's versioning state.
 pub(super) fn new_id(versioning: Versioning) -> NewId {
     match versioning {
         Versioning::Enabled => NewId::Fresh,

@@ -32,7 +32,8 @@ pub(crate) fn newest(records: &[Record]) -> Option<&Record> {
     records.iter().find(|r| r.version.is_live())
 }
 
-/// Whether these partial views omit nothing that could be newer than the records resolved from them.
+/// Whether the drives' partial views of a key suffice to determine its latest version: no version that they omit can be
+/// newer than the resolved records.
 pub(crate) fn cover(views: &[(usize, KeyView)], decided: &[Record]) -> bool {
     let order = newest(decided).and_then(|r| r.version.birth.as_ref()).map(|birth| &birth.order);
     views.iter().all(|(_, view)| view.covers(order))
@@ -44,8 +45,8 @@ fn versions_in(views: &[(usize, KeyView)]) -> BTreeSet<VersionId> {
 }
 
 impl Inner {
-    /// Reads all committed records of a key with their later changes, newest first. It includes tombstones, and
-    /// versions of which only later changes have arrived.
+    /// Reads all committed records of a key from a read quorum, newest first. The result includes tombstones, and
+    /// versions for which only tag, Object Lock or delete changes have arrived so far.
     ///
     /// # Errors
     /// [`Error::Unavailable`]: fewer than R drives answered, or an attempt cannot be decided now.
@@ -62,8 +63,8 @@ impl Inner {
         Ok(records.into_iter().find(|r| r.version.is_live()))
     }
 
-    /// Reads one version, even if it is a tombstone or only its later changes have arrived, and tells whether it is the
-    /// latest.
+    /// Reads one version and tells whether it is the latest. It is returned even if it is a tombstone, or only its tag
+    /// or Object Lock changes have arrived so far.
     ///
     /// # Errors
     /// As [`Inner::read_key`], but other versions that cannot be decided do not matter.
@@ -244,7 +245,7 @@ impl Inner {
         ask_some(self.drives_from(key), wanted, |drive| view_of(drive, bucket, key, extent.clone())).await
     }
 
-    /// All drives, starting with one that depends on the key, so that reads of many keys are spread over all.
+    /// Returns all drives in rotated order. The first drive depends on the key, which spreads reads across the drives.
     pub(crate) fn drives_from(&self, key: &str) -> impl Iterator<Item = &Arc<dyn Drive>> {
         let start =
             crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, key.as_bytes()) as usize % self.drives.len().max(1);
@@ -429,7 +430,7 @@ where
 #[derive(Clone, Debug)]
 pub(super) enum Extent {
     All,
-    /// Of a key with many versions only the newest one, the null version and these.
+    /// For a key with many versions, read only the newest version, the null version and the listed versions.
     Newest(Vec<VersionId>),
 }
 

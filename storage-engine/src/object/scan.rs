@@ -18,16 +18,16 @@ const SETTLES_AT_ONCE: usize = 16;
 /// Which versions of each key a scan reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// Every version.
+    /// Read every version.
     All,
-    /// The latest version and all above it.
+    /// Read the latest version and any newer records, such as tombstones.
     Latest,
-    /// Every version of a key with few of them, of others the latest and all above it.
+    /// Read every version of a key that has few. For other keys, read the latest version and any newer records.
     Few,
 }
 
-/// A key with its committed records, newest first. It includes tombstones, and versions of which only later changes
-/// have arrived.
+/// A key with its committed records, newest first. They include tombstones, and versions for which only tag or Object
+/// Lock changes have arrived so far.
 #[derive(Default)]
 pub(crate) struct ScannedKey {
     pub(crate) key: String,
@@ -44,7 +44,8 @@ pub(crate) struct Scan {
     pub(crate) through: Option<String>,
 }
 
-/// The full state of a range of keys, including tombstones and versions of which only later changes have arrived.
+/// The full replicated state of a range of keys. It includes tombstones, and versions for which only tag or Object Lock
+/// changes have arrived so far.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Stretch {
     /// The versions, sorted by key. The order within a key is unspecified.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 const RACES_MAX: usize = 16;
 
 impl Objects {
-    /// Replaces the tags of a version (`None`: the latest) and returns the id of the version.
+    /// Replaces the tags of a version, and returns the version's ID. `version: None` selects the latest version.
     ///
     /// # Errors
     /// - [`Error::NoSuchKey`], [`Error::NoSuchVersion`], [`Error::DeleteMarker`]: there is no such object.
@@ -25,7 +25,7 @@ impl Objects {
         self.set_tags_for(bucket, key, version, tags, None).await
     }
 
-    /// As [`Objects::set_tags`], with the traceparent of the request.
+    /// Like [`Objects::set_tags`], but also records the request's W3C traceparent.
     pub(crate) async fn set_tags_for(
         &self,
         bucket: &str,
@@ -38,10 +38,11 @@ impl Objects {
         self.relabel(bucket, key, version, &set, traceparent).await
     }
 
-    /// Replaces the access control list of a version that was opened, and returns its id.
+    /// Replaces the ACL of an opened version, and returns the version's ID.
     ///
     /// # Errors
-    /// As [`Objects::set_tags`]; [`Error::Conflict`] where another null version has replaced it meanwhile.
+    /// As [`Objects::set_tags`], and [`Error::Conflict`] if it is a null version that has been overwritten since it was
+    /// opened.
     pub(crate) async fn set_access(
         &self,
         bucket: &str,
@@ -98,8 +99,8 @@ impl Objects {
 }
 
 impl Inner {
-    /// Rewrites the null version with the same order and data but changed tags, ACL or locks. Returns `false` if it is
-    /// no longer `seen`.
+    /// Rewrites the null version with changed tags, ACL or Object Lock state, keeping its order and data. Returns
+    /// `false` if it has changed since it was read as `seen`.
     ///
     /// Changes to a null version cannot be merged separately, because they belong to one specific write of it.
     pub(super) async fn rewrite_null(

@@ -27,15 +27,15 @@ use std::sync::{Arc, OnceLock};
 /// it.
 #[async_trait]
 pub trait Tier: Send + Sync + 'static {
-    /// Writes an object. On return it is durable.
+    /// Writes an object to the tier. The object is durable when the call returns.
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), String>;
-    /// Reads a range of an object.
+    /// Reads a byte range of an object in the tier.
     async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, String>;
-    /// Deletes an object. One that does not exist is no error.
+    /// Deletes an object from the tier. It succeeds if the object does not exist.
     async fn delete(&self, name: &str) -> Result<(), String>;
 }
 
-/// The tiers of a store.
+/// The storage tiers that are configured for a store.
 #[derive(Default)]
 pub(crate) struct Tiers {
     by_class: OnceLock<BTreeMap<String, Arc<dyn Tier>>>,
@@ -83,7 +83,8 @@ impl Tiers {
 }
 
 impl Objects {
-    /// Gives the store its tiers, by the storage class that lifecycle rules name. Only the first call counts.
+    /// Sets the store's tiers, keyed by the storage class that lifecycle rules refer to. Only the first call has an
+    /// effect.
     pub fn set_tiers(&self, tiers: BTreeMap<String, Arc<dyn Tier>>) {
         let _ = self.0.tiers.by_class.set(tiers);
     }

@@ -7,12 +7,12 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
-/// A request of a coordinator to a drive.
+/// A commit protocol request that the coordinator of a quorum operation sends to one drive.
 #[derive(Clone, Debug)]
 pub struct DriveRequest {
     /// The epoch of the drive set in which the operation began.
     pub epoch: u64,
-    /// Bucket of the key.
+    /// The bucket that contains the key.
     pub bucket: BucketId,
     /// The key that all records in the request belong to.
     pub key: String,
@@ -20,29 +20,31 @@ pub struct DriveRequest {
     pub op: DriveOp,
 }
 
-/// One operation of the protocol.
+/// An operation of the commit protocol, which a drive performs on one key.
 #[derive(Clone, Debug)]
 pub enum DriveOp {
-    /// Rule 3: store this write attempt. `shards` are this drive's inline shards, by blob.
+    /// Store this write attempt (commit protocol rule 3). `shards` are this drive's inline shards, by blob ID.
     Accept { record: EncodedRecord, shards: Vec<(Uuid, Bytes)> },
-    /// Rule 4: promise to refuse lower ballots, and return the key's state. For a key with many versions, return only
-    /// the newest version, the null version and `version`.
+    /// Promise to refuse lower ballots and return the key's state, as in the Paxos prepare phase (commit protocol rule
+    /// 4). For a key with many versions, return only the newest version, the null version and `version`.
     Prepare { ballot: Ballot, version: VersionId },
-    /// Rule 5: promise to refuse this write attempt, unless it is already stored.
+    /// Promise to refuse this write attempt, unless it is already stored (commit protocol rule 5).
     Fence { version: VersionId, ballot: Ballot },
-    /// Rule 5: like accept, but a refusal counts as a denial.
+    /// Store another writer's undecided write attempt, or else refuse it permanently (commit protocol rule 5).
     Forward { record: EncodedRecord, shards: Vec<(Uuid, Bytes)> },
-    /// Rule 6: permanently abort this write attempt.
+    /// Permanently abort this write attempt (commit protocol rule 6).
     Abort { version: VersionId, ballot: Ballot },
-    /// Rule 7: merge a later change (a permanent delete, tags or Object Lock state) into the version, even if the drive
-    /// does not have the version yet. All consumers have durably processed this drive's log up to LSN `passed`.
+    /// Merge a permanent delete, tags or Object Lock state into the version, even if the drive does not have the
+    /// version yet (commit protocol rule 7). `passed` is the LSN up to which all change feed consumers have durably
+    /// processed this drive's log.
     Join { version: Box<Version>, pending_since: u64, passed: u64, traceparent: Option<String> },
-    /// Rule 7: a write quorum has these later changes. Flag the version as settled if the drive has exactly these.
+    /// Record that a write quorum has these tag, Object Lock and delete changes, by flagging the version as `settled`
+    /// if the drive has exactly the same ones (commit protocol rule 7).
     Settle { version: Box<Version> },
-    /// Rule 7: flag a stored attempt as committed (`acked`).
+    /// Flag a stored write attempt as committed (`acked`; commit protocol rule 7).
     Ack { version: VersionId, ballot: Ballot },
-    /// Rule 8: store a committed record, regardless of promises. If it is already stored, add any missing changes and
-    /// shards.
+    /// Store a record that is already committed, regardless of promised ballots (commit protocol rule 8). If it is
+    /// already stored, add any missing changes and shards.
     Insert { record: EncodedRecord, shards: Vec<(Uuid, Bytes)> },
     /// Return the key's state without changing anything.
     Read,
@@ -65,12 +67,12 @@ impl DriveOp {
     }
 }
 
-/// A drive's answer.
+/// A drive's reply to a commit protocol request.
 #[derive(Clone, Debug)]
 pub struct DriveReply {
-    /// The drive's incarnation when it answered.
+    /// The drive's incarnation when it replied: a random ID that changes whenever the drive is formatted.
     pub incarnation: Uuid,
-    /// The drive's epoch when it answered.
+    /// The drive set epoch that the drive had adopted when it replied.
     pub epoch: u64,
     /// Whether the drive counted towards quorum when it answered.
     pub voting: bool,
@@ -83,22 +85,26 @@ pub struct DriveReply {
 pub enum DriveVerdict {
     /// The change is stored durably.
     Ok,
-    /// Refused, because the ballot is too low: it must exceed `max`. This counts as a denial.
+    /// The drive refused the write attempt because its ballot does not exceed `max`. This counts as a vote against the
+    /// attempt.
     Stale { max: Ballot },
-    /// Refused, because the attempt was aborted. This counts as a denial.
+    /// The drive refused the write attempt because it was aborted. This counts as a vote against the attempt.
     Aborted,
-    /// The attempt is at or below the GC floor. This is neither an acceptance nor a denial.
+    /// The write attempt is at or below the drive's garbage collection floor. This counts as a vote neither for nor
+    /// against it.
     Gone,
-    /// The attempt is not stored and will never be accepted. This counts as a denial.
+    /// The drive does not store the write attempt and will never accept it. This counts as a vote against the attempt.
     Denied,
-    /// The attempt is stored, and `acked` tells whether it is flagged as committed. For a merged change, it means that
-    /// the drive lacks the version itself or could not set the settled flag.
+    /// The drive stores the write attempt, and `acked` tells whether it is flagged as committed. In reply to a tag,
+    /// Object Lock or delete change, it means that the drive lacks the version itself or could not set the `settled`
+    /// flag.
     Held { acked: bool },
     /// The version has been permanently deleted.
     Tombstoned,
-    /// Refused by a retention period or legal hold on this drive. This is neither an acceptance nor a denial.
+    /// The drive refused the request because of a retention period or legal hold. This counts as a vote neither for nor
+    /// against it.
     Guarded,
-    /// The operation began in an older epoch; no effect.
+    /// The request had no effect, because its operation began in an older epoch than the drive's `current` one.
     Epoch { current: u64 },
     /// The drive's state of the key.
     State(KeyView),
@@ -107,23 +113,24 @@ pub enum DriveVerdict {
 /// The records and aborted attempts that one drive stores for one key.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct KeyView {
-    /// The write attempts, one per (version ID, ballot). A version of which only later changes have arrived has ballot
-    /// zero.
+    /// The stored write attempts, one per (version ID, ballot). The ballot is zero if only tag, Object Lock or delete
+    /// changes of a version have arrived.
     pub records: Vec<EncodedRecord>,
     /// The write attempts that were aborted.
     pub aborts: Vec<(VersionId, Ballot)>,
-    /// The drive's GC floor. Attempts at or below this ballot may have been garbage-collected.
+    /// The drive's garbage collection floor. Write attempts at or below this ballot may have been dropped.
     pub gc_floor: Ballot,
-    /// Set if the view leaves out versions of a key that has many.
+    /// A summary of the omitted versions, if the key has many and this view includes only some.
     pub rest: Option<RestOfKey>,
 }
 
 /// A summary of the versions that a partial [`KeyView`] omits.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RestOfKey {
-    /// No attempt of the key has a greater ballot.
+    /// An upper bound on the ballots of all write attempts of the key.
     pub highest: Ballot,
-    /// All omitted versions that are not tombstones are older than this. `None` if all of them are tombstones.
+    /// An upper bound on the omitted versions: all that are not tombstones are older than this. `None` if all of them
+    /// are tombstones.
     pub below: Option<Order>,
 }
 
@@ -137,20 +144,21 @@ pub struct DriveContext {
     pub epoch: u64,
     /// The ballot promised for this key since startup, or zero if there is none.
     pub promise: Ballot,
-    /// The drive's ballot ceiling at startup (rule 9), or its join floor if that is higher.
+    /// The ballot that counts as promised for every key: the drive's saved ballot ceiling at startup (commit protocol
+    /// rule 9), or the ballot above which it joined the set if that is higher.
     pub ceiling_at_start: Ballot,
     /// For [`DriveOp::Join`], the version's LSN in this drive's change feed, or zero if it has none.
     pub place: u64,
 }
 
-/// The decision of a drive about a request.
+/// The result of evaluating a request on one drive: the reply, and the changes to store before sending it.
 #[derive(Clone, Debug)]
 pub struct Decision {
-    /// The answer. It may be given only once `effect`, and a ceiling above `promise`, are durable.
+    /// The reply to send. It may only be sent once `effect` is durable, and so is a ballot ceiling above `promise`.
     pub verdict: DriveVerdict,
     /// The change to log and to apply with [`KeyView::apply`], also during replay.
     pub effect: Option<Effect>,
-    /// The key's new promise; absent: unchanged. It never falls.
+    /// The new ballot that the drive promises for the key, or `None` if it is unchanged. A promise never decreases.
     pub promise: Option<Ballot>,
 }
 
@@ -163,8 +171,9 @@ pub enum Effect {
     Abort { version: VersionId, ballot: Ballot },
     /// Mark the write attempt as stored by a write quorum.
     Ack { version: VersionId, ballot: Ballot },
-    /// Merge these later changes, given as a record with ballot zero and no birth, into every record of the version. If
-    /// the record is flagged `settled`, the drive already has them, and so does a write quorum.
+    /// Merge tag, Object Lock and delete changes into every record of the version. They are given as a record with
+    /// ballot zero and no `birth`. If it is flagged `settled`, the drive already has the changes, and so does a write
+    /// quorum.
     Join { record: EncodedRecord },
     /// The complete state of a version with its inline shards, rewritten by compaction. It supersedes all earlier log
     /// entries for the version.
@@ -424,7 +433,8 @@ fn raised(context: &DriveContext, to: Ballot) -> Option<Ballot> {
     (to > context.promise).then_some(to)
 }
 
-/// Returns the parts of a version that were set after its creation. They remain if the write attempt is aborted.
+/// Returns the parts of a version that were set after its creation, such as tags and Object Lock changes. They remain
+/// if the write attempt is aborted.
 pub(crate) fn later_components(version: &Version) -> Version {
     let mut rest = components(version);
     let is_of_birth = |stamp: &Stamp| {
@@ -465,7 +475,7 @@ impl Decision {
 }
 
 impl KeyView {
-    /// The greatest ballot of an attempt of the key.
+    /// Returns the highest ballot of any write attempt of the key.
     pub fn highest(&self) -> Ballot {
         let ballots = self.records.iter().map(|r| r.ballot).chain(self.aborts.iter().map(|(_, ballot)| *ballot));
         ballots.chain(self.rest.as_ref().map(|rest| rest.highest)).max().unwrap_or(Ballot::ZERO)
@@ -514,7 +524,7 @@ impl KeyView {
         let of = self.records.iter().filter(|r| r.id() == id);
         of.max_by_key(|r| (r.pending_since, r.ballot)).and_then(|r| r.traceparent.clone())
     }
-    /// Whether the attempt was aborted.
+    /// Whether the given write attempt was aborted.
     pub fn aborted(&self, id: VersionId, ballot: Ballot) -> bool {
         self.aborts.contains(&(id, ballot))
     }
@@ -583,8 +593,8 @@ impl KeyView {
         })
     }
 
-    /// Returns the derived IDs of the locked null versions. A drive needs those versions to evaluate a write of another
-    /// null version.
+    /// Returns the derived version IDs under which the key's locked null versions would be kept. A drive needs those
+    /// versions to evaluate a write of another null version.
     pub(crate) fn guarded_null_copies(&self) -> Vec<VersionId> {
         let guarded = self.records.iter().filter(|r| r.id().is_null() && !r.version.guards().is_empty());
         guarded.filter_map(|r| r.version.displaced_id()).collect()

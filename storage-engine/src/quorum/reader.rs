@@ -42,13 +42,14 @@ pub enum AttemptFate {
 /// The next step of a quorum read.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReadStep {
-    /// Read repair (rule 19): merge these changes into a write quorum, add fresh replies from a read quorum, call
-    /// [`KeyReader::forwarded`], and continue.
+    /// Perform a read repair (commit protocol rule 19): merge these changes into a write quorum, add fresh replies from
+    /// a read quorum, call [`KeyReader::forwarded`], and continue.
     Forward(Vec<Version>),
-    /// Rule 22: resolve this write attempt, call [`KeyReader::decided`], and continue.
+    /// Decide whether this write attempt is committed or aborted (commit protocol rule 22), call
+    /// [`KeyReader::decided`], and continue.
     Resolve(Box<Record>),
-    /// The result: the committed records with all later changes merged in, newest first. Versions without a birth come
-    /// last.
+    /// The read is finished. These are the committed records with all later changes merged in, newest first. Versions
+    /// whose creation record has not arrived come last.
     Done(Vec<Record>),
 }
 
@@ -65,11 +66,11 @@ pub struct KeyReader {
 }
 
 impl KeyReader {
-    /// A read over the replies of a read quorum.
+    /// Starts a quorum read from the replies of a read quorum of drives.
     pub fn new(scope: ReadScope, views: Vec<KeyView>) -> Self {
         KeyReader { scope, views, written_forward: BTreeMap::new(), fates: BTreeMap::new() }
     }
-    /// Adds fresh replies.
+    /// Adds newer replies from the drives to the read.
     pub fn add(&mut self, views: impl IntoIterator<Item = KeyView>) {
         self.views.extend(views);
     }
@@ -82,7 +83,8 @@ impl KeyReader {
         self.fates.insert(attempt, fate);
     }
 
-    /// Whether a write quorum is known to hold these components, even if some replies lack them.
+    /// Whether a write quorum is known to have these tag, Object Lock and delete changes, even if some replies lack
+    /// them.
     pub fn is_settled(&self, joined: &Version) -> bool {
         let mut records = self.views.iter().flat_map(|v| &v.records);
         records.any(|r| r.settled && r.id() == joined.id && later_components(&r.version) == *joined)
@@ -213,7 +215,8 @@ pub fn agreed<'a>(views: impl IntoIterator<Item = &'a KeyView>) -> Option<&'a [E
     (is_plain && views.all(|view| view.aborts.is_empty() && view.records == records)).then_some(records)
 }
 
-/// Whether a record needs no resolution or repair, provided that every reply has it and nothing else.
+/// Whether a record can be returned without further resolution or read repair, provided that every drive replied with
+/// only that record.
 pub fn is_decided(record: &Record) -> bool {
     let is_as_born = record.id().is_null() || has_no_components(&later_components(&record.version));
     record.acked && record.version.birth.is_some() && is_as_born
@@ -259,7 +262,7 @@ pub enum LossVerdict {
     Adopt,
 }
 
-/// What to ask of a drive that does not hold the attempt.
+/// The request to send to a drive that does not have an undecided write attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Challenge {
     /// Ask the drive to store the attempt, or else refuse it permanently.
@@ -269,7 +272,7 @@ pub enum Challenge {
 }
 
 impl AttemptResolver {
-    /// Begins to decide `record`'s attempt.
+    /// Starts determining whether the write attempt in `record` is committed or aborted.
     pub fn new(quorum: Quorum, epoch: u64, record: &Record) -> Self {
         let has_bytes = !record.blobs.is_empty();
         let holders_needed = if has_bytes { quorum.k } else { 1 };
@@ -290,8 +293,8 @@ impl AttemptResolver {
         }
     }
 
-    /// Counts the state that a drive returned for a plain read. The drive has promised nothing, so lacking the attempt
-    /// is not a denial.
+    /// Counts the state that a drive returned for a plain read. The drive has promised nothing, so lacking the write
+    /// attempt is not a vote against it.
     pub fn view(&mut self, slot: usize, view: &KeyView) -> Option<AttemptFate> {
         if view.aborted(self.attempt.0, self.attempt.1) {
             self.fate = Some(AttemptFate::Aborted);
@@ -316,7 +319,7 @@ impl AttemptResolver {
         view.records.iter().filter(|r| r.id().is_null() && r.acked).any(|r| above(&r))
     }
 
-    /// Counts the reply to a fence or forward.
+    /// Counts a drive's reply to a [`Challenge`].
     pub fn reply(&mut self, slot: usize, reply: &DriveReply) -> Option<AttemptFate> {
         if reply.epoch != self.epoch || matches!(reply.verdict, DriveVerdict::Epoch { .. }) {
             return None; // It decides nothing: the read fails and its client tries again.
@@ -334,7 +337,7 @@ impl AttemptResolver {
         self.fate()
     }
 
-    /// Returns the attempt's outcome, or `None` if the replies so far do not decide it (rule 23).
+    /// Returns the write attempt's outcome, or `None` if the replies so far do not decide it (commit protocol rule 23).
     pub fn fate(&self) -> Option<AttemptFate> {
         if self.fate.is_some() {
             return self.fate;
@@ -345,8 +348,8 @@ impl AttemptResolver {
         (self.denied.count_ones() as usize >= self.quorum.read()).then_some(AttemptFate::Aborted)
     }
 
-    /// Decides an attempt that is still open because drives were replaced (rule 24). Returns `None` unless all drives
-    /// have answered.
+    /// Decides a write attempt that is still undecided because drives were replaced (commit protocol rule 24). Returns
+    /// `None` unless all drives have answered.
     pub fn after_loss(&self) -> Option<LossVerdict> {
         let count = |drives: u64| drives.count_ones() as usize;
         if count(self.held | self.denied | self.replaced) < self.quorum.n {
@@ -363,8 +366,9 @@ impl AttemptResolver {
         self.epoch
     }
 
-    /// Chooses the request for drives that lack the attempt, given that `answered` drives are responding. A record with
-    /// data is forwarded, without shards, only if denials from all those drives could not abort it.
+    /// Chooses the request for drives that lack the write attempt, given that `answered` drives are responding. A
+    /// record with data is only forwarded, without its shards, if refusals from all those drives would not be enough to
+    /// abort it.
     pub fn challenge(&self, answered: usize) -> Challenge {
         let (held, with_shard) = (self.held.count_ones() as usize, self.with_shard.count_ones() as usize);
         let refusable = answered.saturating_sub(held) >= self.quorum.read();

@@ -16,7 +16,7 @@ pub enum TallyState {
     /// So many drives refused permanently that no write quorum is possible. An attempt with a ballot above `max` may
     /// succeed.
     Denied { max: Ballot },
-    /// The replies can no longer decide it; the outcome is unknown.
+    /// The remaining replies can no longer decide the write, so its outcome is unknown.
     Unknown,
 }
 
@@ -39,7 +39,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// A request sent in `epoch`, with no replies yet.
+    /// Creates an empty tally for a request that was sent in `epoch`.
     pub fn new(quorum: Quorum, epoch: u64) -> Self {
         Tally {
             quorum,
@@ -104,8 +104,8 @@ impl Tally {
         if can_hold || can_deny { TallyState::Open } else { TallyState::Unknown }
     }
 
-    /// Whether the drive in `slot` denied the write. If the write commits, that drive needs the record through
-    /// `insert`.
+    /// Whether the drive in `slot` refused the write. If the write commits anyway, the record must be sent to that
+    /// drive with an `Insert` request.
     pub fn refused(&self, slot: usize) -> bool {
         self.denied & (1 << slot) != 0
     }
@@ -125,7 +125,7 @@ impl Tally {
     pub fn is_outdated(&self) -> bool {
         self.is_outdated
     }
-    /// The greatest ballot named in a refusal.
+    /// Returns the highest ballot that a drive reported when refusing the write. A retry must use a higher one.
     pub fn max(&self) -> Ballot {
         self.max
     }

@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 const LIFECYCLE: &str = "(lifecycle)";
 
 impl Origin {
-    /// Returns the reserved origin of permanent deletes by lifecycle rules.
+    /// Returns the reserved origin that marks a permanent delete as made by a lifecycle rule rather than by a site.
     pub fn lifecycle() -> Origin {
         Origin::new(LIFECYCLE)
     }
@@ -57,7 +57,8 @@ fn marker_id(key: &str, expired: &Order, at: Hlc) -> VersionId {
     finish_id(hash, &expired.origin, key)
 }
 
-/// Adds an origin and a key to a hash, and takes its first half as a version ID.
+/// Finishes deriving a version ID: adds an origin and an object key to the hash, and uses the first half of the digest
+/// as the ID.
 pub(super) fn finish_id(mut hash: Sha256, origin: &Origin, key: &str) -> VersionId {
     // The origin has no fixed length, so the key comes last and after a zero byte.
     hash.update(origin.as_str().as_bytes());

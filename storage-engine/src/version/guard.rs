@@ -21,14 +21,14 @@ pub enum RetentionMode {
 }
 
 impl RetentionMode {
-    /// The mode as S3 writes it.
+    /// Returns the mode's name in the S3 API.
     pub fn name(self) -> &'static str {
         match self {
             RetentionMode::Governance => "GOVERNANCE",
             RetentionMode::Compliance => "COMPLIANCE",
         }
     }
-    /// The mode with this name in S3.
+    /// Looks up a retention mode by its name in the S3 API.
     pub fn named(name: &str) -> Option<RetentionMode> {
         [RetentionMode::Governance, RetentionMode::Compliance].into_iter().find(|mode| mode.name() == name)
     }
@@ -45,20 +45,21 @@ pub struct Retention {
 /// The governance retention that one site has set on a version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Governance {
-    /// When that site last set the retention, or zero if never.
+    /// When the site last set the retention, or zero if it never did.
     pub on: Hlc,
     /// The retain-until date, in Unix milliseconds.
     pub until_millis: u64,
-    /// The timestamp of that site's newest setting that has been removed with a governance bypass, at any site.
+    /// The timestamp of the site's newest retention setting that has since been removed with a governance bypass, at
+    /// any site.
     pub cancelled: Hlc,
 }
 
 /// The legal hold that one site has set on a version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LegalHold {
-    /// When that site last set the hold, or zero if never.
+    /// When the site last set the legal hold, or zero if it never did.
     pub on: Hlc,
-    /// The timestamp of that site's newest hold that has been removed.
+    /// The timestamp of the site's newest legal hold that has since been removed.
     pub cancelled: Hlc,
 }
 
@@ -68,7 +69,7 @@ pub struct LegalHold {
 pub struct Compliance {
     /// The retain-until date in Unix milliseconds, or zero if there is none.
     pub until_millis: u64,
-    /// When that date was set, or zero if this was not recorded.
+    /// When the retain-until date was set, or zero if this was not recorded.
     pub on: Hlc,
 }
 
@@ -125,8 +126,8 @@ impl Guards {
         !self.holds.is_empty()
     }
 
-    /// The retention to show to S3 clients, expired or not: compliance if there is any, else the longest governance
-    /// retention that nobody has lifted.
+    /// Returns the retention that S3 clients see, even if it has expired: compliance retention if there is any, or else
+    /// the longest governance retention that has not been removed.
     pub fn retention(&self) -> Option<Retention> {
         if self.compliance.until_millis > 0 {
             return Some(Retention { mode: RetentionMode::Compliance, until_millis: self.compliance.until_millis });
@@ -150,7 +151,7 @@ impl Guards {
         }
     }
 
-    /// The strictest retention that has not ended at `at_millis`.
+    /// Returns the strictest retention that is still active at `at_millis`.
     pub fn retention_at(&self, at_millis: u64) -> Option<Retention> {
         let stands = |mode, until_millis| (until_millis > at_millis).then_some(Retention { mode, until_millis });
         let compliance = stands(RetentionMode::Compliance, self.compliance.until_millis);

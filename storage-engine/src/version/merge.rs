@@ -7,7 +7,8 @@ use super::{Birth, Version};
 pub struct Joined {
     /// Whether the merge changed the version.
     pub changed: bool,
-    /// Whether two different versions had the same ID. The greater one won, and an operator must investigate.
+    /// Whether two different versions had the same ID. The merge keeps the one that sorts higher, and an operator must
+    /// investigate.
     pub equivocation: bool,
 }
 

@@ -16,9 +16,10 @@ use std::cmp::Ordering;
 pub enum Arrival {
     /// The store already has this write, so the two states are merged.
     Join,
-    /// The arriving version becomes the null version. `keep` is the displaced one, which must be stored first.
+    /// The arriving version becomes the null version. `keep` is the previous null version under its derived ID, which
+    /// must be stored first.
     Replace { keep: Option<Version> },
-    /// The existing null version stays, and the arriving one is stored in this displaced form.
+    /// The existing null version stays, and the arriving one is stored as this regular version with a derived ID.
     Displace(Version),
     /// The existing null version stays, and the arriving one is discarded because it was already overwritten or
     /// deleted.
@@ -58,29 +59,33 @@ fn deletes(later: &Version, earlier: &Version) -> bool {
 }
 
 impl Version {
-    /// The ID that this null version gets when it is displaced. `None` for any other version.
+    /// Returns the derived version ID under which this null version is kept if a newer null version from another site
+    /// replaces it. Returns `None` if this is not a null version.
     pub fn displaced_id(&self) -> Option<VersionId> {
         let birth = self.birth.as_ref().filter(|_| self.id.is_null())?;
         Some(derived_id(&self.key, &birth.order))
     }
 
-    /// This null version as it is kept after another one has displaced it. `None` for any other version.
+    /// Converts this null version to the regular version, with a derived ID, that is kept when a newer null version
+    /// from another site replaces it. Returns `None` if this is not a null version.
     pub fn displaced(&self) -> Option<Version> {
         Some(self.with_id(self.displaced_id()?))
     }
 
-    /// Whether this version was a null version until another one displaced it.
+    /// Whether this is a former null version, kept under a derived ID because a newer null version from another site
+    /// replaced it.
     pub fn is_displaced(&self) -> bool {
         self.birth.as_ref().is_some_and(|birth| self.id == derived_id(&self.key, &birth.order))
     }
 
-    /// The other form in which another site may hold the same write: displaced for a null version, null for a displaced one.
+    /// Returns the other form in which another site may store the same write: under its derived ID if this is a null
+    /// version, or as the null version if this is a former one.
     pub fn twin(&self) -> Option<Version> {
         self.displaced().or_else(|| self.is_displaced().then(|| self.with_id(VersionId::NULL)))
     }
 
-    /// The tombstone that deletes the displaced form of this null version, which a client has overwritten or deleted at
-    /// `stamp`. `None` for any other version.
+    /// Returns the tombstone for this null version's derived ID, for when a client has overwritten or deleted the
+    /// version at `stamp`. Returns `None` if this is not a null version.
     pub fn displaced_tombstone(&self, stamp: Stamp) -> Option<Version> {
         let purges = match self.purged() {
             Some(_) => self.purges.clone(),

@@ -14,33 +14,34 @@ use uuid::Uuid;
 pub struct Hlc(u64);
 
 impl Hlc {
-    /// The lowest possible reading.
+    /// The lowest possible hybrid logical clock (HLC) value.
     pub const ZERO: Hlc = Hlc(0);
-    /// The first reading of a millisecond.
+    /// Returns the lowest HLC value in the given Unix millisecond.
     pub const fn from_millis(millis: u64) -> Self {
         Hlc(millis << 16)
     }
-    /// A reading from its 64 bits.
+    /// Creates an HLC value from its 64-bit representation.
     pub const fn from_bits(bits: u64) -> Self {
         Hlc(bits)
     }
-    /// Returns the reading as 64 bits, which sort in the same order as readings.
+    /// Returns the HLC value as a 64-bit integer with the same sort order.
     pub const fn bits(self) -> u64 {
         self.0
     }
-    /// Unix milliseconds of the reading.
+    /// Returns the time part of the HLC value, in Unix milliseconds.
     pub const fn millis(self) -> u64 {
         self.0 >> 16
     }
-    /// The reading of another millisecond with the same counter.
+    /// Returns an HLC value with the same logical counter and the given time.
     pub const fn in_millis(self, millis: u64) -> Self {
         Hlc(millis << 16 | self.0 & 0xffff)
     }
-    /// The reading right below this one.
+    /// Returns the HLC value that directly precedes this one.
     pub const fn before(self) -> Self {
         Hlc(self.0.saturating_sub(1))
     }
-    /// The next reading; a full counter carries into the milliseconds.
+    /// Returns the HLC value that directly follows this one. If the logical counter overflows, the time advances by a
+    /// millisecond.
     pub const fn next(self) -> Self {
         Hlc(self.0 + 1)
     }
@@ -80,14 +81,14 @@ impl fmt::Display for Origin {
     }
 }
 
-/// The id of a version as S3 shows it: 32 hexadecimal digits, or `null`.
+/// An S3 version ID, displayed as 32 hexadecimal digits or as `null`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VersionId(Uuid);
 
 impl VersionId {
     /// The ID of the null version, which is written while versioning is not enabled.
     pub const NULL: VersionId = VersionId(Uuid::nil());
-    /// An id from a UUID made by `entropy`.
+    /// Creates a version ID from a UUID that the `entropy` module generated.
     pub const fn from_uuid(id: Uuid) -> Self {
         VersionId(id)
     }
@@ -95,11 +96,11 @@ impl VersionId {
     pub fn is_null(self) -> bool {
         self == Self::NULL
     }
-    /// The 16 bytes of the id.
+    /// Returns the version ID as 16 bytes.
     pub fn as_bytes(&self) -> &[u8; 16] {
         self.0.as_bytes()
     }
-    /// An id from its 16 bytes.
+    /// Creates a version ID from its 16 bytes.
     pub fn from_bytes(bytes: [u8; 16]) -> Self {
         VersionId(Uuid::from_bytes(bytes))
     }
@@ -173,7 +174,7 @@ impl Order {
     }
 }
 
-/// Takes a version id out of field `key`.
+/// Removes and decodes the version ID in field `key`.
 pub(crate) fn version_id(f: &mut Fields, key: u32) -> Result<VersionId, wire::Error> {
     let bytes = f.take_bytes(key)?.ok_or(wire::Error::Missing(key))?;
     let bytes: [u8; 16] =
@@ -200,8 +201,8 @@ impl Stamp {
     pub fn new(hlc: Hlc, origin: Origin) -> Self {
         Stamp { hlc, origin, unknown: Fields::default() }
     }
-    /// This stamp for a permanent delete of `version`. It records whether that is a delete marker, because a tombstone may
-    /// reach a site that never had the version.
+    /// Adapts this stamp for a permanent delete of `version`, by recording whether that version is a delete marker.
+    /// This is needed because a tombstone may reach a site that never had the version.
     pub fn removing(mut self, version: &Version) -> Stamp {
         if version.is_delete_marker() {
             self.unknown.put(REMOVES_MARKER, &true);

@@ -77,8 +77,8 @@ impl<'a> Borrowed<'a> {
         self.take_bytes(key)?.map(Fields::parse).transpose()
     }
 
-    /// Lets `take` remove the fields that it knows from the nested map at `key`. The others stay there for
-    /// [`Fields::put_within`].
+    /// Calls `take` to remove the known fields from the nested map at `key`. Unknown fields stay there, so that
+    /// [`Fields::put_within`] preserves them.
     pub fn take_within<T>(
         &mut self,
         key: u32,

@@ -19,7 +19,7 @@ pub enum DrillRequest {
     Delete {
         key: String,
     },
-    /// Reads the whole latest version.
+    /// Reads all data of the key's latest version.
     Read {
         key: String,
     },

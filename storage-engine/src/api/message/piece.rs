@@ -21,7 +21,7 @@ pub enum PieceRequest {
 }
 
 impl PieceRequest {
-    /// The operation's name.
+    /// Returns the operation's name, which is the last part of the URL path.
     pub fn operation(&self) -> &'static str {
         match self {
             // An earlier store would keep the bytes plain; it does not know this name.

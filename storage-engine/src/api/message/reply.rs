@@ -253,7 +253,7 @@ impl ApiReply {
             30 => ApiAnswer::Provision(Box::new(tag::take_json(&mut f)?)),
             20 => ApiAnswer::Accounts(tag::take_json(&mut f)?),
             21 => ApiAnswer::Lifecycle(Box::new(tag::take_json(&mut f)?)),
-            other => return Err(wire::Error::Malformed(format!("unknown reply type {other}"))),
+            other => return Err(wire::Error::Malformed(format!("unknown private API reply type {other}"))),
         };
         Ok(ApiReply { answer, unknown: f })
     }
@@ -310,6 +310,6 @@ fn applied(number: u32) -> Result<Applied, wire::Error> {
         2 => Ok(Applied::AlreadyPresent),
         3 => Ok(Applied::Superseded),
         4 => Ok(Applied::NeedsBody),
-        other => Err(wire::Error::Malformed(format!("unknown outcome code {other}"))),
+        other => Err(wire::Error::Malformed(format!("unknown outcome code {other} in a private API reply"))),
     }
 }

@@ -18,10 +18,10 @@ use std::convert::Infallible;
 const PIECE_BYTES: usize = 64 << 10;
 
 pub(super) type HttpAnswer = Response<UnsyncBoxBody<Bytes, Infallible>>;
-/// The outcome of a request: its reply and what follows it.
+/// The outcome of a private API request: the reply, and the payload that follows it in the response body.
 pub(super) type RequestOutcome = Result<(ApiAnswer, Payload), Error>;
 
-/// What follows an answer in its body.
+/// The data that follows the reply message in a response body.
 pub(super) enum Payload {
     Nothing,
     Messages(Box<dyn Iterator<Item = Vec<u8>> + Send>),

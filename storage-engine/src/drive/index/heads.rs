@@ -13,11 +13,12 @@ pub struct Heads {
     bytes: Vec<u8>,
     /// Where the name of each key ends, and where its attempts do.
     ends: Vec<(usize, usize)>,
-    /// The drive's GC floor. Attempts at or below this ballot may have been garbage-collected.
+    /// The drive's garbage collection floor. Write attempts at or below this ballot may have been dropped.
     pub gc_floor: Ballot,
 }
 
-/// The encoded head entry of one key. Equal entries describe the same state, even if they come from different drives.
+/// The encoded head entry of one key, which is the index row with its newest versions. Equal entries describe the same
+/// state, even if they come from different drives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head<'a> {
     /// The entry's row key. Row keys sort in the same order as object keys.
@@ -41,12 +42,12 @@ impl Heads {
         Some(())
     }
 
-    /// The keys in order.
+    /// Iterates over the page's entries in key order.
     pub fn iter(&self) -> impl Iterator<Item = Head<'_>> {
         (0..).map_while(|at| self.get(at))
     }
 
-    /// The key at this position.
+    /// Returns the entry at the given position in the page.
     pub fn get(&self, at: usize) -> Option<Head<'_>> {
         let (name, end) = *self.ends.get(at)?;
         let start = at.checked_sub(1).map_or(0, |before| self.ends[before].1);

@@ -13,29 +13,32 @@ use crate::version::{Ballot, Hlc, VersionId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum number of write attempts in a head entry, including aborted ones. A key with more is spread over several
-/// rows.
+/// The maximum number of write attempts, including aborted ones, in a key's main index row (its head entry). A key with
+/// more is stored in several rows.
 pub const HEAD_ATTEMPTS: usize = 4;
-/// The maximum size of the records in a head entry, which is rewritten on every change of the key.
+/// The maximum size of the records in a key's main index row (its head entry), which is rewritten on every change of
+/// the key.
 pub const HEAD_BYTES: usize = 4 << 10;
 
 /// The state of one key on a drive, and the change feed positions of its versions.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct IndexedKey {
-    /// The state that the commit protocol works on.
+    /// The key's records and aborted write attempts, on which the commit protocol operates.
     pub view: KeyView,
-    /// The change feed LSN of each version.
+    /// The position (LSN) of each version in the drive's change feed.
     pub feed: BTreeMap<VersionId, Lsn>,
     /// Whether the key's records are stored in separate rows. If so, `view` has only the versions loaded so far. This
     /// never reverts.
     pub is_spread: bool,
-    /// The versions of a spread key that have been looked up so far, including those that were not found.
+    /// The versions that have been looked up so far, including those that were not found. Only used for a key whose
+    /// records are stored in separate rows.
     pub read: BTreeSet<VersionId>,
-    /// The encoded records of a head, without the acked flag; empty once the key is spread.
+    /// The encoded records in the key's head entry, without their `acked` flags. Empty once the records are stored in
+    /// separate rows.
     pub encoded: Vec<RecordBytes>,
 }
 
-/// One encoded record.
+/// The encoded bytes of one record in a key's index entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RecordBytes {
     pub id: VersionId,
@@ -44,7 +47,7 @@ pub struct RecordBytes {
 }
 
 impl IndexedKey {
-    /// The encoded record of an attempt.
+    /// Returns the encoded record of a write attempt.
     pub fn encoded(&self, id: VersionId, ballot: Ballot) -> Option<&RecordBytes> {
         self.encoded.iter().find(|k| k.ballot == ballot && k.id == id)
     }
@@ -255,7 +258,7 @@ const WHOLE: u8 = 1;
 /// that is held of its newest version and of its null version.
 const SPREAD: u8 = 2;
 
-/// Encodes the head entry of a key.
+/// Encodes a key's head entry, the index row that holds its newest versions.
 pub fn write_head(held: &IndexedKey) -> Vec<u8> {
     if held.is_spread {
         let shown = held.view.narrowed(VersionId::NULL);
@@ -338,8 +341,8 @@ pub fn read_version(head: &[u8], id: VersionId) -> Option<VersionState> {
     rest.is_empty().then_some(state)
 }
 
-/// Strips the change feed positions, which differ between drives, from a head entry. Returns `None` if the entry is
-/// corrupt.
+/// Removes the change feed positions, which differ between drives, from a key's encoded head entry. Returns `None` if
+/// the entry is corrupt.
 pub fn without_feed(value: &[u8]) -> Option<&[u8]> {
     let mut rest = value;
     highest(&mut rest)?;
@@ -352,7 +355,7 @@ pub fn without_feed(value: &[u8]) -> Option<&[u8]> {
     Some(&value[..value.len() - rest.len()])
 }
 
-/// Decodes the output of [`without_feed`].
+/// Decodes a key's state from a head entry that [`without_feed`] has stripped of its change feed positions.
 pub fn read_view(mut value: &[u8]) -> Option<KeyView> {
     Some(read_attempts(&mut value, |bytes, acked| Decoded::new(bytes, acked).ok())?.view)
 }

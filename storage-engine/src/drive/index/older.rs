@@ -16,16 +16,17 @@ const PAGE_ROWS: usize = 256;
 /// A page of a key's versions, going back from a given time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OlderVersions {
-    /// The full state of the versions in this page. Its `rest` is set if other versions were omitted.
+    /// The full state of the versions in this page. Its `rest` field is set if the key has versions that are not
+    /// included.
     pub view: KeyView,
-    /// The page has every possibly live version created at or after this time. `None` means that no older versions
-    /// remain.
+    /// The creation time back to which this page includes every version that is not known to be deleted. `None` if no
+    /// older versions remain.
     pub through: Option<Hlc>,
 }
 
 impl Index {
-    /// Loads about `limit` possibly live versions of a key that were created at or before the given time, newest first.
-    /// For a key with few versions it loads all of them.
+    /// Loads about `limit` versions of a key that were created at or before the given time and are not known to be
+    /// deleted, newest first. For a key with few versions it loads all of them.
     pub fn load_older(
         &self,
         bucket: BucketId,

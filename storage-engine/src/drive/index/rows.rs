@@ -20,12 +20,12 @@ use crate::wire::plain::{Plain, put_number};
 use crc_fast::CrcAlgorithm::Crc64Nvme;
 use uuid::Uuid;
 
-/// Where a shard is stored.
+/// The location of a shard on a drive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Locator {
-    /// In a separate file under `data/`.
+    /// The shard is a separate file under `data/`.
     File,
-    /// Inline in a segment of the commit log.
+    /// The shard is stored inline in a segment of the commit log.
     Log { segment: u64, offset: u64, len: u32 },
 }
 
@@ -50,7 +50,7 @@ pub fn read_applied(value: &[u8]) -> Option<Lsn> {
 /// The kinds of row that a key with many versions has in addition to its head entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IndexRow {
-    /// The bytes of a record, without the acked flag.
+    /// A row that holds an encoded record, without its `acked` flag.
     Record(VersionId, Ballot),
     /// Marks a record as stored by a write quorum.
     Ack(VersionId, Ballot),
@@ -58,7 +58,8 @@ pub enum IndexRow {
     Abort(VersionId, Ballot),
     /// The version's position in the change feed.
     Feed(VersionId),
-    /// Lists a possibly live version by its creation time. These rows are sorted newest first.
+    /// A row that indexes a version by its creation time, unless it is known to be deleted. These rows are sorted
+    /// newest first.
     Born(Hlc, VersionId),
 }
 
@@ -113,7 +114,7 @@ pub fn below(prefix: &[u8]) -> Vec<u8> {
     name
 }
 
-/// The common prefix of all rows of one version.
+/// Returns the common key prefix of all index rows of one version.
 pub fn version(prefix: &[u8], version: VersionId) -> Vec<u8> {
     [&below(prefix)[..], b"v", version.as_bytes()].concat()
 }

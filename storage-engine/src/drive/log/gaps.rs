@@ -60,12 +60,12 @@ impl Gaps {
         self.0.iter().any(|gap| gap.segments.contains(&segment))
     }
 
-    /// Returns the highest LSN in any gap, or 0 if there are no gaps.
+    /// Returns the highest LSN that compaction has freed, or 0 if it has freed nothing.
     pub fn last_record(&self) -> Lsn {
         self.0.iter().map(|gap| gap.records.end.saturating_sub(1)).max().unwrap_or(0)
     }
 
-    /// Returns the first LSN at or after `lsn` that is not in a gap.
+    /// Returns the first LSN at or after `lsn` that compaction has not freed.
     pub fn skip(&self, mut lsn: Lsn) -> Lsn {
         while let Some(gap) = self.0.iter().find(|gap| gap.records.contains(&lsn)) {
             lsn = gap.records.end;

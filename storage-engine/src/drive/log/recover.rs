@@ -14,10 +14,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Why the log cannot be read back.
+/// An error from replaying the commit log.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Synced bytes are missing or changed: the drive must be rebuilt from the others.
+    /// Data that had been synced is missing or corrupt, so the drive must be rebuilt from the other drives.
     #[error("log segment {segment} is corrupt at byte {offset}: record {lsn} had been synced but is unreadable")]
     Fault { segment: String, offset: u64, lsn: Lsn },
     /// A record is intact, but this release cannot decode it.
@@ -26,7 +26,7 @@ pub enum Error {
     /// The log could not be written or extended.
     #[error(transparent)]
     Log(#[from] super::Error),
-    /// A read or a repair failed.
+    /// Reading the log, or repairing it after a crash, failed with an I/O error.
     #[error("cannot read the commit log")]
     Io(#[from] io::Error),
 }
@@ -39,11 +39,11 @@ pub struct ReplayedRecord {
     pub entry: LogEntry,
     /// The segment that contains the record.
     pub segment: u64,
-    /// The offset of the payload in the segment. `placed` is relative to it.
+    /// The offset of the record's payload in the segment. The positions in `placed` are relative to it.
     pub offset: u64,
-    /// Where the shards are in the payload.
+    /// The locations of the inline shards within the payload.
     pub placed: ShardPlaces,
-    /// Length of the payload without the shards.
+    /// The length of the payload in bytes, excluding inline shards.
     pub bytes: u64,
 }
 

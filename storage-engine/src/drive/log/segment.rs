@@ -15,17 +15,18 @@ use uuid::Uuid;
 pub const HEADER: usize = 28;
 /// The size of a segment's header. It fills a whole sector, so a torn first record cannot damage it.
 pub const SEGMENT_HEADER: u64 = 512;
-/// First bytes of a record, "IREC".
+/// The magic number, `IREC`, with which every log record begins.
 pub const MAGIC: [u8; 4] = *b"IREC";
 const SEGMENT_MAGIC: [u8; 8] = *b"ISTHMLOG";
 const SEGMENT_VERSION: u32 = 1;
-/// Longest payload that a reader accepts; a record with 10,000 parts and all inline shards is smaller.
+/// The maximum payload size that a log reader accepts. Even a record with 10,000 parts and all inline shards is
+/// smaller.
 pub const PAYLOAD_MAX: usize = 48 << 20;
 
 /// A change to one key, as stored in the commit log.
 #[derive(Clone, Debug)]
 pub struct LogEntry {
-    /// Bucket of the key.
+    /// The bucket that contains the key.
     pub bucket: BucketId,
     /// The object key that is changed.
     pub key: String,
@@ -36,7 +37,7 @@ pub struct LogEntry {
 /// The locations of an encoded entry's inline shards, relative to the buffer that it was written to.
 #[derive(Clone, Debug, Default)]
 pub struct ShardPlaces {
-    /// Each inline shard: blob, offset, length.
+    /// The blob ID, offset and length of each inline shard.
     pub shards: Vec<(Uuid, usize, usize)>,
 }
 
@@ -48,16 +49,16 @@ const RESTATE: u8 = 5;
 const SHORT_PUT: u8 = 6;
 const SHORT_RESTATE: u8 = 7;
 
-/// A checked record header.
+/// The decoded and validated header of a log record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeader {
-    /// Bytes of payload after the header.
+    /// The length in bytes of the payload that follows the header.
     pub length: usize,
     /// The position of the record in the log.
     pub lsn: Lsn,
     /// The number of directly preceding records that were not yet synced when this one was written.
     pub unsynced: u32,
-    /// Kind of the payload.
+    /// The record type, which determines how the payload is decoded.
     pub kind: u8,
     crc: u32,
 }
@@ -74,7 +75,7 @@ impl RecordHeader {
         (length <= PAYLOAD_MAX).then_some(header)
     }
 
-    /// Whether `record`, header and payload, is intact and was written by this incarnation.
+    /// Whether `record` (header and payload) is intact and was written by this incarnation of the drive.
     pub fn holds(&self, record: &[u8], incarnation: Uuid) -> bool {
         record.len() == HEADER + self.length && checksum(record, &[], incarnation) == self.crc
     }
@@ -95,7 +96,7 @@ fn checksum(record: &[u8], shards: &[(Uuid, Bytes)], incarnation: Uuid) -> u32 {
     digest.finalize() as u32
 }
 
-/// The header of a segment whose first record will be `first`.
+/// Encodes the header of a log segment whose first record will have LSN `first`.
 pub fn segment_header(incarnation: Uuid, first: Lsn) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(SEGMENT_HEADER as usize);
     bytes.extend_from_slice(&SEGMENT_MAGIC);
@@ -119,7 +120,7 @@ pub fn read_segment_header(bytes: &[u8], incarnation: Uuid) -> Option<Lsn> {
     whole.then(|| u64::from_le_bytes(bytes[28..36].try_into().expect("eight bytes")))
 }
 
-/// Appends an entry as one record.
+/// Encodes a log entry as one record and appends it to the buffer.
 pub fn encode(records: &mut Records, incarnation: Uuid, lsn: Lsn, unsynced: u32, entry: &LogEntry) -> ShardPlaces {
     let out = &mut records.copied;
     let start = out.len();
@@ -186,7 +187,8 @@ pub fn encode(records: &mut Records, incarnation: Uuid, lsn: Lsn, unsynced: u32,
 pub fn decode(kind: u8, payload: &[u8]) -> Result<(LogEntry, ShardPlaces), wire::Error> {
     let short = || wire::Error::Malformed("the log record is truncated".into());
     if kind == SHORT_PUT || kind == SHORT_RESTATE {
-        return take_short(kind, payload).ok_or_else(|| wire::Error::Malformed("invalid short-form log record".into()));
+        return take_short(kind, payload)
+            .ok_or_else(|| wire::Error::Malformed("cannot decode a log record in the compact encoding".into()));
     }
     let (first, len) = next_block(payload, 0).ok_or_else(short)?;
     let head = &payload[first..first + len];

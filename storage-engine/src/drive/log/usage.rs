@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The segments of one log and their dead bytes; cheap to clone.
+/// Tracks the segments of one commit log and the dead bytes in each. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct SegmentUsage(Arc<Mutex<Segments>>);
 
@@ -78,7 +78,7 @@ impl SegmentUsage {
         }
     }
 
-    /// The dead bytes that changed since the last call, by segment.
+    /// Returns the dead byte count of each segment for which it changed since the last call.
     pub fn news(&self) -> Vec<(u64, u64)> {
         let mut segments = self.lock();
         let news = std::mem::take(&mut segments.news);
@@ -99,7 +99,7 @@ impl SegmentUsage {
             .filter(|(_, bytes)| *bytes >= least)
     }
 
-    /// The dead bytes of all segments.
+    /// Returns the total dead bytes in all log segments.
     pub fn dead(&self) -> u64 {
         let segments = self.lock();
         segments.dead.iter().filter(|(segment, _)| segments.records.contains_key(segment)).map(|(_, bytes)| bytes).sum()

@@ -61,7 +61,7 @@ pub struct MemoryDisk(Mutex<MemoryFiles>);
 const SPACE: u64 = 1 << 40;
 
 impl MemoryDisk {
-    /// An empty disk that records every step, so that its state after any of them can be rebuilt.
+    /// Creates an empty disk that records every operation, so that a test can reconstruct its state after any of them.
     pub fn recording() -> Self {
         MemoryDisk(Mutex::new(MemoryFiles { steps: Some(Vec::new()), ..MemoryFiles::default() }))
     }
@@ -107,7 +107,7 @@ impl MemoryDisk {
     pub fn used(&self) -> u64 {
         self.files().files.values().map(|file| file.now.len() as u64).sum()
     }
-    /// Flips one bit, in the durable and in the current content.
+    /// Flips one bit of a file, in both its synced and its current contents, to simulate bit rot.
     pub fn flip(&self, name: &str, offset: u64) {
         let mut files = self.files();
         if let Some(file) = files.files.get_mut(name) {

@@ -12,9 +12,9 @@ const SIZES: Sizes = Sizes { layer_bytes: 32 << 10, file_bytes: 8 << 10 };
 /// Where a simulated drive stores its index. Real drives recover in both ways, and the results must be identical.
 #[derive(Clone, Copy, Debug)]
 pub enum SimulatedTable {
-    /// In memory, so that every start rebuilds the index from the log.
+    /// The index is kept in memory, so every start rebuilds it from the log.
     InMemory,
-    /// On the simulated disk, so that every start resumes from a checkpoint.
+    /// The index is kept on the simulated disk, so every start resumes from a checkpoint.
     OnDisk,
 }
 

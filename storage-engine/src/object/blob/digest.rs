@@ -1,5 +1,5 @@
-//! The checksums of a body: MD5 for the ETag, CRC-64/NVME by which every reader verifies it, and those the client
-//! asked for. Pure.
+//! Computes and verifies the checksums of an object's data: MD5 for the ETag, CRC-64/NVME for integrity checks by
+//! readers, and any that the client requested. This module does no I/O.
 use crate::object::{BodyClaims, Error};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -44,21 +44,23 @@ impl RunningChecksum {
     }
 }
 
-/// All checksums of a body except MD5, which is slow and runs in parallel.
+/// The running checksums of an object's data, except MD5, which is slow and is computed in parallel.
 pub(super) struct Checksums {
     crc64nvme: Crc,
     asked: BTreeMap<String, RunningChecksum>,
 }
 
 impl Checksums {
-    /// The checksums `expect` asks for.
+    /// Starts computing CRC-64/NVME and the checksums that `expect` requests.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for an algorithm that S3 does not have.
+    /// [`Error::Invalid`] for an algorithm that S3 does not support.
     pub(super) fn new(expect: &BodyClaims) -> Result<Self, Error> {
         let running = |name: &String| match RunningChecksum::new(name) {
             Some(running) => Ok((name.clone(), running)),
-            None => Err(Error::Invalid(format!("checksum algorithm {name}"))),
+            None => Err(Error::Invalid(format!(
+                "unsupported checksum algorithm {name}; use crc32, crc32c, crc64nvme, sha1 or sha256"
+            ))),
         };
         let asked = expect.checksums.keys().map(running).collect::<Result<_, _>>()?;
         Ok(Checksums { crc64nvme: Crc::new(CrcAlgorithm::Crc64Nvme), asked })
@@ -69,22 +71,22 @@ impl Checksums {
             running.update(bytes);
         }
     }
-    /// CRC-64/NVME of the body, and each asked checksum in base64.
+    /// Returns the CRC-64/NVME of the data, and each requested checksum in base64.
     pub(super) fn finish(self) -> (u64, BTreeMap<String, String>) {
         let asked = self.asked.into_iter().map(|(name, running)| (name, running.finish())).collect();
         (self.crc64nvme.finalize(), asked)
     }
 }
 
-/// Bytes in lower-case hexadecimal, as ETags are written.
+/// Formats bytes as lower-case hexadecimal, the format of ETags.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().flat_map(|b| [b >> 4, b & 15]).map(|d| char::from(b"0123456789abcdef"[usize::from(d)])).collect()
 }
 
-/// Compares the checksums of the body with those the client stated, in the head and in the trailer.
+/// Compares the computed checksums with those that the client sent in the request's headers and trailers.
 ///
 /// # Errors
-/// [`Error::BadDigest`] names what differs.
+/// [`Error::BadDigest`], which names the checksum that does not match.
 pub(super) fn verify(expect: BodyClaims, md5: Option<[u8; 16]>, found: &BTreeMap<String, String>) -> Result<(), Error> {
     if expect.md5.is_some_and(|said| Some(said) != md5) {
         return Err(Error::BadDigest("Content-MD5".into()));
@@ -96,7 +98,11 @@ pub(super) fn verify(expect: BodyClaims, md5: Option<[u8; 16]>, found: &BTreeMap
             Some(found) if *found == value => {}
             Some(_) => return Err(Error::BadDigest(format!("x-amz-checksum-{name}"))),
             // A checksum that was not announced was not computed, and the body is gone.
-            None => return Err(Error::BadDigest(format!("x-amz-checksum-{name}, which was not announced,"))),
+            None => {
+                return Err(Error::BadDigest(format!(
+                    "trailer x-amz-checksum-{name}, which the request headers did not declare,"
+                )));
+            }
         }
     }
     Ok(())

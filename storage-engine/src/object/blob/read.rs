@@ -1,4 +1,4 @@
-//! Reads a body: the stripes that a range touches, each block verified before it is returned.
+//! Reads a byte range of an object from its shards, and verifies each block before returning it.
 //!
 //! Normally only data shards are read. Where one is missing, unreachable or corrupt, the stripe is decoded from any k
 //! shards. One stripe is read ahead. A range that ends within a stripe reads only the blocks it needs, unless the
@@ -22,15 +22,18 @@ use tokio::task::spawn_blocking;
 const STRIPES_AT_ONCE: usize = 2;
 
 impl Inner {
-    /// The bytes `range` of a record, across its blobs.
+    /// Streams the byte `range` of a record's stored data, which may span several blobs. Every byte is verified before
+    /// it is returned.
     ///
-    /// The stream ends with an error, whose source is an [`Error`], when more than m shards of a stripe
-    /// are lost ([`Error::Corrupt`]) or out of reach ([`Error::Unavailable`]), or when `range` is not
-    /// within the record. No byte is given unverified.
+    /// The stream ends with an error, whose source is an [`Error`], if a stripe has more than m shards that are lost
+    /// ([`Error::Corrupt`]) or unreachable ([`Error::Unavailable`]), or if `range` is outside the record's data.
     pub(crate) fn read_blobs(&self, record: &Record, range: Range<u64>) -> Body {
         let held: u64 = record.blobs.iter().map(|b| b.size_bytes).sum();
         if range.end > held && !range.is_empty() {
-            let err = Error::Corrupt(format!("{}: the range is beyond the {held} stored bytes", record.key()));
+            let err = Error::Corrupt(format!(
+                "object {} has only {held} stored bytes, too few for the requested range",
+                record.key()
+            ));
             return stream::once(ready(Err(std::io::Error::other(err)))).boxed();
         }
         let pin = self.pins.keep_all(&record.blobs);
@@ -65,7 +68,7 @@ impl Inner {
     }
 }
 
-/// A blob, and what this reader knows about its shards.
+/// A reader for one blob, which tracks which of its shards are unavailable.
 pub(super) struct BlobReader {
     drives: Vec<Arc<dyn Drive>>,
     blob: Blob,
@@ -91,7 +94,7 @@ impl BlobReader {
         self.absent.load(Ordering::Relaxed).checked_shr(shard as u32).unwrap_or(0) & 1 == 1
     }
 
-    /// The wanted bytes of one stripe.
+    /// Reads the requested byte range of one stripe.
     pub(super) async fn read(self: Arc<Self>, slice: Slice) -> Result<Vec<Bytes>, Error> {
         let piece = piece_bytes(slice.data_bytes, usize::from(self.blob.k.max(1)));
         let touched = slice.wanted.start / piece..slice.wanted.end.div_ceil(piece);
@@ -112,7 +115,7 @@ impl BlobReader {
         Ok(vec![if is_small { Bytes::copy_from_slice(&data[wanted]) } else { data.slice(wanted) }])
     }
 
-    /// Reads and verifies exactly `within` of one shard's piece of a stripe.
+    /// Reads and verifies the byte range `within` of one shard's part of a stripe.
     pub(super) async fn read_piece(
         &self,
         shard: usize,
@@ -147,7 +150,8 @@ impl BlobReader {
 
     /// All data of a stripe from any k of its shards: data shards first, absent ones last.
     async fn decode(self: Arc<Self>, slice: Slice) -> Result<Bytes, Error> {
-        let invalid = |err: crate::erasure::code::Error| Error::Corrupt(format!("blob {}: {err}", self.blob.id));
+        let invalid =
+            |err: crate::erasure::code::Error| Error::Corrupt(format!("cannot decode blob {}: {err}", self.blob.id));
         let code = Code::new(self.blob.k.into(), self.blob.m.into()).map_err(invalid)?;
         let piece = piece_bytes(slice.data_bytes, code.k());
         let mut order: Vec<usize> = (0..code.shards()).collect();
@@ -195,7 +199,10 @@ impl ShardLosses {
     /// Unreachable is not lost: if the drives that did not answer could make up k shards, a later try can succeed.
     fn error(&self, blob: &Blob, have: usize) -> Error {
         match have + self.unreachable >= usize::from(blob.k) {
-            true => Error::Unavailable(format!("{have} of {} shards of blob {}", blob.k, blob.id)),
+            true => Error::Unavailable(format!(
+                "only {have} of the {} shards needed to read blob {} are reachable",
+                blob.k, blob.id
+            )),
             false => Error::Corrupt(format!("blob {}", blob.id)),
         }
     }

@@ -1,4 +1,4 @@
-//! Rebuilds the shard of one drive, or damaged parts of it, from the shards of the others.
+//! Rebuilds a drive's missing or damaged shard from the shards on the other drives.
 use super::read::BlobReader;
 use super::{INLINE_SHARD_BYTES, INLINE_WORK_BYTES, task_error};
 use crate::drive::{self, Drive, ShardSink};
@@ -18,9 +18,9 @@ const STRIPES_AT_ONCE: usize = 4;
 /// Why a shard was not rebuilt.
 #[derive(Debug)]
 pub(crate) enum RebuildError {
-    /// The others do not give enough of it.
+    /// The shard could not be reconstructed from the other drives.
     Source(Error),
-    /// The drive that needs it does not take it.
+    /// The drive that is being repaired returned an error.
     Target(drive::Error),
 }
 
@@ -34,8 +34,9 @@ fn coder(blob: &Blob) -> Result<Arc<Code>, RebuildError> {
 }
 
 impl Inner {
-    /// Gives a drive its shards of these blobs, where it lacks them. Returns those that are small enough to travel inside
-    /// the record; the others are files there. `missing`: drives that lack theirs, one bit per slot.
+    /// Rebuilds the shards of these blobs that `target` lacks. Large shards are written to files on that drive, and
+    /// small ones are returned, to be stored inline with the record. `missing` is a bitmask of the slots whose drives
+    /// lack their shard.
     pub(crate) async fn rebuild(
         &self,
         blobs: &[Blob],
@@ -65,8 +66,8 @@ impl Inner {
         Ok(inline)
     }
 
-    /// Reads the shard of one drive, and writes again what is damaged. Returns how many pieces that were. `missing`: drives
-    /// that lack theirs, one bit per slot.
+    /// Verifies `target`'s shard of a blob and rewrites the damaged parts. Returns the number of stripes repaired.
+    /// `missing` is a bitmask of the slots whose drives lack their shard.
     pub(crate) async fn mend(&self, blob: &Blob, missing: u32, target: &dyn Drive) -> Result<u64, RebuildError> {
         let (slots, target_bit) = (self.drives.len(), 1 << target.slot());
         let Some(shard) = (0..shards(blob)).find(|shard| blob.slot(*shard, slots) == target.slot()) else {
@@ -138,7 +139,7 @@ impl Inner {
             true => encode(),
             false => spawn_blocking(encode).await.map_err(task_error)?,
         };
-        let mut pieces = coded.map_err(|e| Error::Corrupt(format!("blob {id}: {e}")))?;
+        let mut pieces = coded.map_err(|e| Error::Corrupt(format!("cannot rebuild a shard of blob {id}: {e}")))?;
         if stripe == 0 {
             self.check_against_parity(blob, data_bytes, &pieces, shard).await?;
         }

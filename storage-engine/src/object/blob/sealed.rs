@@ -20,12 +20,12 @@ const BLOCKS_TOGETHER: usize = 16;
 /// Such groups at the same time: the one that the reader takes, and the next.
 const GROUPS_AT_ONCE: usize = 2;
 
-/// What a blob belongs to. Its data key opens there only.
+/// The object that an encrypted blob belongs to. The blob's data key can only be unwrapped for that object.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Owner<'a> {
-    /// Any version of a key.
+    /// The blob belongs to an object key, and is valid for any of its versions.
     Key(BucketId, &'a str),
-    /// One version, when the key is not known yet.
+    /// The blob belongs to one version ID. Used when the object key is not known yet.
     Version(BucketId, VersionId),
 }
 
@@ -39,7 +39,7 @@ impl<'a> Owner<'a> {
     pub(super) fn is_version(self) -> bool {
         matches!(self, Owner::Version(..))
     }
-    /// What the data key of a blob of `plain` bytes is bound to.
+    /// Returns the associated data that binds a blob's data key to this owner and to the plaintext size `plain`.
     pub(super) fn place(self, plain: u64) -> Vec<u8> {
         let (bucket, kind, name) = match &self {
             Owner::Key(bucket, key) => (bucket, 0, key.as_bytes()),
@@ -50,25 +50,25 @@ impl<'a> Owner<'a> {
 }
 
 impl Blob {
-    /// How many bytes of the object it holds.
+    /// Returns the size of the blob's plaintext in bytes.
     pub(crate) fn plain_bytes(&self) -> u64 {
         if self.seal.is_some() { block::plain_bytes(self.size_bytes) } else { self.size_bytes }
     }
 }
 
-/// Who has the key of a body that is to be encrypted.
+/// Which key wraps the data key when an object's data is encrypted.
 pub(crate) enum Sealing<'a> {
-    /// `None`: under the newest master key.
+    /// Use the store's master key with the given name, or its newest master key for `None`.
     ByStore(Owner<'a>, Option<String>),
-    /// The client, for an object with this key.
+    /// Use a customer-provided key (SSE-C). The string is the object key.
     ByCustomer(&'a CustomerKey, &'a str),
 }
 
 impl Inner {
-    /// Seals the data key of a blob under another master key. The bytes stay as they are.
+    /// Rewraps a blob's data key with the master key `name`. The encrypted data does not change.
     ///
     /// # Errors
-    /// [`Error::Keys`]: one of the two keys is missing.
+    /// [`Error::Keys`] if the old or the new master key is missing.
     pub(crate) fn seal_again(&self, blob: &mut Blob, name: &str, owner: Owner<'_>) -> Result<(), Error> {
         let place = owner.place(blob.plain_bytes());
         if let Some(seal) = &mut blob.seal {
@@ -79,12 +79,13 @@ impl Inner {
     }
 }
 
-/// What the data key of a part of `plain` bytes is bound to when a client's key seals it: the same at every site.
+/// Returns the associated data that binds an SSE-C part's data key to the object key and to the plaintext size `plain`.
+/// It is the same at every site.
 pub(super) fn customer_place(key: &str, plain: u64) -> Vec<u8> {
     [b"customer", &plain.to_be_bytes()[..], key.as_bytes()].concat()
 }
 
-/// Bytes that were stored together, under one key or plain.
+/// The plaintext and stored sizes of a section of an object that is either encrypted with one data key or unencrypted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
     pub(crate) plain: u64,
@@ -103,10 +104,10 @@ struct Stretch {
 }
 
 impl Objects {
-    /// The plain bytes `range` of a record, as far as the store has the keys: what a client's key sealed stays sealed.
+    /// Streams the byte `range` of a record's data, decrypted with the store's master keys. SSE-C data stays encrypted.
     ///
-    /// The stream ends with an error, whose source is an [`Error`], in the cases of `read_blobs`, and with
-    /// [`Error::Keys`] where the key is missing.
+    /// The stream ends with an error, whose source is an [`Error`], in the same cases as `read_blobs`, and with
+    /// [`Error::Keys`] if the master key is missing.
     pub(crate) fn read_record(&self, record: &Record, cold: Option<Arc<ColdCopy>>, range: Range<u64>) -> Body {
         if record.blobs.iter().all(|blob| blob.seal.is_none()) {
             return self.read_stored(record, cold.as_deref(), range);
@@ -129,7 +130,7 @@ impl Objects {
     }
 }
 
-/// The plain bytes `range` of parts that a client's key sealed; `sent` gives the sealed ones.
+/// Streams the byte `range` of an SSE-C version, decrypted with the customer-provided key. `sent` reads the ciphertext.
 pub(crate) fn read_parts(version: &Version, range: Range<u64>, sent: ReadRange, customer: &CustomerKey) -> Body {
     let parts = version.birth.as_ref().map(|birth| birth.parts.clone()).unwrap_or_default();
     let stored = |part: &Part| part.seal.as_ref().map_or(part.size_bytes, |seal| seal.size_bytes);
@@ -140,7 +141,9 @@ pub(crate) fn read_parts(version: &Version, range: Range<u64>, sent: ReadRange, 
         let part = &parts[at];
         let Some(seal) = &part.seal else { return Ok(None) };
         let opened = DataKey::unwrap(&seal.data_key, customer.master(), &customer_place(&name, part.size_bytes));
-        opened.map(Some).map_err(|_| Error::Corrupt(format!("the data key of part {} of {name}", part.number)))
+        opened.map(Some).map_err(|_| {
+            Error::Corrupt(format!("cannot decrypt the data key of part {} of object {name}", part.number))
+        })
     };
     read_extents(&extents, range, sent, key)
 }
@@ -162,7 +165,9 @@ fn read_extents(
         (at, begins) = (at + extent.plain, begins + extent.stored);
     }
     if range.end > at && !range.is_empty() {
-        return failed(Error::Corrupt(format!("a version with only {at} stored bytes")));
+        return failed(Error::Corrupt(format!(
+            "the version has only {at} stored bytes, too few for the requested range"
+        )));
     }
     let opened = stream::iter(stretches).map(move |stretch| match key(stretch.extent) {
         Ok(key) => stretch.read(&stored, key),
@@ -256,7 +261,7 @@ async fn open(key: Arc<DataKey>, first: u64, group: Vec<Bytes>) -> io::Result<By
         let mut plain = Vec::with_capacity(group.iter().map(Bytes::len).sum());
         for (number, sealed) in (first..).zip(&group) {
             let opened = key.open(number, sealed, &mut plain);
-            opened.map_err(|_| Error::Corrupt(format!("encrypted block {number}, which failed authentication,")))?;
+            opened.map_err(|_| Error::Corrupt(format!("encrypted block {number} failed its integrity check")))?;
         }
         Ok(Bytes::from(plain))
     };

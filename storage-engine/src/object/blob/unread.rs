@@ -10,12 +10,13 @@ const UNREAD_BYTES_MAX: u64 = 256 << 20;
 /// A blob counts as new for so long.
 const NEW_SECONDS: u64 = 300;
 
-/// Bytes that clients have written to shard files since a new one was last read.
+/// Counts the bytes that clients have written to shard files since a recently written blob was last read. It is used to
+/// decide whether new shard files go through the page cache.
 #[derive(Default)]
 pub(crate) struct UnreadBytes(AtomicU64);
 
 impl UnreadBytes {
-    /// Whether the next blob is worth caching.
+    /// Whether the next blob is likely to be read soon, and so should be written through the page cache.
     pub(super) fn expects_reader(&self) -> bool {
         self.0.load(Ordering::Relaxed) < UNREAD_BYTES_MAX
     }
@@ -24,7 +25,8 @@ impl UnreadBytes {
         self.0.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// The id of a blob says when it was written.
+    /// Records a read of a blob. It resets the count of unread bytes if the timestamp in the blob's ID shows that it
+    /// was written recently.
     pub(super) fn note_read(&self, blob: Uuid, now_millis: u64) {
         if blob.get_timestamp().is_some_and(|written| written.to_unix().0 + NEW_SECONDS > now_millis / 1000) {
             self.0.store(0, Ordering::Relaxed);

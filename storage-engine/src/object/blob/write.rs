@@ -39,32 +39,32 @@ const UNPROVEN_BYTES: u64 = 32 << 10;
 /// Sealed blocks in a stripe.
 const BLOCKS: usize = STRIPE_BYTES as usize / SEALED_BYTES;
 
-/// A body that is stored but that no record names yet.
+/// Object data that has been written to the drives, but that no record references yet.
 #[derive(Debug)]
 pub(crate) struct StoredBody {
-    /// Where the bytes are, and which drives lack their shard.
+    /// The blobs that hold the data, and the drives that lack their shard.
     pub(crate) data: BlobSet,
     pub(crate) size_bytes: u64,
-    /// Its MD5 in hexadecimal; empty for a replica, which has its ETag already.
+    /// The MD5 of the data in hexadecimal. Empty for a replica, which already has an ETag.
     pub(crate) etag: String,
     pub(crate) crc64nvme: u64,
-    /// The checksums the client asked for: lower-case algorithm to base64.
+    /// The checksums that the client requested, in base64, by lower-case algorithm name.
     pub(crate) checksums: BTreeMap<String, String>,
-    /// How it was sealed under the key of a client.
+    /// The details of the encryption with a customer-provided key (SSE-C), or `None` if no such key was used.
     pub(crate) seal: Option<PartSeal>,
 }
 
 impl Inner {
-    /// Stores a body to its clean end and verifies everything `expect` states. `sealing`: who has the key, if it is to be
-    /// encrypted. Hashes and sizes are always those of the plain bytes.
+    /// Reads a request body to its end, writes it to the drives, and verifies the length and checksums in `expect`. If
+    /// `sealing` is set, the data is encrypted. Checksums and sizes always refer to the plaintext.
     ///
     /// # Errors
     /// - [`Error::Body`]: the stream failed or ended before `expect.size_bytes`.
-    /// - [`Error::BadDigest`]: it is longer than said, or a checksum differs.
-    /// - [`Error::Keys`]: it cannot be encrypted.
-    /// - [`Error::Unavailable`], [`Error::Full`]: fewer than a write quorum of drives took their shard.
+    /// - [`Error::BadDigest`]: the body is longer than declared, or a checksum does not match.
+    /// - [`Error::Keys`]: the data cannot be encrypted.
+    /// - [`Error::Unavailable`], [`Error::Full`]: fewer than a write quorum of drives stored their shard.
     ///
-    /// In each case nothing remains on the drives.
+    /// After an error, nothing remains on the drives.
     pub(crate) async fn store_body(
         &self,
         body: Body,
@@ -163,7 +163,7 @@ impl StripeReader {
         }
         match self.size_bytes {
             Some(size) if self.received < size => {
-                let why = format!("received {} of {size} bytes", self.received);
+                let why = format!("the body ended after {} of {size} bytes", self.received);
                 Err(Error::Body(std::io::Error::new(std::io::ErrorKind::UnexpectedEof, why)))
             }
             _ => Ok(stripe.freeze()),
@@ -379,7 +379,10 @@ impl<'a> BlobWriter<'a> {
         match working >= self.write_quorum {
             true => Ok(()),
             false if self.is_full => Err(Error::Full),
-            false => Err(Error::Unavailable(format!("{working} of {} shards written", self.write_quorum))),
+            false => Err(Error::Unavailable(format!(
+                "only {working} of the {} drives needed for a write quorum stored their shard",
+                self.write_quorum
+            ))),
         }
     }
 }
@@ -407,6 +410,8 @@ async fn with_time_limit<T>(
 ) -> Result<T, drive::Error> {
     match tokio::time::timeout(PIECE_WRITE_MAX, call).await {
         Ok(answer) => answer,
-        Err(_) => Err(drive::Error::Offline { slot, why: format!("no answer within {PIECE_WRITE_MAX:?}") }),
+        Err(_) => {
+            Err(drive::Error::Offline { slot, why: format!("a shard write did not finish within {PIECE_WRITE_MAX:?}") })
+        }
     }
 }

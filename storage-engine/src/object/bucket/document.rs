@@ -107,7 +107,7 @@ impl Objects {
         Ok(self.0.stored_document(&bucket, kind).await?.and_then(|(document, _)| document.text))
     }
 
-    /// A bucket configuration with the stamp of its last write; `None`: it was never written.
+    /// Returns a bucket configuration with the time and origin of its last write, or `None` if it was never set.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -244,7 +244,7 @@ fn write(document: &BucketDocument) -> DocumentContent {
 
 fn read(kind: DocumentKind, held: &SystemDocument) -> Result<BucketDocument, Error> {
     let fields = &held.content.fields;
-    let broken = |what: &str| Error::Corrupt(format!("system object {} ({what})", held.key));
+    let broken = |what: &str| Error::Corrupt(format!("cannot decode system object {} ({what})", held.key));
     let hlc = fields.get(HLC).and_then(|bits| bits.parse().ok()).ok_or_else(|| broken(HLC))?;
     let origin = fields.get(ORIGIN).ok_or_else(|| broken(ORIGIN))?;
     let stamp = Stamp::new(Hlc::from_bits(hlc), Origin::new(origin));

@@ -11,20 +11,21 @@ use crate::object::{Bucket, Error, Inner, Objects};
 use crate::record::BucketId;
 use std::collections::BTreeMap;
 
-/// The limits of a bucket; `None` means no limit. Versions count as objects, delete markers do not.
+/// The quota of a bucket, where `None` means no limit. Each version counts as an object, but delete markers do not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Quota {
     pub bytes: Option<u64>,
     pub objects: Option<u64>,
 }
 
-/// What a bucket stores.
+/// The number of objects and bytes that a bucket stores.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BucketUsage {
     pub bucket: String,
-    /// Versions, without delete markers.
+    /// The number of object versions, excluding delete markers.
     pub objects: u64,
-    /// The bytes of those versions. With a quota on bytes, the parts of open uploads are included.
+    /// The total size of the bucket's versions. If the bucket has a byte quota, the parts of incomplete multipart
+    /// uploads are included.
     pub bytes: u64,
     pub quota: Quota,
 }
@@ -78,7 +79,7 @@ pub(super) fn put_fields(quota: Quota, fields: &mut BTreeMap<String, String>) {
     fields.extend(stated.into_iter().filter_map(|(name, most)| Some((name.to_owned(), most?.to_string()))));
 }
 
-/// Reads the quota from the fields of a bucket's system object. The error names the broken field.
+/// Decodes the quota from the fields of a bucket's system object. The error names the invalid field.
 pub(super) fn from_fields(fields: &BTreeMap<String, String>) -> Result<Quota, &'static str> {
     let most = |name: &'static str| fields.get(name).map(|text| text.parse().map_err(|_| name)).transpose();
     Ok(Quota { bytes: most(BYTES)?, objects: most(OBJECTS)? })

@@ -29,11 +29,11 @@ pub struct Bucket {
     pub owner: Option<String>,
     pub created_millis: u64,
     /// Whether the bucket has never been replicated: it has had no change feed consumer and has received no replica.
-    /// Only then can its tombstones be dropped without archiving them in packs.
+    /// Only then can its tombstones be dropped without being archived.
     pub is_only_here: bool,
     /// Whether some versions' data may be in a storage tier, so that reads must check for that.
     pub uses_tiers: bool,
-    /// An upper bound on the timestamps of the bucket's packed tombstones, or `None` if it has none.
+    /// An upper bound on the timestamps of the bucket's archived (packed) tombstones, or `None` if it has none.
     pub packed_through: Option<Hlc>,
 }
 
@@ -56,8 +56,8 @@ pub(crate) struct StoredBucket {
 }
 
 impl Bucket {
-    /// Whether the data of permanently deleted versions must be kept, because a lock from another site can still cancel
-    /// the delete.
+    /// Whether the data of permanently deleted versions must be kept, because a retention or legal hold from another
+    /// site can still cancel the delete.
     pub(crate) fn keeps_purged(&self) -> bool {
         self.lock.is_some() && !self.is_only_here
     }

@@ -30,7 +30,7 @@ const GRACE: Duration = Duration::from_millis(200);
 /// A drive that is being brought up to date.
 pub(super) struct Target {
     pub(super) drive: Arc<dyn Drive>,
-    /// Whether the drive already votes, and only needs the writes that it missed.
+    /// Whether the drive already counts towards quorum, and only needs the writes that it missed.
     pub(super) votes: bool,
     /// Set if the drive failed to store a record.
     pub(super) lacks_records: AtomicBool,
@@ -244,7 +244,12 @@ impl Healer {
                     copy.missing |= slot_bit;
                     target.lacks_shards.fetch_or(matches!(err, Error::Unavailable(_)), Ordering::Relaxed);
                     if !self.is_outdated(record).await {
-                        tracing::warn!(drive = drive.slot(), key = record.key(), %err, "Cannot rebuild a shard.");
+                        tracing::warn!(
+                            drive = drive.slot(),
+                            key = record.key(),
+                            %err,
+                            "Cannot rebuild a shard from the other drives."
+                        );
                     }
                 }
             }
@@ -289,7 +294,7 @@ impl Healer {
         match drive.call(request).await {
             // The version was purged or guarded meanwhile: the drive knows more than the log that was read.
             Ok(reply) if matches!(reply.verdict, DriveVerdict::Epoch { .. }) => {
-                Err("the drive set changed (new epoch)".into())
+                Err("a new drive joined the store while the version was being copied".into())
             }
             Ok(_) => Ok(()),
             Err(err) => Err(err.to_string()),

@@ -139,7 +139,7 @@ impl Healer {
         Ok(count)
     }
 
-    /// Returns the highest GC floor among the voting drives.
+    /// Returns the highest garbage collection floor among the drives that count towards quorum.
     pub(super) async fn floor_of_voters(&self) -> Ballot {
         let voters = self.voters();
         let views = join_all(voters.iter().map(|drive| drive.read_newest(BucketId::SYSTEM, "", &[]))).await;

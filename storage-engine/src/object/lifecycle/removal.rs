@@ -207,7 +207,7 @@ impl Inner {
         Ok(Removed::Changed)
     }
 
-    /// Permanently deletes a version under the reserved lifecycle origin.
+    /// Permanently deletes a version, and marks the delete as made by a lifecycle rule rather than by a site.
     ///
     /// # Errors
     /// [`Error::Guarded`], [`Error::Unavailable`], [`Error::Full`].

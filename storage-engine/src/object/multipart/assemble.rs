@@ -1,4 +1,5 @@
-//! Makes one object from parts: what Complete checks and computes. Pure.
+//! Validates the parts in a CompleteMultipartUpload request, and computes the object's size, ETag and checksums. This
+//! module does no I/O.
 //!
 //! Source: Amazon S3 API Reference, CompleteMultipartUpload; User Guide, "Checking object integrity"
 //! (a composite checksum is the checksum of the parts' checksums, with `-N`; the CRC of the whole follows from
@@ -14,27 +15,28 @@ use crc_fast::CrcAlgorithm;
 use sha2::Digest;
 use std::collections::BTreeMap;
 
-/// Least size of a part that is not the last: 5 MiB.
+/// The minimum size of every part except the last: 5 MiB.
 pub(super) const PART_BYTES_MIN: u64 = 5 << 20;
 
 /// Greatest size of an object: 5 TiB.
 const OBJECT_BYTES_MAX: u64 = 5 << 40;
 
-/// What a Complete decided: everything about the object that the upload did not contain.
+/// The object that CompleteMultipartUpload has assembled: all of its properties that were not known when the upload
+/// started.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct AssembledObject {
-    /// Id and order of the version. They are fixed here, so that making it twice makes one version.
+    /// The version's ID and order. They are fixed here, so that repeating the completion creates only one version.
     pub(super) order: Order,
     pub(super) base: Option<Order>,
     pub(super) conditions: Conditions,
-    /// Retention and legal hold from its birth.
+    /// The retention and legal hold with which the version is created.
     pub(super) guards: Guards,
-    /// Size, ETag, checksums, parts and blobs; no fields.
+    /// The object's size, ETag, checksums, parts and blobs. Its `fields` map is unused.
     pub(super) content: DocumentContent,
 }
 
-/// Assembles the parts that the client names, out of those that were uploaded, and verifies the checksums it states
-/// for the whole object.
+/// Assembles an object from the uploaded parts that the client lists, and verifies the client's checksums of the whole
+/// object.
 ///
 /// # Errors
 /// [`Error::InvalidPart`], [`Error::InvalidPartOrder`], [`Error::EntityTooSmall`], [`Error::BadDigest`],
@@ -46,7 +48,7 @@ pub(super) fn assemble(
     stated: &BTreeMap<String, String>,
 ) -> Result<DocumentContent, Error> {
     if named.is_empty() {
-        return Err(Error::Invalid("an upload needs at least one part".into()));
+        return Err(Error::Invalid("cannot complete a multipart upload without parts; list at least one".into()));
     }
     if named.windows(2).any(|pair| pair[0].number >= pair[1].number) {
         return Err(Error::InvalidPartOrder);
@@ -59,7 +61,10 @@ pub(super) fn assemble(
         if content.size_bytes < PART_BYTES_MIN && at + 1 < named.len() {
             return Err(Error::EntityTooSmall(part.number));
         }
-        md5s.update(&unhex(&content.etag).ok_or_else(|| Error::Corrupt(format!("the ETag of part {}", part.number)))?);
+        md5s.update(
+            &unhex(&content.etag)
+                .ok_or_else(|| Error::Corrupt(format!("the stored ETag of part {} is invalid", part.number)))?,
+        );
         whole.crc64nvme = match at {
             0 => content.crc64nvme,
             _ => crc_fast::checksum_combine(
@@ -128,7 +133,7 @@ fn of_whole(algorithm: &str, whole: &DocumentContent) -> Result<String, Error> {
     };
     let crc = whole.parts.iter().try_fold(0, |crc, part| {
         let sum = part.checksums.get(algorithm).and_then(|sum| BASE64.decode(sum).ok()?.try_into().ok());
-        let unknown = || Error::Invalid(format!("part {} was uploaded without {algorithm}", part.number));
+        let unknown = || Error::Invalid(format!("part {} was uploaded without a {algorithm} checksum", part.number));
         let sum = u64::from(u32::from_be_bytes(sum.ok_or_else(unknown)?));
         Ok::<_, Error>(crc_fast::checksum_combine(kind, crc, sum, part.size_bytes))
     })?;
@@ -144,7 +149,9 @@ fn of_parts(algorithm: &str, whole: &DocumentContent) -> Result<String, Error> {
     let mut sums = Vec::new();
     for part in &whole.parts {
         let sum = part.checksums.get(algorithm).and_then(|sum| BASE64.decode(sum).ok());
-        sums.extend(sum.ok_or_else(|| Error::Corrupt(format!("the {algorithm} of part {}", part.number)))?);
+        sums.extend(sum.ok_or_else(|| {
+            Error::Corrupt(format!("the stored {algorithm} checksum of part {} is missing or invalid", part.number))
+        })?);
     }
     Ok(format!("{}-{}", BASE64.encode(digest(algorithm, &sums)?), whole.parts.len()))
 }
@@ -156,14 +163,14 @@ fn digest(algorithm: &str, bytes: &[u8]) -> Result<Vec<u8>, Error> {
         "crc32c" => crc32(CrcAlgorithm::Crc32Iscsi),
         "sha1" => sha1::Sha1::digest(bytes).to_vec(),
         "sha256" => sha2::Sha256::digest(bytes).to_vec(),
-        _ => return Err(Error::Invalid(format!("checksum algorithm {algorithm} is not known"))),
+        _ => return Err(Error::Invalid(format!("unsupported checksum algorithm {algorithm}"))),
     })
 }
 
-/// Checks whether an upload can have this checksum.
+/// Checks that a multipart upload can use this checksum algorithm and type.
 ///
 /// # Errors
-/// [`Error::Invalid`] says why not.
+/// [`Error::Invalid`] with the reason if it cannot.
 pub(super) fn check(checksum: &UploadChecksum) -> Result<(), Error> {
     let UploadChecksum { algorithm, is_of_whole } = checksum;
     match (algorithm.as_str(), *is_of_whole) {

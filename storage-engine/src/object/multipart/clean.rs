@@ -12,7 +12,7 @@ const PREFIX: &str = "upload/";
 const KEPT_MILLIS: u64 = 24 * 3_600_000;
 
 impl Inner {
-    /// Cleans up after all uploads that have ended, and after those into buckets that are not among `buckets`.
+    /// Deletes the leftovers of all finished multipart uploads, and of uploads whose bucket is not in `buckets`.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
@@ -30,7 +30,7 @@ impl Inner {
         }
     }
 
-    /// Cleans up after one upload, if it has ended or has no bucket any more.
+    /// Deletes the leftovers of one multipart upload, if it has finished or its bucket no longer exists.
     pub(in crate::object) async fn clean_upload(
         &self,
         document: &SystemDocument,
@@ -50,7 +50,7 @@ impl Inner {
         }
     }
 
-    /// Deletes a document, unless it was changed since it was read.
+    /// Deletes a system object, unless it has changed since it was read.
     pub(in crate::object) async fn delete_document(&self, document: &SystemDocument) -> Result<(), Error> {
         match self.swap_document(&document.key, Some(&document.order), None).await {
             Err(err) if !is_race(&err) => Err(err),

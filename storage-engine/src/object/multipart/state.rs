@@ -1,4 +1,4 @@
-//! The state of a multipart upload, and its encoding as a system object. Pure.
+//! The state of a multipart upload, and its encoding as a system object. This module does no I/O.
 use super::assemble::AssembledObject;
 use crate::object::blob::BlobSet;
 use crate::object::document::{DocumentContent, SystemDocument};
@@ -10,22 +10,22 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use std::collections::BTreeMap;
 
-/// The states of an upload.
+/// The state of a multipart upload.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum UploadState {
-    /// Takes parts.
+    /// The upload accepts parts.
     Open,
-    /// Its object is decided and may exist already.
+    /// The upload is being completed. Its object is fully determined and may already exist.
     Completing(Box<AssembledObject>),
-    /// Its object exists or existed.
+    /// The upload was completed and its object was created. The object may have been deleted since.
     Completed(Box<AssembledObject>),
-    /// Its client ended it.
+    /// The upload was aborted.
     Aborted,
-    /// Another write made the condition of its Complete false.
+    /// The completion failed, because a concurrent write invalidated its precondition.
     Failed,
 }
 
-/// An upload's document.
+/// The contents of the system object that describes a multipart upload.
 #[derive(Clone, Debug)]
 pub(super) struct UploadDocument {
     pub(super) upload: Upload,
@@ -34,7 +34,7 @@ pub(super) struct UploadDocument {
     pub(super) tags: BTreeMap<String, String>,
     pub(super) protection: Protection,
     pub(super) traceparent: Option<String>,
-    /// The options of the request that began the upload. `None` if an earlier version or a library call began it.
+    /// The options of the request that started the upload. `None` if an older release or a library call started it.
     pub(super) options: Option<BTreeMap<String, String>>,
     pub(super) state: UploadState,
 }
@@ -70,12 +70,12 @@ impl UploadDocument {
         UploadDocument { upload, headers, metadata, tags, protection, traceparent, options: None, state }
     }
 
-    /// Whether S3 still lists the upload: its object may not exist yet.
+    /// Whether S3 still lists the upload as incomplete, because its object may not exist yet.
     pub(super) fn is_in_progress(&self) -> bool {
         matches!(self.state, UploadState::Open | UploadState::Completing(_))
     }
 
-    /// The version that the upload becomes; the same for every call.
+    /// Builds the version that the completed upload creates. Every call returns the same version.
     pub(super) fn version(&self, whole: &AssembledObject) -> Version {
         let mut version = Version::blank(&self.upload.key, whole.order.version_id);
         version.birth = Some(Birth {
@@ -146,7 +146,8 @@ impl UploadDocument {
 
     pub(super) fn from_document(document: &SystemDocument) -> Result<Self, Error> {
         let SystemDocument { content, key, .. } = document;
-        let broken = |what: &str| Error::Corrupt(format!("system object {} ({what})", key.escape_debug()));
+        let broken =
+            |what: &str| Error::Corrupt(format!("cannot decode system object {} ({what})", key.escape_debug()));
         let fields = &content.fields;
         let field = |name: &'static str| fields.get(name).ok_or_else(|| broken(name));
         let order =

@@ -1,4 +1,4 @@
-//! A single tombstone pack, sorted by key, and its encoding.
+//! A tombstone pack (a sorted archive of deleted versions) and its encoding.
 use crate::version::{Version, VersionId, merge};
 use flate2::Compression;
 use flate2::read::DeflateDecoder;

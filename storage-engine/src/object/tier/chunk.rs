@@ -15,12 +15,12 @@ const CHECKSUM_BYTES: u64 = 8;
 /// A range of whole blocks within one chunk of a tiered version.
 pub struct Chunk {
     id: ColdId,
-    /// The bytes of the version that these blocks hold.
+    /// The byte range of the version that these blocks hold.
     pub bytes: Range<u64>,
     wanted: Range<u64>,
 }
 
-/// The chunks that hold `range` of a version of `size` bytes.
+/// Returns the chunks that hold the byte `range` of a version whose total size is `size`.
 pub fn chunks(id: ColdId, size: u64, range: Range<u64>) -> impl Iterator<Item = Chunk> {
     let end = if range.is_empty() { 0 } else { range.end.div_ceil(CHUNK_BYTES) };
     (range.start / CHUNK_BYTES..end).map(move |number| {

@@ -122,7 +122,8 @@ impl ColdCopy {
                 seen: Some(document.order.clone()),
             })
         };
-        read(&document.content.fields).ok_or_else(|| Error::Corrupt(format!("system object {}", document.key)))
+        read(&document.content.fields)
+            .ok_or_else(|| Error::Corrupt(format!("cannot decode system object {}", document.key)))
     }
 }
 
@@ -149,7 +150,8 @@ impl Inner {
         self.document(&id.document_key()).await?.as_ref().map(ColdCopy::from_document).transpose()
     }
 
-    /// Writes the copy's system object, unless it has changed since it was read.
+    /// Writes the system object that describes a tiered copy, unless it has changed since it was read
+    /// (compare-and-set).
     pub(super) async fn swap_copy(&self, copy: ColdCopy) -> Result<ColdCopy, Error> {
         let order = self.swap_document(&copy.id.document_key(), copy.seen.as_ref(), Some(&copy.to_content())).await?;
         Ok(ColdCopy { seen: Some(order), ..copy })

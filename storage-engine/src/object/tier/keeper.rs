@@ -64,7 +64,8 @@ impl TierKeeper {
         stop.run_until_cancelled(async { tokio::join!(checks, restores, sweeps) }).await;
     }
 
-    /// Writes, reads and deletes a small object in the chosen tiers. The health of the store shows the outcome.
+    /// Probes the selected tiers by writing, reading and deleting a small object. Failures appear in the store's health
+    /// report.
     pub async fn check(&self, is_chosen: impl Fn(&str) -> bool) {
         let tiers = &self.objects.0.tiers;
         let chosen: Vec<&str> = tiers.classes().filter(|class| is_chosen(class)).collect();

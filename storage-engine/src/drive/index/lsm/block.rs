@@ -43,7 +43,7 @@ impl BlockWriter {
         &self.last_name
     }
 
-    /// Begins the next block.
+    /// Clears the buffer to start the next block.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.first_value = 0..0;

@@ -17,7 +17,7 @@ const LEAST_ROW_BYTES: usize = 16;
 pub struct Merge(Range<usize>);
 
 impl Merge {
-    /// Starts a compaction if one is due among the runs from position `first` on.
+    /// Starts a compaction if the sorted runs from position `first` on need one.
     pub fn begin(runs: &mut Vec<Run>, first: usize) -> Option<Merge> {
         let rows: Vec<u64> = runs.iter().map(Run::rows).collect();
         let merge = Merge(oldest_due(&rows, first)?..runs.len());

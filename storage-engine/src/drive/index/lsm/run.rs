@@ -23,7 +23,8 @@ impl Run {
         &self.files[self.files.partition_point(|file| *file.last_name < *from)..]
     }
 
-    /// Looks up a row in the run. The result is as for [`SsTable::get`].
+    /// Looks up a row in the run. Returns `Some(None)` for a deleted row, and `None` if the run has no row with that
+    /// key.
     pub fn get(&self, files: &SsTables, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
         match self.files_from(name).first() {
             Some(file) if *file.first_name <= *name && *self.from <= *name => file.get(files, name, stem),

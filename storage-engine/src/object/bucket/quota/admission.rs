@@ -23,11 +23,11 @@ const SETTLE_MAX_MILLIS: u64 = 250;
 /// How many bytes of a body of unknown size arrive between two checks.
 const CHECK_EVERY_BYTES: u64 = 1 << 20;
 
-/// The ledgers of the buckets that have a quota.
+/// The quota accounting state of each bucket that has a quota.
 #[derive(Default)]
 pub(in crate::object) struct QuotaLedgers(Mutex<BTreeMap<BucketId, Arc<Ledger>>>);
 
-/// What is known about one bucket beyond the counts of the drives.
+/// The quota accounting state of one bucket, which supplements the usage that the drives have counted.
 #[derive(Default)]
 pub(super) struct Ledger {
     /// Held shared while a write commits, and exclusively for an exact count.
@@ -81,12 +81,13 @@ impl QuotaLedgers {
         self.lock().entry(bucket).or_default().clone()
     }
 
-    /// Discards a bucket's ledger, which misses the writes made while the bucket has no quota.
+    /// Discards a bucket's quota accounting state, which becomes stale while the bucket has no quota.
     pub(super) fn forget(&self, bucket: BucketId) {
         self.lock().remove(&bucket);
     }
 
-    /// Returns a guard that has the upload counted again once it is dropped, whether the change succeeded or not.
+    /// Returns a guard for a change to a multipart upload. When it is dropped, the upload's size is marked for
+    /// recounting, whether the change succeeded or not.
     pub(in crate::object) fn changing_upload<'a>(
         &'a self,
         bucket: BucketId,
@@ -97,7 +98,8 @@ impl QuotaLedgers {
     }
 }
 
-/// A change to an upload's parts or state that is in progress.
+/// A guard for an in-progress change to a multipart upload's parts or state. Dropping it marks the upload's size for
+/// recounting.
 pub(in crate::object) struct UploadChange<'a> {
     ledgers: &'a QuotaLedgers,
     bucket: BucketId,
@@ -131,7 +133,8 @@ impl Ledger {
 }
 
 impl Inner {
-    /// Checks whether a write would fit now, so that a client is refused before it sends its body.
+    /// Checks whether a write would stay within the bucket's quota, so that a client can be refused before it sends its
+    /// body.
     ///
     /// # Errors
     /// [`Error::QuotaReached`], [`Error::Unavailable`].
@@ -142,7 +145,8 @@ impl Inner {
         Box::pin(self.admit(bucket, write, Usage::default())).await.map(drop)
     }
 
-    /// Admits a write that is about to commit.
+    /// Checks a write that is about to commit against the bucket's quota, and returns a permit to hold during the
+    /// commit.
     ///
     /// # Errors
     /// [`Error::QuotaReached`], [`Error::Unavailable`].
@@ -213,8 +217,8 @@ impl Inner {
 }
 
 impl Objects {
-    /// Ends a body of unknown size once it no longer fits, before it can fill the drives. The source of the body's error is
-    /// [`Error::QuotaReached`].
+    /// Wraps a body of unknown size so that it fails once it exceeds the bucket's quota, before it can fill the drives.
+    /// The source of the body's error is then [`Error::QuotaReached`].
     pub(in crate::object) fn within_quota(&self, bucket: &Bucket, key: &str, body: Body) -> Body {
         if bucket.quota.bytes.is_none() {
             return body;

@@ -1,4 +1,4 @@
-//! The bytes in the parts of a bucket's open multipart uploads.
+//! Tracks the total size of the parts in a bucket's incomplete multipart uploads, for quotas.
 //!
 //! The total is a cache of what the drives hold, not a running sum. It is read in full after a restart, and afterwards
 //! only changed uploads are read again, so a failed or cancelled request cannot make it drift.
@@ -30,7 +30,7 @@ impl OpenUploads {
         }
     }
 
-    /// Returns the bytes of all parts.
+    /// Returns the total size of the parts in the bucket's incomplete multipart uploads.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
