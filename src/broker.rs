@@ -20,7 +20,8 @@ use tokio::time::timeout;
 /// Longest time to connect, and to have an event confirmed.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What it takes to log in. Its files are read for each connection, so they may change while the store runs.
+/// The servers, credentials and TLS settings of a broker. The files are read for each connection, so they can be rotated
+/// without a restart.
 pub struct Login<'a> {
     servers: &'a [String],
     tls: Option<ClientConfig>,
@@ -40,17 +41,17 @@ impl Login<'_> {
     }
 }
 
-/// Where events go at a broker of one kind.
+/// A Kafka topic, NATS subject or AMQP exchange that events are published to.
 #[async_trait]
 pub trait Destination: Send + Sync + 'static {
     type Connection: Send + Sync;
 
     async fn connect(&self, login: Login<'_>) -> anyhow::Result<Self::Connection>;
-    /// Returns once the broker has confirmed the event.
+    /// Publishes an event, and returns once the broker has acknowledged it.
     async fn publish(&self, connection: &Self::Connection, event: &EventMessage) -> anyhow::Result<()>;
 }
 
-/// A receiver of events at a broker. It connects for the first event, and again after every failure.
+/// A notification target that publishes events to a broker. It connects on the first event and reconnects after every failure.
 pub struct Publisher<D: Destination> {
     broker: Broker,
     destination: D,
@@ -90,5 +91,5 @@ impl<D: Destination> EventReceiver for Publisher<D> {
 }
 
 async fn in_time<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    timeout(TIMEOUT, work).await.map_err(|_| anyhow!("no answer within {} s", TIMEOUT.as_secs()))?
+    timeout(TIMEOUT, work).await.map_err(|_| anyhow!("the broker did not respond within {} s", TIMEOUT.as_secs()))?
 }

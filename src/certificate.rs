@@ -30,7 +30,7 @@ pub fn make(dir: &Path, trust_domain: &str, sites: &[(&str, &[&str])]) -> anyhow
     Ok(())
 }
 
-/// Makes a certificate and writes it to `dir`: `tls.crt`, `tls.key`, and the `ca.crt` that signed it.
+/// Issues a certificate and writes it to `dir`: `tls.crt`, `tls.key`, and the `ca.crt` that signed it.
 pub(crate) fn write_holder(
     ca: &Authority,
     dir: &Path,
@@ -44,12 +44,12 @@ pub(crate) fn write_holder(
     write(&dir.join("tls.key"), &key, 0o600)
 }
 
-/// Identity of a site's replicator: the URI in its certificate.
+/// Returns the SPIFFE ID of a site's replicator, which is the URI SAN in its certificate.
 pub fn spiffe_id(trust_domain: &str, site: &str) -> String {
     format!("spiffe://{trust_domain}/site/{site}/replicator")
 }
 
-/// Identity of a site's store.
+/// Returns the SPIFFE ID of a site's store, which is the URI SAN in its certificate.
 pub fn store_id(trust_domain: &str, site: &str) -> String {
     format!("spiffe://{trust_domain}/site/{site}/store")
 }
@@ -57,7 +57,7 @@ pub fn store_id(trust_domain: &str, site: &str) -> String {
 /// A CA and its key.
 pub(crate) type Authority = CertifiedIssuer<'static, KeyPair>;
 
-/// Makes a CA with a new key, which exists only in the returned value.
+/// Creates a CA with a new key, which exists only in the returned value.
 pub(crate) fn authority(name: &str) -> anyhow::Result<Authority> {
     let mut params = CertificateParams::new(Vec::new()).context("cannot set the name of the CA")?;
     params.distinguished_name.push(DnType::CommonName, name);
@@ -67,7 +67,7 @@ pub(crate) fn authority(name: &str) -> anyhow::Result<Authority> {
     CertifiedIssuer::self_signed(params, new_key()?).context("cannot sign the CA certificate")
 }
 
-/// Makes a certificate and its key, both PEM, with `hosts` and `uris` as alternative names.
+/// Issues a certificate and returns it with its key, both as PEM. `hosts` and `uris` become its subject alternative names.
 pub(crate) fn issue(ca: &Authority, name: &str, hosts: &[&str], uris: &[&str]) -> anyhow::Result<(String, String)> {
     let mut params = CertificateParams::new(Vec::new()).context("cannot set the name of the site certificate")?;
     params.distinguished_name.push(DnType::CommonName, name);
@@ -104,7 +104,7 @@ fn fix_validity(params: &mut CertificateParams) {
     params.not_after = date_time_ymd(2124, 1, 1);
 }
 
-/// Writes a file with these permissions, and makes its folder where there is none.
+/// Writes a file with the Unix permissions `mode`, creating its directory if needed.
 pub(crate) fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     use std::io::Write;
     use std::os::unix::fs::OpenOptionsExt;

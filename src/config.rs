@@ -233,7 +233,7 @@ pub struct Problem {
     pub line: Option<u64>,
     /// The key's path, such as `store.drives[1]`. Empty if the problem concerns the whole file.
     pub key: String,
-    /// What is wrong and what to write instead.
+    /// A description of the problem and how to fix it.
     pub message: String,
 }
 

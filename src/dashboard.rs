@@ -47,7 +47,7 @@ pub struct Panel {
     pub unit: Unit,
     /// Advice on how to read the panel and what to do.
     pub todo: &'static str,
-    /// The related page, relative to `docs/`.
+    /// The documentation page for this panel, relative to `docs/`.
     pub page: String,
     pub queries: Vec<Query>,
     /// The thresholds: the base colour, then each value at which the colour changes, ascending.
@@ -73,7 +73,7 @@ pub enum Chart {
     States,
 }
 
-/// Unit of a number.
+/// The unit in which a panel displays its values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
     Seconds,
@@ -105,7 +105,7 @@ pub struct Query {
     pub expr: String,
     /// The legend of the query's series, or the heading of its table column.
     pub legend: &'static str,
-    /// Unit of its column, if it is not that of the panel.
+    /// The unit of the query's table column, if it differs from the panel's unit.
     pub unit: Option<Unit>,
     /// Whether to show exemplars, which link to traces.
     pub exemplars: bool,

@@ -40,7 +40,7 @@ pub struct Key {
     pub name: String,
 }
 
-/// The text is not valid YAML.
+/// The error returned for text that is not valid YAML.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Malformed {
@@ -70,21 +70,21 @@ pub fn parse(text: &str) -> Result<Vec<Node>, Malformed> {
 }
 
 impl Node {
-    /// The value of a key; `None` if there is none, or if this is not a map.
+    /// Returns the value of a map key, or `None` if the key is missing or this node is not a map.
     pub fn get(&self, name: &str) -> Option<&Node> {
         match &self.value {
             Value::Map(entries) => entries.iter().find(|(key, _)| key.name == name).map(|(_, node)| node),
             _ => None,
         }
     }
-    /// The value of a key, if it is text.
+    /// Returns the value of a map key if it is a string.
     pub fn text(&self, name: &str) -> Option<&str> {
         match &self.get(name)?.value {
             Value::Text(text) => Some(text),
             _ => None,
         }
     }
-    /// Line of a path such as `spec.destinations[1].peer`, or of its deepest part that exists.
+    /// Returns the line number of a field path such as `spec.destinations[1].peer`, or of its closest existing parent.
     pub fn line_of(&self, path: &str) -> u64 {
         let mut here = self;
         let mut line = self.line;

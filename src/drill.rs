@@ -131,7 +131,7 @@ impl Cut {
 pub enum Fence {
     #[default]
     None,
-    /// Writes are rejected.
+    /// The site rejects client writes.
     Writes,
     /// All requests are rejected, to simulate the loss of the site.
     All,
@@ -172,7 +172,7 @@ impl Default for Objectives {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     pub id: String,
-    /// Name of the Peer.
+    /// The name of the Peer resource that the drill runs against.
     pub peer: String,
     #[serde(rename = "type")]
     pub kind: Type,
@@ -183,7 +183,7 @@ pub struct Plan {
     pub duration_millis: u64,
     /// The time after its start at which the drill is stopped unconditionally.
     pub deadline_millis: u64,
-    /// Longest time the backlog may take to drain in a switchover; `None`: until the deadline.
+    /// The maximum time for the backlog to drain in a switchover, or `None` to wait until the drill's deadline.
     #[serde(default)]
     pub drain_millis: Option<u64>,
     /// Whether a switchover ends with a failback to this site.
@@ -219,13 +219,13 @@ impl Plan {
         !self.rules.is_empty()
     }
 
-    /// Pause between two writes of the drill's client, microseconds.
+    /// The interval between writes of the drill's test client, in microseconds.
     pub fn write_every_micros(&self) -> u64 {
         let every = (1_000_000 / u64::from(self.load.writes_per_second.max(1))).max(1);
         if self.is_live() { every.max(self.deadline_millis * 1000 / LIVE_WRITES_MAX) } else { every }
     }
 
-    /// Pause between two probes while the peer serves, milliseconds.
+    /// The interval between test requests to the peer after it takes over, in milliseconds.
     pub fn probe_every_millis(&self) -> u64 {
         if self.is_live() { PROBE_MILLIS.max(self.duration_millis / LIVE_PROBES_MAX) } else { PROBE_MILLIS }
     }
@@ -293,7 +293,7 @@ pub fn canary(id: &str) -> String {
     format!("{PREFIX}{id}")
 }
 
-/// Whether a bucket is the canary of a drill.
+/// Whether a bucket is the temporary canary bucket of a drill.
 pub fn is_canary(bucket: &str) -> bool {
     bucket.strip_prefix(PREFIX).is_some_and(is_id)
 }

@@ -15,7 +15,7 @@ pub const UNPREPARED: u8 = 78;
 
 /// All codes with their meaning, for `--help` and the manual.
 pub const ALL: [(u8, &str); 6] = [
-    (OK, "healthy, equal, pass"),
+    (OK, "healthy, no differences found, the drill passed, or the command succeeded"),
     (
         DEGRADED,
         "degraded, lag above the objective, differences found, changes pending, a failed drill or a rejected resource",

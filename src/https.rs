@@ -22,10 +22,10 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// server is closing has an unknown outcome.
 pub const IDLE_MAX: Duration = Duration::from_secs(20);
 
-/// A connector that ignores proxies and trusts the CAs in `ca` (PEM), or those of the system if it is `None`.
+/// Returns an HTTPS connector that ignores proxies and trusts the CAs in `ca` (PEM), or the system's if it is `None`.
 ///
 /// # Errors
-/// Why the CA bundle cannot be used.
+/// Fails if the CA bundle is invalid or empty.
 pub fn connector(ca: Option<&[u8]>) -> Result<HttpsConnector<HttpConnector>, String> {
     let connector = HttpsConnectorBuilder::new().with_tls_config(tls(ca)?).https_or_http().enable_http1();
     Ok(connector.wrap_connector(tcp()))
@@ -39,10 +39,10 @@ fn tcp() -> HttpConnector {
     tcp
 }
 
-/// A TLS configuration that trusts the CAs in `ca` (PEM), or the system's if it is `None`.
+/// Returns a TLS configuration that trusts the CAs in `ca` (PEM), or the system's if it is `None`.
 ///
 /// # Errors
-/// Why the CA bundle cannot be used.
+/// Fails if the CA bundle is invalid or empty.
 pub fn tls(ca: Option<&[u8]>) -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
     match ca {

@@ -60,7 +60,7 @@ pub struct ClusterSite {
     pub components: Vec<Component>,
     /// Size of each drive, such as `200Gi`.
     pub drive_size: String,
-    /// Storage class of the volumes; `None`: the cluster's default.
+    /// The storage class of the volumes, or `None` for the cluster's default.
     pub storage_class: Option<String>,
 }
 
@@ -104,7 +104,7 @@ impl ClusterSite {
         format!("overlays/{}", self.site)
     }
 
-    /// The manifests with the overlay of this site.
+    /// Returns the embedded manifest files together with this site's kustomize overlay.
     pub fn files(&self) -> Files {
         let mut files = manifests::files();
         let mut add = |name: &str, text: String| files.insert(format!("{}/{name}", self.folder()), text);
@@ -185,7 +185,7 @@ impl ClusterSite {
         all
     }
 
-    /// The configuration of the store.
+    /// Returns the store's configuration file as YAML.
     pub fn store(&self) -> String {
         let buckets: String =
             self.buckets.iter().map(|b| format!("\n    - {{name: {}, versioning: true}}", json!(b))).collect();

@@ -68,15 +68,15 @@ pub struct Joining {
     pub store: Arc<dyn Store>,
     /// Manages the local store's users.
     pub accounts: Option<Arc<dyn Administration>>,
-    /// Describes and creates the store's buckets.
+    /// Reads the settings of the local store's buckets and creates buckets.
     pub provisioning: Option<Arc<dyn Provisioning>>,
-    /// The present state of the site's peers and links.
+    /// Returns the current status of the site's peers and links.
     pub report: Box<dyn Fn() -> SiteReport + Send + Sync>,
-    /// The earliest time at which the next comparison of accounts may be answered, or `None` for immediately.
+    /// The earliest time at which a peer's next request to compare users may be answered, or `None` for immediately.
     pub comparing: tokio::sync::Mutex<Option<tokio::time::Instant>>,
     pub clock: Arc<dyn Clock>,
-    /// The secret of the token that this site is currently joining with. The inviting site proves it when it calls
-    /// back.
+    /// The secret of the token that this site is currently joining with. The inviting site must prove that it knows
+    /// this secret when it connects back.
     pub expected: Mutex<Option<Secret>>,
     /// Held while this site joins, or changes its grants, rules or consents, so that such changes do not interleave.
     pub turn: tokio::sync::Mutex<()>,
@@ -100,7 +100,7 @@ impl Joining {
             all if all.is_empty() => {
                 format!("peer {name} not found: this site has no peers; to add it, run: isthmus invite {name}")
             }
-            all => format!("no isthmus site named {name} is a peer; known peers: {all}"),
+            all => format!("peer {name} not found, or it is not an isthmus site; known peers: {all}"),
         })
     }
 
@@ -131,11 +131,12 @@ impl Joining {
         let mut settings = (*identity.configs().client).clone();
         settings.alpn_protocols = vec![visit::ASK.into()];
         let answer = visit::ask(&peer.endpoint, &peer.server_name, settings, |_| bytes(question)).await;
-        let (answer, host) = answer.map_err(|e| format!("{} does not answer at {}: {e}", peer.name, peer.endpoint))?;
+        let (answer, host) =
+            answer.map_err(|e| format!("cannot reach peer {} at {}: {e}", peer.name, peer.endpoint))?;
         let named = storage_engine::identity::subject_of(Some(&host.certificates)).map_err(|e| e.to_string())?;
         if !peer.identities.contains(&named.uri) {
             return Err(format!(
-                "the server at {} has the identity {}, which is not that of peer {}",
+                "the server at {} has the identity {}, which does not match peer {}; check the Peer's endpoint",
                 peer.endpoint, named.uri, peer.name
             ));
         }
@@ -211,7 +212,7 @@ fn check_host(host: &Host, introduced: &Introduction, now_millis: u64) -> Result
     visit::check(&host.certificates, introduced.authorities(), &introduced.server_name, now_millis).map_err(wrong)?;
     let subject = storage_engine::identity::subject_of(Some(&host.certificates)).map_err(|e| wrong(e.to_string()))?;
     if subject.uri != introduced.identity {
-        return Err(wrong(format!("unexpected identity {}", subject.uri)));
+        return Err(wrong(format!("it has the unexpected identity {}", subject.uri)));
     }
     Ok(())
 }

@@ -96,17 +96,17 @@ fn next_epoch(current: u64, at_least: u64) -> Result<u64, Error> {
 pub struct Conflict {
     pub bucket: String,
     pub key: String,
-    /// The later version: the one that reads return as latest.
+    /// The ID of the version that is ordered as the newer of the two.
     pub later: String,
     pub earlier: String,
-    /// When this site saw it, Unix milliseconds.
+    /// When this site detected the conflict, in Unix milliseconds.
     pub seen_millis: u64,
 }
 
 /// The result of trying to acquire a link's lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// The holder owns the link, under this epoch.
+    /// The lease was granted, and the caller owns the link under this epoch.
     Owned { epoch: u64 },
     /// The lease was not granted, because another process holds it (`Some`) or it has been free for less than
     /// `patience`.
@@ -130,7 +130,7 @@ pub struct ClaimTerms {
 pub struct Renewed {
     /// The links whose leases were renewed. Any other link has been lost.
     pub kept: Vec<LinkId>,
-    /// How many live holders want to run links, this one included.
+    /// The number of live processes that want to run links, including this one.
     pub holders: u64,
 }
 
@@ -165,7 +165,7 @@ pub trait Journal: Send + Sync + 'static {
     /// Deletes a link's checkpoint, retry rows and external target state. The owner and epoch are kept, because an
     /// epoch must never be reused.
     async fn release(&self, link: &LinkId, epoch: u64) -> Result<(), Error>;
-    /// All links that have a checkpoint, or those of one rule, with their checkpoints.
+    /// Lists the links that have a checkpoint, with their checkpoints, optionally for one rule only.
     async fn links(&self, rule: Option<&str>) -> Result<Vec<(LinkId, Checkpoint)>, Error>;
 
     /// Lists up to `limit` version ID mappings of an external S3 target for the keys `from..=upto`, ordered by key and

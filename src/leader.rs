@@ -47,7 +47,7 @@ pub struct Leader {
     pub writer: Writer,
 }
 
-/// What the leader remembers between two ticks, for as long as it leads.
+/// The state that the leader keeps between reconciliation passes, until it loses leadership.
 #[derive(Default)]
 pub(crate) struct Memory {
     /// Rules that are being deleted, by uid, and since when.

@@ -67,7 +67,7 @@ pub struct Change {
     pub traceparent: Option<String>,
 }
 
-/// Identifies one push in flight; never reused while the link object lives.
+/// The ID of one in-flight transfer. IDs are not reused during the lifetime of a [`Link`].
 pub type PushId = u64;
 
 /// An input to the link's state machine.
@@ -86,13 +86,13 @@ pub enum Event {
     Pushed { id: PushId, outcome: Outcome },
     /// The push did not succeed.
     PushFailed { id: PushId, failure: Failure },
-    /// The journal made `Record` number `seq` durable.
+    /// Journal write number `seq` is durable.
     Recorded { seq: u64 },
-    /// The journal could not make `Record` number `seq` durable: the link will ask for the same record again.
+    /// Journal write number `seq` failed. The link will request the same write again.
     RecordFailed { seq: u64 },
     /// A timer fired.
     Tick,
-    /// The answer to `Count`: how many versions the bucket holds.
+    /// The number of versions in the bucket, in response to [`Action::Count`].
     Counted { versions: u64 },
     /// An operator released the deletes held by the mass-delete brake.
     Release,
@@ -120,7 +120,7 @@ pub struct RetryRequest {
 }
 
 impl RetryRequest {
-    /// Whether `row` is selected.
+    /// Whether this request selects the retry row `row`.
     pub fn matches(&self, row: &Row) -> bool {
         self.key.as_ref().is_none_or(|key| *key == row.key)
             && self.version_id.is_none_or(|id| id == row.version_id)
@@ -128,7 +128,7 @@ impl RetryRequest {
     }
 }
 
-/// What the peer did with a version.
+/// The result of a successful transfer of a version to the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Applied,
@@ -164,10 +164,10 @@ pub enum Failure {
     PeerGone,
 }
 
-/// The part of a rule that a link needs.
+/// The settings of a replication rule that apply to one link.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
-    /// Changes to keys without this prefix are skipped.
+    /// The rule's key prefix. Changes to other keys are skipped.
     pub prefix: String,
     /// The tags that a version must have to be replicated. Empty means no tag filter.
     pub tags: std::collections::BTreeMap<String, String>,
@@ -187,7 +187,7 @@ pub struct Settings {
     pub object_lock: bool,
     /// The filters of higher-priority rules for the same peer. This link skips versions that match them.
     pub yields_to: Vec<Filter>,
-    /// Whether versions are also sent that existed before the rule, or before it was widened.
+    /// Whether to also replicate versions that existed before the rule was created or its scope was widened.
     pub existing_objects: bool,
     /// Whether versions must reach the peer in commit order, which limits the link to one version in flight.
     pub commit_order: bool,
@@ -217,9 +217,9 @@ pub enum Action {
     /// ([`Link::includes`]), for example because another site's change replaced ours, send nothing and report `Pushed`
     /// with [`Outcome::Superseded`].
     PushRow { id: PushId, key: String, version_id: VersionId, pending_since: Millis, traceparent: Option<String> },
-    /// Count this version as durable at the peer; it was committed here at `pending_since`.
+    /// Record in the metrics that a version is durable at the peer. `pending_since` is its local commit time.
     Done { outcome: Outcome, pending_since: Millis, bytes: u64 },
-    /// Make checkpoint and rows durable in one transaction, then answer `Recorded { seq }`.
+    /// Write the checkpoint and retry rows to the journal in one transaction, then send `Recorded { seq }`.
     Record { seq: u64, record: Record },
     /// Send a `Tick` at this time at the latest.
     WakeAt(Millis),
@@ -231,9 +231,9 @@ pub enum Action {
     Rewind(Option<Cursor>),
     /// Start a backfill scan, or stop it with `None`. Backfill batches read before this action must be dropped.
     Existing(Option<BackfillScan>),
-    /// Count the versions in the bucket, then answer `Counted`; an estimate will do.
+    /// Count the versions in the bucket, then send `Counted`. An estimate is sufficient.
     Count,
-    /// Nothing is in flight or unrecorded: the link has stopped.
+    /// The link has stopped: nothing is in flight, and its progress is saved in the journal.
     Stop,
 }
 
@@ -245,7 +245,7 @@ pub struct BackfillScan {
     pub cursor: Option<Cursor>,
     /// The feed position at which the scan ends. Later changes are handled by live replication.
     pub until: Cursor,
-    /// Whether to compare every key with the peer and yield the differences; else read the feed.
+    /// Whether the scan compares every key with the peer instead of reading the change feed.
     pub compares: bool,
 }
 
@@ -271,7 +271,7 @@ pub struct Checkpoint {
     pub committed_through: Millis,
     /// The backfill state, or `None` if everything in the rule's scope is covered.
     pub reach: Option<Reach>,
-    /// The brake's state; `None`: the link had no brake yet.
+    /// The state of the mass-delete brake, or `None` if none has been saved for this link yet.
     pub brake: Option<BrakeState>,
 }
 
@@ -317,16 +317,16 @@ pub struct Row {
     pub version_id: VersionId,
     pub pending_since: Millis,
     pub bytes: u64,
-    /// Attempts so far.
+    /// The number of failed attempts to replicate the version.
     pub attempts: u32,
-    /// When the next attempt is due; meaningless while parked.
+    /// When the next attempt is due. It is ignored while the version is parked.
     pub next_attempt: Millis,
     pub last_error: String,
     /// The reason code of the last error.
     pub reason: Reason,
     pub state: RowState,
-    /// The feed position before the batch that contained this change. The checkpoint's floor cannot pass it while the
-    /// row exists.
+    /// The change feed position before the batch that contained this change. The checkpoint's low-water mark (`floor`)
+    /// cannot pass it while the row exists.
     pub floor: Option<Cursor>,
     /// W3C traceparent of the request that made the change.
     pub traceparent: Option<String>,
@@ -341,7 +341,7 @@ pub enum RowState {
     Parked,
 }
 
-/// The changes that a link is holding back because it is suspended, stopping or braked.
+/// The changes that a link is holding back because it is suspended or stopping, or its mass-delete brake is engaged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Holdback {
     pub all: bool,
@@ -363,7 +363,7 @@ pub struct LinkFigures {
     pub existing_versions: u64,
     pub existing_bytes: u64,
     pub parked_versions: u64,
-    /// Parked versions by reason; a reason without any is left out.
+    /// The number of parked versions for each reason code. Reasons with no parked versions are omitted.
     pub parked_by: BTreeMap<Reason, u64>,
     pub clock_ahead_versions: u64,
     /// The number of deletes held by the mass-delete brake, in the part of the change feed read so far.
@@ -374,7 +374,7 @@ pub struct LinkFigures {
     pub in_flight: u64,
     /// If set, versions last changed before this time are not replicated.
     pub copies_since: Option<Millis>,
-    /// Every key is being compared with the peer, because the feed lost the link's position.
+    /// Whether the link is comparing every key with the peer, because its change feed position expired.
     pub compares: bool,
     pub last_error: Option<String>,
 }

@@ -55,7 +55,7 @@ impl Destination for Exchange {
     type Connection = Channels;
 
     async fn connect(&self, login: Login<'_>) -> anyhow::Result<Channels> {
-        let mut failure = anyhow!("no server is configured");
+        let mut failure = anyhow!("no server is configured; add one to `servers`");
         for server in login.servers {
             match self.open(server, &login).await {
                 Ok(connection) => {
@@ -85,7 +85,7 @@ impl Destination for Exchange {
         let to = BasicPublishArguments::new(&self.name, &self.routing_key).mandatory(true).finish();
         channel.basic_publish(properties, event.body.to_vec(), to).await?;
         // The broker returns a message before it confirms it, so the first outcome counts.
-        outcomes.recv().await.context("the connection was closed")??;
+        outcomes.recv().await.context("the connection was closed before the broker confirmed the event")??;
         channels.idle.lock().await.push((channel, outcomes));
         Ok(())
     }

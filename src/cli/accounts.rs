@@ -13,7 +13,7 @@ use clap::Subcommand;
 use std::path::{Path, PathBuf};
 use storage_engine::account::{AccountAnswer, AccountList, AccountRequest, GivenKey, Holder, Secret};
 
-/// What to do with users.
+/// The subcommands of `isthmus store user`.
 #[derive(Subcommand, Debug)]
 pub enum UserVerb {
     /// Create a user with an access key, and print the secret key once.
@@ -62,7 +62,7 @@ pub enum UserVerb {
     },
 }
 
-/// What to do with groups.
+/// The subcommands of `isthmus store group`.
 #[derive(Subcommand, Debug)]
 pub enum GroupVerb {
     /// Create a group.
@@ -79,7 +79,7 @@ pub enum GroupVerb {
     Detach(GroupParts),
 }
 
-/// What to do with policies.
+/// The subcommands of `isthmus store policy`.
 #[derive(Subcommand, Debug)]
 pub enum PolicyVerb {
     /// Create a named policy.
@@ -103,7 +103,7 @@ pub enum PolicyVerb {
     Remove(Named),
 }
 
-/// What to do with access keys.
+/// The subcommands of `isthmus store key`.
 #[derive(Subcommand, Debug)]
 pub enum KeyVerb {
     /// Create another access key for a user, and print the secret key once.
@@ -139,7 +139,7 @@ pub enum KeyVerb {
     },
 }
 
-/// Something with a name.
+/// Arguments of the subcommands that take the name of one user, group, policy or access key.
 #[derive(clap::Args, Debug)]
 pub struct Named {
     /// Name of the user, group or policy, or the access key.
@@ -148,7 +148,7 @@ pub struct Named {
     request: RequestArgs,
 }
 
-/// What a user gets or loses.
+/// Arguments that name a user and the policies and groups to attach or detach.
 #[derive(clap::Args, Debug)]
 pub struct UserParts {
     /// Name of the user.
@@ -163,7 +163,7 @@ pub struct UserParts {
     request: RequestArgs,
 }
 
-/// What a group has, gets or loses.
+/// Arguments that name a group and the policies to attach or detach.
 #[derive(clap::Args, Debug)]
 pub struct GroupParts {
     /// Name of the group.
@@ -175,7 +175,7 @@ pub struct GroupParts {
     request: RequestArgs,
 }
 
-/// A key that shall be as it was elsewhere, for example in MinIO; else it is made up.
+/// Options for a new access key: its expiry, and existing credentials to reuse (for example from MinIO) instead of random ones.
 #[derive(clap::Args, Debug)]
 pub struct KeyArgs {
     /// Use this access key. Default: a random one.
@@ -209,10 +209,10 @@ fn read(file: &Path) -> Result<String, String> {
         true => std::io::read_to_string(std::io::stdin()),
         false => std::fs::read_to_string(file),
     };
-    text.map_err(|e| format!("read {}: {e}", file.display()))
+    text.map_err(|e| format!("cannot read {}: {e}", file.display()))
 }
 
-/// Changes or shows users. Exit code: 0 done, 2 not known, 64 refused.
+/// Runs an `isthmus store user` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
 pub async fn user(verb: &UserVerb) -> u8 {
     let disable = |of: &Named, disabled| AccountRequest::DisableUser { user: of.name.clone(), disabled };
     let parts = |of: &UserParts| (Holder::User(of.name.clone()), of.policies.clone(), of.groups.clone());
@@ -262,7 +262,7 @@ pub async fn user(verb: &UserVerb) -> u8 {
     }
 }
 
-/// Changes or shows groups. Exit codes as [`user()`].
+/// Runs an `isthmus store group` subcommand. The exit codes are those of [`user()`].
 pub async fn group(verb: &GroupVerb) -> u8 {
     let holder = |of: &GroupParts| (Holder::Group(of.name.clone()), of.policies.clone());
     match verb {
@@ -286,7 +286,7 @@ pub async fn group(verb: &GroupVerb) -> u8 {
     }
 }
 
-/// Changes or shows policies. Exit codes as [`user()`].
+/// Runs an `isthmus store policy` subcommand. The exit codes are those of [`user()`].
 pub async fn policy(verb: &PolicyVerb) -> u8 {
     match verb {
         PolicyVerb::List(request) => list(request, print::policies).await,
@@ -306,7 +306,7 @@ pub async fn policy(verb: &PolicyVerb) -> u8 {
     }
 }
 
-/// Changes or shows access keys. Exit codes as [`user()`].
+/// Runs an `isthmus store key` subcommand. The exit codes are those of [`user()`].
 pub async fn key(verb: &KeyVerb) -> u8 {
     let disable = |of: &Named, disabled| AccountRequest::DisableKey { access_key: of.name.clone(), disabled };
     match verb {

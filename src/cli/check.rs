@@ -82,8 +82,8 @@ struct Configuration {
 /// Reasons of problems that leave the answer unknown.
 const UNREADABLE: [&str; 2] = ["FileUnreadable", "FolderUnreadable"];
 
-/// Checks and prints. Exit code: 0 everything would be in force as written, 1 something would not, 2 something could
-/// not be read, 64 options that exclude each other. Warnings do not change the exit code.
+/// Validates the files and prints the result. Exit code: 0 if everything is valid, 1 if something would be rejected, 2
+/// if a file could not be read, 64 if options conflict. Warnings do not change the exit code.
 pub async fn run(args: &Args) -> u8 {
     match report(args).await {
         Ok(report) => {

@@ -10,7 +10,7 @@ use std::path::Path;
 /// Maximum differences that are named; all are counted.
 const SAMPLES: usize = 20;
 
-/// The result of a comparison.
+/// The result of comparing a bucket's versions on two sites.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Difference {
     pub verdict: &'static str,

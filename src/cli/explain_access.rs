@@ -70,7 +70,8 @@ struct Known {
     place: String,
 }
 
-/// Explains and prints. Exit code: 0 allowed, 1 denied, 2 the store cannot be asked, 64 wrong names or files.
+/// Evaluates the request and prints the decision. Exit code: 0 if allowed, 1 if denied, 2 if the store cannot be
+/// queried, 64 if a name or file is invalid.
 pub async fn run(args: &Args) -> u8 {
     let known = match &args.config {
         Some(file) => declared(file, &args.user),
@@ -170,7 +171,7 @@ fn policy(file: &Path, bucket: &str) -> Result<Policy, String> {
     Ok(policy)
 }
 
-/// Prints the warnings of a user policy.
+/// Prints warnings about a user policy document.
 pub(super) fn print_policy_warnings(document: &serde_json::Value) {
     print_warnings(&user_policy_warnings(document));
 }

@@ -96,7 +96,7 @@ async fn ask_readiness(args: &PlanArgs) -> Readiness {
     let why = match socket::ask_within(&args.request.socket, Method::GET, &path, readiness::TIMEOUT * 2).await {
         Ok(readiness) => return readiness,
         Err(socket::Error::Refused(why)) if why.is_empty() => {
-            "the running site is an older version; restart it with this one".into()
+            "the running site is an older version; restart it with this version of isthmus".into()
         }
         Err(socket::Error::Refused(why)) => why,
         Err(socket::Error::Unknown(error)) => format!("{error:#}"),

@@ -6,7 +6,7 @@ use std::path::Path;
 pub(super) struct GeneratedFiles<'a> {
     /// The command that generates the files.
     pub verb: &'static str,
-    /// What the files are called in messages.
+    /// The name for these files in messages, such as "dashboards".
     pub what: &'static str,
     /// The name and content of each file.
     pub all: &'a [(String, String)],

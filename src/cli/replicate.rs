@@ -81,8 +81,8 @@ struct Outcome<'a> {
     notes: Vec<String>,
 }
 
-/// Runs the command. Exit code: 0 replicated, 1 partial, held or waiting for the peer's command, 2 the site cannot be reached,
-/// 64 refused.
+/// Runs `isthmus replicate`. Exit code: 0 if the bucket is replicated; 1 if replication is partial, blocked or waiting
+/// for the matching command at the peer; 2 if the local site is unreachable; 64 if the request was refused.
 pub async fn run(args: &Args) -> u8 {
     let (peer, terms) = (args.peer(), args.terms());
     let flag = |is_set: bool| if is_set { "true" } else { "false" };
@@ -156,14 +156,16 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
                 "PARTIAL",
                 exit::DEGRADED,
                 format!(
-                    "not all of {bucket} is replicated: {limits}. Change that setting to replicate the whole bucket"
+                    "only part of bucket {bucket} is replicated: {limits}. Change that setting to replicate the whole bucket"
                 ),
             )
         }
         Verdict::Copying { .. } | Verdict::Blocked(_) if args.no_wait => {
             ("STARTED", exit::OK, "the command did not wait for the result; to follow it: isthmus status".into())
         }
-        Verdict::Copying { versions, .. } => ("HELD", exit::DEGRADED, format!("{versions} versions are left")),
+        Verdict::Copying { versions, .. } => {
+            ("HELD", exit::DEGRADED, format!("{versions} versions are still waiting to replicate"))
+        }
         Verdict::Blocked(why) | Verdict::Parked(why) => {
             ("HELD", exit::DEGRADED, format!("{why}; replication resumes automatically once that is fixed"))
         }
@@ -173,11 +175,13 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
         }
         Verdict::Replicated => {
             let message = match (&args.to, &args.from) {
-                (Some(_), _) => format!("{bucket} is at {peer}, and new writes at this site replicate there"),
-                (_, Some(_)) => {
-                    format!("{bucket} from {peer} is at this site, and new writes at {peer} replicate here")
+                (Some(_), _) => {
+                    format!("{bucket} is replicated to {peer}, and new writes at this site replicate there")
                 }
-                _ => format!("{bucket} is at both sites, and new writes at either site replicate to the other"),
+                (_, Some(_)) => {
+                    format!("{bucket} is replicated from {peer} to this site, and new writes at {peer} replicate here")
+                }
+                _ => format!("{bucket} is in sync at both sites, and new writes at either site replicate to the other"),
             };
             ("REPLICATED", exit::OK, message)
         }
@@ -196,7 +200,9 @@ async fn follow(args: &Args, terms: &Terms, waits: bool) -> Result<(Verdict, Rea
         let state = socket::ask_within::<ReadBack>(&args.request.socket, Method::GET, &path, TIMEOUT).await;
         output::progress("");
         let state = state.map_err(|error| match error {
-            socket::Error::Refused(why) if why.is_empty() => "the running site is an older version; restart it".into(),
+            socket::Error::Refused(why) if why.is_empty() => {
+                "the running site is an older version; restart it with this version of isthmus".into()
+            }
             socket::Error::Refused(why) => why,
             socket::Error::Unknown(error) => format!("{error:#}"),
         })?;

@@ -65,7 +65,8 @@ pub struct Args {
 pub struct Prepared {
     /// The site's configuration file.
     pub config: PathBuf,
-    /// The listeners of a new site, bound since their ports were chosen.
+    /// The listening sockets of a new site. They stay bound after their ports are chosen, so that no other process can
+    /// take the ports.
     pub reserved: Vec<TcpListener>,
     /// The site directory, if the site was started from one.
     dir: Option<PathBuf>,

@@ -122,7 +122,7 @@ async fn read<T: DeserializeOwned>(
 /// Sends a GET request and parses the JSON response.
 ///
 /// # Errors
-/// When the process cannot be reached, answers too late, or refuses.
+/// Fails if the request is rejected or times out, or if the process is unreachable.
 pub async fn get<T: DeserializeOwned>(socket: &Path, path: &str) -> anyhow::Result<T> {
     let (status, body) = tokio::time::timeout(TIMEOUT, fetch(socket, Method::GET, path, None))
         .await

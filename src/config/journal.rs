@@ -93,7 +93,7 @@ pub fn admin_socket(configured: Option<PathBuf>, journal: &Settings, base: &Path
     }
 }
 
-/// Files that the journal's settings name and that do not exist.
+/// Returns the files that the journal's settings refer to but that do not exist, each with its configuration key.
 pub fn missing(settings: &Settings) -> Vec<(&'static str, String)> {
     let Settings::Postgres(database) = settings else { return Vec::new() };
     let files = [

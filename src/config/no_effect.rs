@@ -6,7 +6,7 @@ use serde_json::Value as Json;
 use storage_engine::access::user_policy_warnings;
 use storage_engine::config::Limits;
 
-/// Returns the path of each such key, and a message that says why it has no effect and what to do.
+/// Returns the path of each configuration key that has no effect, with a message that says why and what to do.
 pub(super) fn find(file: &Json) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut warn_if = |holds: bool, key: &str, why: &str| {

@@ -23,11 +23,11 @@ pub struct Settings {
     pub journal: crate::journal::Settings,
     /// The Unix socket that administrative commands connect to.
     pub admin_socket: PathBuf,
-    /// The file with a join token for another site.
+    /// The file that holds a join token from `isthmus invite`, with which this site joins the issuing site.
     pub join_token_file: Option<PathBuf>,
-    /// Listener for peers.
+    /// The address on which the replicator listens for peers.
     pub peer_listen: SocketAddr,
-    /// Listener for probes, metrics and status.
+    /// The listen address of the health probes, metrics and status page.
     pub admin_listen: SocketAddr,
     /// The file with the status page's access token. Without one, the page needs no login and hides object keys.
     pub page_token_file: Option<PathBuf>,

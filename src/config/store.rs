@@ -23,7 +23,7 @@ pub struct Settings {
     pub store: engine::Settings,
     /// The settings of the private API, which the replicator uses.
     pub api: api::ApiSettings,
-    /// Listener for probes and metrics.
+    /// The listen address of the health probes and metrics.
     pub admin_listen: SocketAddr,
     /// The file that the listeners' actual addresses are written to, as JSON.
     pub ports_file: Option<PathBuf>,
@@ -427,7 +427,7 @@ impl WebIdentityFile {
         let is_url = self.keys.starts_with("https://");
         if !is_url && (self.keys.contains("://") || self.ca_file.is_some() || self.token_file.is_some()) {
             let message = format!(
-                "`{}` must be an https URL, or a file without ca_file and token_file",
+                "`{}` must be an https URL or a file path; ca_file and token_file are allowed only with a URL",
                 engine::redact_url(&self.keys)
             );
             problems.add(&format!("store.web_identities[{index}].keys"), message);

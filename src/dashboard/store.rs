@@ -93,7 +93,8 @@ fn requests() -> Vec<Panel> {
             "What is the request rate by operation?",
             Unit::RequestsPerSecond,
             "metrics.md",
-            "Apply counts writes replicated from peers. Changes counts the replicator's reads of the change feed.",
+            "The operation `Apply` counts writes replicated from peers, and `Changes` counts the replicator's reads \
+             of the change feed.",
         )
         .asks("{{operation}}", format!("sum by (operation) ({all})")),
         Panel::new(

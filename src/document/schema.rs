@@ -14,7 +14,7 @@ pub struct Finding {
     pub line: u64,
     /// The path of the field, such as `spec.destinations[0].peer`.
     pub path: String,
-    /// What is wrong and what was expected.
+    /// A description of the violation and of the expected value.
     pub message: String,
 }
 

@@ -94,8 +94,8 @@ pub struct Wait {
 }
 
 impl Wait {
-    /// Takes a measurement at `now`; `oldest`: commit time of the oldest version waiting. Both in Unix milliseconds.
-    /// A version that waited at the last measurement may have waited until this one.
+    /// Records a lag sample at `now`. `oldest` is the commit time of the oldest pending version; both are Unix
+    /// milliseconds. A version that was pending at the previous sample is assumed to have waited until this one.
     pub fn measured(&mut self, now: u64, oldest: Option<u64>) {
         let since = self.oldest.into_iter().chain(oldest).min();
         let waited = since.map_or(0, |since| now.saturating_sub(since));

@@ -15,7 +15,7 @@ pub struct Acked {
     pub bucket: String,
     pub key: String,
     pub version_id: VersionId,
-    /// Unix milliseconds of the ack, by this site's clock.
+    /// When the write was acknowledged, in Unix milliseconds by this site's clock.
     pub at: u64,
     pub bytes: u64,
     pub is_delete: bool,
@@ -28,18 +28,18 @@ pub struct Ledger {
     counted: ClientCounts,
 }
 
-/// The client's requests by outcome.
+/// Counts of the test client's requests, by outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientCounts {
     /// The number of acknowledged puts.
     pub puts: u64,
     pub deletes: u64,
     pub bytes: u64,
-    /// Requests rejected by the drill's write fence.
+    /// The number of requests rejected because the drill was blocking client requests.
     pub refused: u64,
-    /// Requests that failed or timed out, so their outcome is unknown.
+    /// The number of requests that failed or timed out, so their outcome is unknown.
     pub failed: u64,
-    /// Requests skipped because too many were in flight.
+    /// The number of requests skipped because too many were in flight.
     pub skipped: u64,
     /// The number of probes that the peer served successfully.
     pub served_there: u64,
@@ -49,7 +49,7 @@ pub struct ClientCounts {
 /// The acknowledged writes that would have been lost if this site had failed at the time of the fault.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct AtRisk {
-    /// Versions acked before the fault and missing at the peer.
+    /// The number of versions that were acknowledged before the fault but are missing at the peer.
     pub versions: u64,
     pub bytes: u64,
     /// The age of the oldest unreplicated version at the fault, or 0 if there was none.
@@ -61,7 +61,7 @@ pub struct AtRisk {
 }
 
 impl Ledger {
-    /// Adds a write that was acked.
+    /// Records an acknowledged write.
     pub fn ack(&mut self, acked: Acked) {
         match acked.is_delete {
             true => self.counted.deletes += 1,

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub enum Step {
     /// Create the canary bucket at both sites and wait for its links. A live drill selects existing links instead.
     Prepare,
-    /// Write for a while without a fault.
+    /// Run the test workload for a while before injecting the fault.
     Baseline,
     /// Block replication in one or both directions. A site-loss drill also rejects local writes.
     Cut,
@@ -21,13 +21,13 @@ pub enum Step {
     Fence,
     /// Wait until every locally acknowledged write has reached the peer.
     Drain,
-    /// Write, read back, list and delete at the peer, until all of it succeeds.
+    /// Test the peer with a write, a read, a listing and a delete, repeating until all succeed.
     Takeover,
     /// Find the writes that were acknowledged before the fault but are missing at the peer.
     Measure,
     /// Keep the fault in place for the planned duration.
     Hold,
-    /// Refuse writes at the peer, drain its backlog, serve here again.
+    /// Fail back: reject writes at the peer, drain its backlog, and serve clients at this site again.
     FailBack,
     /// Remove the injected fault at both sites.
     Heal,
@@ -106,7 +106,7 @@ pub fn steps(plan: &Plan) -> &'static [Step] {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Found {
     Nothing,
-    /// The fault took effect at this time (Unix milliseconds), and the lag reported just before.
+    /// The time at which the fault took effect, in Unix milliseconds, and the lag reported just before it.
     Fault {
         at: u64,
         shown_lag_millis: Option<u64>,
@@ -129,7 +129,8 @@ pub enum Found {
     Left {
         versions: u64,
     },
-    /// Differences found at the peer and here, how many versions were compared, and conflicts since the fault.
+    /// The result of comparing the sites: the differences found at each, the number of versions compared, and the
+    /// number of conflicts since the fault.
     Compared {
         there: u64,
         here: u64,
@@ -150,14 +151,14 @@ pub enum Event {
     Deadline,
 }
 
-/// What the caller must do next.
+/// The next action for the caller of the drill's state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     Do(Step),
     End,
 }
 
-/// A step that ran or is running.
+/// The timing and result of a drill step that has started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepRun {
     pub step: Step,
@@ -189,7 +190,8 @@ pub struct Figures {
     pub differences_there: Option<u64>,
     pub differences_here: Option<u64>,
     pub versions_compared: Option<u64>,
-    /// In a live drill: pairs of concurrent versions that this site saw since the fault; both are kept.
+    /// The number of write conflicts that this site saw since the fault, in a live drill. Both versions of each
+    /// conflict are kept.
     #[serde(default)]
     pub conflicts: Option<u64>,
     /// The number of test versions that remain behind delete markers because Object Lock protects them.

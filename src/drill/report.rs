@@ -22,7 +22,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// The first word of the report.
+    /// The verdict as the keyword that starts the printed report.
     pub fn word(self) -> &'static str {
         match self {
             Verdict::Running => "RUNNING",
@@ -104,7 +104,7 @@ impl Report {
         self.client = client;
     }
 
-    /// Sets the verdict, after the last step.
+    /// Sets the drill's verdict once its last step has finished.
     pub fn conclude(&mut self, machine: &Machine, client: ClientCounts, now: u64) {
         self.show(machine, client);
         self.ended_at = Some(now);

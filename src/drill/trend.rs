@@ -22,7 +22,7 @@ pub struct Past {
 /// A drill compared with earlier ones.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Trend {
-    /// Earlier drills, the newest first, five at most.
+    /// The results of up to five earlier drills, newest first.
     pub before: Vec<Past>,
     /// The number of stored drills that passed, including this one.
     pub passed: u64,

@@ -43,10 +43,10 @@ async fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 impl AddressClient {
-    /// A client that trusts the CAs in `ca_file`, or those of the system.
+    /// Creates a client for `url` that trusts the CAs in `ca_file`, or the system's if it is `None`.
     ///
     /// # Errors
-    /// The address or a file cannot be used.
+    /// Fails if the URL is invalid, or if the CA file or token file is unreadable or invalid.
     pub async fn new(
         url: &str,
         token_file: Option<&Path>,
@@ -74,7 +74,7 @@ impl AddressClient {
         Ok(client)
     }
 
-    /// Keeps the URL's path out of messages too. Many webhook services put their secret there.
+    /// Also redacts the URL's path in error messages, because many webhook services put a secret there.
     pub fn with_secret_path(mut self) -> AddressClient {
         let path = self.url.path();
         if path != "/" {
@@ -85,28 +85,29 @@ impl AddressClient {
         self
     }
 
-    /// Posts a body; only its status says whether it was taken.
+    /// Sends a POST request with the content type `kind`. Only the response status is checked.
     ///
     /// # Errors
-    /// It was not taken, or nobody knows.
+    /// Fails if the status is not 2xx or no response arrives. Without a response, the server may still have processed
+    /// the request.
     pub async fn post(&self, kind: &'static str, body: Bytes) -> anyhow::Result<()> {
         let request = Request::builder().method(Method::POST).header(CONTENT_TYPE, kind);
         self.ask(request, body, 0).await.map(drop)
     }
 
-    /// Posts a JSON document and reads an answer of at most `bytes_max`.
+    /// Sends a POST request with a JSON body and returns the response body.
     ///
     /// # Errors
-    /// There is none, or it is larger.
+    /// Fails if the request fails, the status is not 2xx, or the response is larger than `bytes_max`.
     pub async fn post_json(&self, document: &serde_json::Value, bytes_max: usize) -> anyhow::Result<Bytes> {
         let request = Request::post(&self.url).header(CONTENT_TYPE, "application/json");
         self.ask(request, document.to_string().into(), bytes_max).await
     }
 
-    /// Gets a JSON document of at most `bytes_max`.
+    /// Sends a GET request for a JSON document and returns the response body.
     ///
     /// # Errors
-    /// There is none, or it is larger.
+    /// Fails if the request fails, the status is not 2xx, or the response is larger than `bytes_max`.
     pub async fn get_json(&self, bytes_max: usize) -> anyhow::Result<Bytes> {
         // A Kubernetes API server offers its signing keys only as a JWK set.
         let accepted = "application/jwk-set+json, application/json";

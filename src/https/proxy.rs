@@ -14,7 +14,7 @@ use storage_engine::config::redact_url;
 /// Top-level names that the public DNS does not resolve. `local` covers `cluster.local`.
 const INTERNAL_DOMAINS: [&str; 4] = ["localhost", "svc", "local", "internal"];
 
-/// The proxies that the environment of this process names.
+/// The proxies configured in this process's environment variables.
 pub static PROXIES: LazyLock<Proxies> = LazyLock::new(|| Proxies::read(|name| std::env::var(name).ok()));
 
 /// The proxy for each URL scheme.
@@ -27,7 +27,7 @@ pub struct Proxies {
 /// An HTTP proxy. `Display` shows it without its password.
 #[derive(Debug)]
 pub struct Proxy {
-    /// The address, without user information.
+    /// The proxy's URL, without user name and password.
     pub uri: Uri,
     /// The value of `Proxy-Authorization`.
     pub authorization: Option<HeaderValue>,
@@ -61,7 +61,7 @@ impl Proxies {
         Proxies { http: proxy("HTTP_PROXY"), https: proxy("HTTPS_PROXY") }
     }
 
-    /// The proxy for a URL; `None` for a direct connection.
+    /// Returns the proxy to use for a URL, or `None` for a direct connection.
     pub fn of(&self, url: &Uri) -> Option<&Proxy> {
         let proxy = if is_https(url) { self.https.as_ref() } else { self.http.as_ref() }?;
         (!is_internal(url.host()?) && proxy.matcher.intercept(url).is_some()).then_some(proxy)

@@ -8,22 +8,22 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct PeerAccess {
     pub peer: String,
-    /// Nothing below applies while the Peer or the Site is suspended.
+    /// Whether the Peer or the Site is suspended, in which case none of the peer's permissions apply.
     pub is_suspended: bool,
-    /// The peer's inbound grants.
+    /// The buckets that the peer may write to, from the `inbound` entries of its Peer resource.
     pub writes: Vec<Writable>,
     /// The keys that the peer may read: those that rules send to it, and those that it may write.
     pub reads: Vec<Readable>,
     /// Whether the peer may fetch the users that were created with the CLI, with their secret keys.
     pub reads_users: bool,
-    /// The users that were created at the peer can sign requests here.
+    /// Whether users created at the peer can authenticate at this site.
     pub provides_users: bool,
     pub creates_buckets: bool,
     pub runs_drills: bool,
     pub consents: Vec<PendingConsent>,
 }
 
-/// An inbound grant.
+/// A peer's permission to write to a local bucket, from an `inbound` entry of its Peer resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Writable {
@@ -35,7 +35,7 @@ pub struct Writable {
     pub documents: bool,
 }
 
-/// Keys that a peer may read.
+/// A set of object keys that a peer may read at this site.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Readable {
@@ -43,18 +43,18 @@ pub struct Readable {
     pub prefix: String,
 }
 
-/// A command that waits for the mirrored one at the peer.
+/// An `isthmus replicate` command that ran at this site and is waiting for the matching command at the peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PendingConsent {
     pub bucket: String,
-    /// The command that the peer may run to complete it.
+    /// The command that the peer may run to finish setting up replication.
     pub command: String,
     /// When the consent expires, in Unix milliseconds.
     pub until_millis: u64,
 }
 
-/// The access of every peer of the Site named `site`.
+/// Returns the permissions of every peer of the Site named `site`.
 pub fn of_peers(rules: &RuleSet, site: &str, consents: &[Consent]) -> Vec<PeerAccess> {
     let Some(own) = rules.sites.get(site) else { return Vec::new() };
     let access = |peer: &PeerDoc| {

@@ -1,40 +1,42 @@
-//! Pending consents: `isthmus replicate` commands that ran at this site and wait for the mirrored command at the peer.
+//! Stores pending consents. A consent records that `isthmus replicate` ran at this site and is waiting for the matching
+//! command at the peer.
 //!
-//! They are kept in one file beside the invitations. The caller serializes changes.
+//! Consents are kept in one file in the invitations directory. The caller serializes changes.
 use super::terms::Terms;
 use crate::certificate;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// How long a command waits for the one at the other site, whose administrator may work in another time zone.
+/// How long a consent stays valid. The peer's administrator, who must run the matching command, may work in another time zone.
 pub const VALID_MILLIS: u64 = 24 * 3_600_000;
-/// How long a peer may take to finish the command that created a bucket here.
+/// How long a peer has to finish its `isthmus replicate` command after that command created a bucket at this site.
 pub const AFTER_CREATION_MILLIS: u64 = 120_000;
 
-/// Permission for one peer to complete one replication, once.
+/// A single-use permission for one peer to finish setting up the replication of one bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consent {
-    /// Name of the Peer.
+    /// The name of the Peer resource that the consent is given to.
     pub peer: String,
     pub bucket: String,
-    /// The consent does not apply to a later bucket of the same name.
+    /// The bucket's unique ID, so that the consent does not apply to a recreated bucket of the same name.
     pub bucket_id: String,
     pub terms: Terms,
     /// When the consent expires, in Unix milliseconds.
     pub until_millis: u64,
 }
 
-/// The file of consents.
+/// The file that stores this site's pending consents.
 pub struct Consents(PathBuf);
 
 impl Consents {
-    /// The file in the directory of invitations. Its name has a dot, so it is never that of a site's invitation.
+    /// Locates the consents file in the invitations directory. Its name contains a dot, so it cannot collide with an
+    /// invitation, which is named after a site.
     pub fn in_directory(invitations: &Path) -> Consents {
         Consents(invitations.join("pending.consents.json"))
     }
 
-    /// The consents that have not expired. A file that cannot be parsed allows nothing.
+    /// Returns the consents that have not expired. A file that cannot be parsed counts as empty.
     ///
     /// # Errors
     /// The file cannot be read.

@@ -1,5 +1,5 @@
-//! Decides whether a site agrees to what a peer's `isthmus replicate` asks of it, and whether two buckets may be replicated
-//! with each other. Pure.
+//! Decides whether this site accepts a peer's `isthmus replicate` request, and whether two buckets are compatible for
+//! replication. It performs no I/O.
 use super::side::Side;
 use super::terms::{Copyable, Terms};
 use std::collections::BTreeSet;
@@ -12,13 +12,14 @@ pub enum Decision {
     Create,
     /// Everything that the peer asks for exists, so nothing is changed.
     AlreadyAgreed,
-    /// The site's administrator has run the mirrored command.
+    /// The request is allowed, because this site's administrator has run the matching `isthmus replicate` command.
     Consented,
-    /// Only a command at this site can allow it.
+    /// The request is not allowed until this site's administrator runs the matching `isthmus replicate` command.
     NeedsConsent,
 }
 
-/// Decides about the `wanted` terms, which are from this site's point of view. `theirs` is the peer's bucket.
+/// Decides whether to accept a peer's replication request. `wanted` is the request from this site's point of view, and
+/// `theirs` holds the settings of the peer's bucket.
 pub fn decide(wanted: &Terms, here: &Side, theirs: Option<&BucketSettings>, may_create: bool) -> Decision {
     let Some(own) = &here.bucket else {
         return if may_create && wanted.receive { Decision::Create } else { Decision::NeedsConsent };

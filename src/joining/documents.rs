@@ -11,10 +11,10 @@ pub enum Mode {
     Apply,
 }
 
-/// A rule that sends a whole bucket to one peer.
+/// A replication rule to add or edit, which sends an entire bucket to one peer.
 #[derive(Clone, Copy, Debug)]
 pub struct RuleChange<'a> {
-    /// Name of the rule to edit; `None` adds one.
+    /// The name of the rule to edit, or `None` to add a new rule.
     pub existing: Option<&'a str>,
     /// Name of the Site.
     pub site: &'a str,
@@ -31,7 +31,8 @@ impl RuleChange<'_> {
         if self.version_deletes { rule + "  replicate: {versionDeletes: Enabled}\n" } else { rule }
     }
 
-    /// The first name for a new rule that is not taken. Bucket `a-to-b` to `c` and bucket `a` to `b-to-c` want the same one.
+    /// Returns an unused name for a new rule. Names can collide: bucket `a-to-b` with peer `c` and bucket `a` with peer
+    /// `b-to-c` produce the same default name.
     pub fn free_name(&self, is_taken: impl Fn(&str) -> bool) -> String {
         let name = format!("{}-to-{}", self.bucket, self.peer);
         // A bucket name may have a hyphen beside a dot, and a resource name may not.
@@ -39,7 +40,7 @@ impl RuleChange<'_> {
         free_name(&name, is_taken)
     }
 
-    /// What an operator must write into the rule if it cannot be edited.
+    /// Returns the settings that an operator must add manually if the rule cannot be edited automatically.
     pub fn by_hand(&self) -> &'static str {
         if self.version_deletes { "replicate.versionDeletes: Enabled" } else { "mode: ActiveActive" }
     }
@@ -51,7 +52,8 @@ pub fn free_name(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
     std::iter::once(name.to_owned()).chain(numbered).find(|name| !is_taken(name)).expect("few names are taken")
 }
 
-/// Writes the resources that concern peers. Each method returns the names of what it changed, for display.
+/// Writes a site's Peer resources, inbound grants and replication rules. Methods that write return the names of the
+/// changed files or objects, for display.
 #[async_trait]
 pub trait Documents: Send + Sync {
     /// Checks that resources can be written, without changing any.
@@ -60,18 +62,19 @@ pub trait Documents: Send + Sync {
     async fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String>;
     /// Lets a peer write to a bucket here: adds an inbound entry, or enables `versionDeletes` in the existing one.
     async fn put_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String>;
-    /// Adds or edits a rule; returns its name first. An edit that could harm what an operator wrote is refused.
+    /// Adds or edits a replication rule. The first returned value is the rule's name. An edit that could damage an
+    /// operator's manual changes is refused.
     async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String>;
     /// Checks that a Peer and its rules can be removed without affecting anything else.
     async fn check_removal(&self, peer: &str) -> Result<(), String>;
     /// Removes a Peer, its CA and the rules that send to it.
     async fn remove_peer(&self, peer: &str) -> Result<Vec<String>, String>;
 
-    /// Adds a bucket to what a peer may write here.
+    /// Grants a peer permission to write to a local bucket.
     async fn add_grant(&self, peer: &str, bucket: &str) -> Result<String, String> {
         self.put_grant(peer, bucket, false, Mode::Apply).await
     }
-    /// Writes a rule that sends a bucket to a peer; returns its name first.
+    /// Adds a rule that replicates a bucket to a peer. The first returned value is the rule's name.
     async fn add_rule(&self, site: &str, bucket: &str, peer: &str, both: bool) -> Result<(String, String), String> {
         let rule = RuleChange { existing: None, site, bucket, peer, active_active: both, version_deletes: false };
         self.put_rule(&rule, Mode::Apply).await

@@ -142,7 +142,10 @@ impl Folder {
         };
         if let Some(place) = rules().find(is_same) {
             let (file, directory) = (place.file.display(), self.rules.display());
-            return Err(format!("{file} has such a rule, but it is not active; `isthmus check {directory}` says why"));
+            return Err(format!(
+                "{file} already has a rule for this bucket and peer, but it is not active; run `isthmus check \
+                 {directory}` to see why"
+            ));
         }
         let name = rule.free_name(|name| self.file(name).exists() || rules().any(|it| name_of(&it.node) == Some(name)));
         let file = self.file(&name);
@@ -183,7 +186,7 @@ impl Folder {
         match naming.iter().find(|place| !is_alone(place)) {
             None => Ok(()),
             Some(place) => Err(format!(
-                "{}:{}: the file also has other resources or destinations; remove {peer} from it, then try again",
+                "{}:{}: the file also has other resources or destinations; remove {peer} from it manually, then try again",
                 place.file.display(),
                 place.line
             )),

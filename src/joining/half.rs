@@ -1,5 +1,6 @@
-//! This site's half of a replication: reads it, and changes its bucket, grant and rule. The local command
-//! (`replicate.rs`) and the answers to a peer (`offer.rs`) both use it, after they have decided that the change is allowed.
+//! Reads and changes this site's side of a bucket's replication: the bucket, the inbound grant and the rule. The local
+//! command (`replicate.rs`) and the handlers for peer requests (`offer.rs`) both use it, after they have decided that
+//! the change is allowed.
 use super::Joining;
 use super::consent::{Consent, Consents};
 use super::documents::{Mode, RuleChange};
@@ -11,7 +12,7 @@ use crate::store::{Error, ProvisionAnswer, ProvisionRequest};
 use storage_engine::object::bucket::name;
 use storage_engine::s3::provision::settings::{BucketChange, BucketSettings};
 
-/// One bucket and one peer at this site.
+/// This site's side of the replication of one bucket with one peer.
 pub(super) struct Half<'a> {
     pub joining: &'a Joining,
     pub peer: PeerDoc,
@@ -19,8 +20,10 @@ pub(super) struct Half<'a> {
 }
 
 impl Joining {
+    /// Returns this site's side of the replication of `bucket` with `peer`.
+    ///
     /// # Errors
-    /// There is no such peer, or the bucket name is invalid.
+    /// The peer does not exist, or the bucket name is invalid.
     pub(super) fn half<'a>(&'a self, peer: &str, bucket: &'a str) -> Result<Half<'a>, String> {
         let peer = self.peer(peer)?;
         name::check(bucket).map_err(|error| error.to_string())?;
@@ -37,7 +40,7 @@ impl Joining {
         store.provision(request).await.map_err(|error| error.to_string())
     }
 
-    /// The settings of a local bucket; `None`: it does not exist.
+    /// Returns the settings of a local bucket, or `None` if the bucket does not exist.
     pub(super) async fn settings(&self, bucket: &str) -> Result<Option<BucketSettings>, String> {
         if let Some(answer) = self.provision(ProvisionRequest::Describe { bucket: bucket.into() }).await? {
             return Ok(answer.settings);
@@ -73,6 +76,8 @@ impl Half<'_> {
         Ok(Side { bucket, grant: side::grant(&peer, name), rules, consent, is_suspended, read_millis })
     }
 
+    /// Checks that replication with the peer is not suspended.
+    ///
     /// # Errors
     /// The Site or the Peer is suspended.
     pub fn check_active(&self) -> Result<(), String> {
@@ -85,6 +90,8 @@ impl Half<'_> {
         Err(format!("{suspended} is suspended at {}; remove `suspend: true` from it first", site.site_id))
     }
 
+    /// Checks that the bucket is not reserved for internal use.
+    ///
     /// # Errors
     /// The bucket is one that the store or a drill writes to.
     pub async fn check_not_reserved(&self) -> Result<(), String> {
@@ -102,7 +109,7 @@ impl Half<'_> {
         })
     }
 
-    /// Records that the peer may complete these terms within `valid_millis`.
+    /// Records a consent that lets the peer finish setting up replication with these options within `valid_millis`.
     pub fn record_consent(&self, here: &Side, terms: &Terms, valid_millis: u64) -> Result<(), String> {
         let Some(settings) = &here.bucket else { return Ok(()) };
         let now = self.joining.clock.now_millis();
@@ -120,7 +127,7 @@ impl Half<'_> {
         self.joining.consents().remove(&self.peer.name, Some(self.bucket), self.joining.clock.now_millis())
     }
 
-    /// Checks that the bucket, the grant and the rule can be changed as the terms need, and changes nothing.
+    /// Checks that the bucket, the grant and the rule can be changed as `terms` requires, without changing them.
     pub async fn check(&self, here: &Side, terms: &Terms, source: &BucketSettings) -> Result<(), String> {
         self.change_bucket(here, source, Mode::DryRun).await?;
         if !here.fulfils(terms) {
@@ -130,8 +137,8 @@ impl Half<'_> {
         self.change_rules(here, terms, Mode::DryRun).await.map(drop)
     }
 
-    /// Creates the bucket like `source` or enables its versioning, and applies the settings whose contents `source`
-    /// includes. Returns what changed.
+    /// Creates the local bucket to match `source` or enables its versioning, and applies the bucket settings included
+    /// in `source`. Returns the list of changes.
     pub async fn change_bucket(&self, here: &Side, source: &BucketSettings, mode: Mode) -> Result<Vec<String>, String> {
         let bucket = self.bucket;
         let mut changed = match &here.bucket {
@@ -159,7 +166,8 @@ impl Half<'_> {
         }
     }
 
-    /// Adds or widens the grant if the terms need that, and waits until it is active. Returns what was written.
+    /// Adds or extends the peer's inbound grant if `terms` requires it, and waits until it is active. Returns the names
+    /// of the files or objects written.
     pub async fn change_grant(&self, here: &Side, terms: &Terms, mode: Mode) -> Result<Vec<String>, String> {
         let is_enough = |grant: &side::GrantState| grant.version_deletes || !terms.version_deletes;
         if !terms.receive || here.grant.as_ref().is_some_and(is_enough) {
@@ -176,7 +184,8 @@ impl Half<'_> {
         Ok(vec![written])
     }
 
-    /// Adds or widens the rule if the terms need that, and waits until it is active. Returns what was written.
+    /// Adds or extends the replication rule if `terms` requires it, and waits until it is active. Returns the names of
+    /// the files or objects written.
     pub async fn change_rules(&self, here: &Side, terms: &Terms, mode: Mode) -> Result<Vec<String>, String> {
         let Half { joining, peer, bucket } = self;
         let wanted = RuleChange {

@@ -181,7 +181,7 @@ impl Joining {
                 check_host(&host, other, self.clock.now_millis())?;
                 match read(&answer, &other.site)? {
                     Answer::Here { proof } if is_proven(secret, HERE, &host.channel, &proof) => Ok(()),
-                    _ => Err("a different site answered".into()),
+                    _ => Err("a different site answered at that address".into()),
                 }
             });
             match answer {

@@ -11,14 +11,15 @@ impl Joining {
         self.documents.check_removal(peer).await?;
         let (there, trouble) = match self.ask(&doc, &Question::Leave).await {
             Ok(Answer::Done { files }) => (files, None),
-            Ok(_) => (Vec::new(), Some("it sent an unexpected answer".into())),
+            Ok(_) => (Vec::new(), Some("the peer sent an unexpected response".into())),
             Err(why) => (Vec::new(), Some(why)),
         };
         let files = self.forget(&doc).await?;
         Ok(LeaveReport { peer: doc.site_id, files, there, trouble, own: self.own()?.site_id })
     }
 
-    /// Removes a peer that leaves, if its Peer resource lets it change resources here.
+    /// Handles a peer's request to leave by removing it here, provided that its Peer resource allows it to change
+    /// resources at this site.
     pub(super) async fn let_go(&self, peer: &str) -> Result<Answer, String> {
         let doc = self.peer(peer)?;
         if !doc.offers {

@@ -24,11 +24,12 @@ pub struct Introduction {
     pub ca: String,
 }
 
-/// The command that a peer runs, and its bucket. Earlier versions neither send nor read it.
+/// The options of a peer's `isthmus replicate` command, with the settings of its bucket. Earlier releases neither send
+/// nor read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Proposal {
-    /// From the asking site's point of view.
+    /// The requested replication, from the requesting site's point of view.
     pub terms: Terms,
     pub settings: BucketSettings,
 }
@@ -48,13 +49,13 @@ pub enum Question {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         proposal: Option<Proposal>,
     },
-    /// A peer that has written its grant wants the bucket sent to it.
+    /// A peer asks this site to replicate the bucket to it, and has already granted this site write access.
     SendBack {
         bucket: String,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         proposal: Option<Proposal>,
     },
-    /// A peer wants this site's side of a bucket's replication.
+    /// A peer asks for the state of a bucket's replication at this site.
     Describe { bucket: String },
     /// A peer wants to know which of its users, groups, policies and keys differ here.
     Compare { salt: String, fingerprints: Vec<Fingerprint> },
@@ -68,18 +69,18 @@ pub enum Question {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// The response to `Join`: the inviting site's details, and what it wrote.
+    /// The response to `Join`: the inviting site's details, and the files or objects that it wrote.
     Welcome { proof: Vec<u8>, me: Introduction, you_at: String, files: Vec<String> },
-    /// The response to `Ring`.
+    /// The response to `Ring`, which proves that the joining site knows the token's secret.
     Here { proof: Vec<u8> },
-    /// The response to `Users`.
+    /// The response to `Users`: the accounts that were created with the CLI at the responding site.
     Users(ManagedAccounts),
     /// The response to `Describe`. It is `None` if the bucket does not exist or is not shared with the peer.
     Described(Option<Box<Side>>),
     /// The response to `Compare`: the index of each fingerprint that differs.
     Compared(Vec<(usize, Difference)>),
-    /// A proposal needs the mirrored command at the responding site, whose Peer resource for the requesting site has
-    /// this name.
+    /// The request needs the matching `isthmus replicate` command at the responding site. `known_as` is the name of its
+    /// Peer resource for the requesting site.
     NeedsConsent { known_as: String },
     /// The request succeeded, and these files or objects were changed.
     Done { files: Vec<String> },

@@ -15,7 +15,8 @@ use super::terms::Terms;
 use storage_engine::s3::provision::settings::BucketSettings;
 
 impl Joining {
-    /// Describes this site's side of a bucket, if a grant, a rule or a consent shares it with the peer.
+    /// Answers a peer's request for the state of a bucket's replication here, if a grant, a rule or a consent shares
+    /// the bucket with that peer.
     pub(super) async fn describe(&self, peer: &str, bucket: &str) -> Result<Answer, String> {
         let mut side = self.half(peer, bucket)?.read().await?;
         let is_shared = side.grant.is_some() || !side.rules.is_empty() || side.consent.is_some();
@@ -120,5 +121,8 @@ fn needs_consent(half: &Half<'_>, wanted: &Terms, is_older: bool) -> Result<Answ
         return Ok(Answer::NeedsConsent { known_as: peer.name.clone() });
     }
     let (site, command) = (joining.own()?.site_id, wanted.command(bucket, &peer.name));
-    Err(format!("{site} has not shared bucket {bucket} in this way. Run this at {site}, then try again:\n\n{command}"))
+    Err(format!(
+        "{site} has not allowed replication of bucket {bucket} with these options. Run this at {site}, then try \
+         again:\n\n{command}"
+    ))
 }

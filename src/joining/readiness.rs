@@ -1,6 +1,7 @@
-//! Finds what a peer lacks to take over from this site: buckets, bucket settings, users, groups, policies and keys.
+//! Checks failover readiness: finds the buckets, bucket settings, users, groups, policies and keys that a peer is
+//! missing to take over from this site.
 //!
-//! Accounts are compared by salted digests, and the peer answers only which of the names it was sent differ there.
+//! Accounts are compared by salted digests, and the peer reports only which of the names it was sent differ there.
 use super::Joining;
 use super::message::{Answer, Question};
 use super::side::{self, Remote};
@@ -21,35 +22,35 @@ const COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 const FINGERPRINTS_MAX: usize = 1500;
 /// Buckets that are compared at the same time.
 const BUCKETS_AT_ONCE: usize = 4;
-/// Longest wait for the peer's answers.
+/// The timeout for the peer's responses during a readiness check.
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What a peer lacks to take over from this site.
+/// The result of a failover readiness check: everything that a peer is missing to take over from this site.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Readiness {
     pub gaps: Vec<Gap>,
     /// The local buckets that no rule sends to the peer.
     pub unreplicated_buckets: Vec<String>,
-    /// The ways in which rules send only a part of their bucket.
+    /// Descriptions of the rule restrictions that leave part of a bucket unreplicated.
     pub partial_rules: Vec<String>,
-    /// What could not be compared, and why.
+    /// The items that could not be compared, each with the reason.
     pub unknown: Vec<String>,
 }
 
-/// Something that this site has, and the peer lacks or has differently.
+/// A bucket, setting, user or key of this site that is missing or different at the peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
     /// The kind of item: bucket, bucket setting, user, group, policy, access key or encryption key.
     pub kind: String,
     pub name: String,
-    /// The bucket of a bucket setting.
+    /// The bucket that the setting belongs to, if the item is a bucket setting.
     pub bucket: Option<String>,
     pub state: Difference,
 }
 
 impl Joining {
-    /// Compares this site with a peer.
+    /// Checks whether a peer has the buckets, settings, users and keys that it needs to take over from this site.
     pub(super) async fn readiness(&self, peer: &str) -> Result<Readiness, String> {
         let rules = self.rules.borrow().rules.clone();
         let links = rules.links_of(&self.site).filter(|(rule, to)| to.peer == peer && !is_canary(&rule.bucket));
@@ -70,7 +71,7 @@ impl Joining {
         let is_up = (self.report)().peers.iter().any(|it| it.peer == peer && it.is_up);
         match rules.peers.get(peer) {
             None => found.unknown.push(format!("{peer} is not an isthmus site")),
-            Some(_) if sent.is_empty() => found.unknown.push(format!("no rule sends to {peer}")),
+            Some(_) if sent.is_empty() => found.unknown.push(format!("no rule replicates to {peer}")),
             Some(_) if !is_up => found.unknown.push(format!("{peer} is down")),
             Some(doc) => {
                 if tokio::time::timeout(TIMEOUT, self.find_gaps(doc, sent, &mut found)).await.is_err() {
@@ -132,11 +133,12 @@ impl Joining {
         Ok(answer.fingerprints)
     }
 
-    /// Tells a peer that has a grant which of its fingerprints differ here.
+    /// Answers a peer's request to compare accounts, reporting which of its digests differ here. The peer must have an
+    /// inbound grant.
     pub(super) async fn compare(&self, peer: &str, salt: &str, asked: &[Fingerprint]) -> Result<Answer, String> {
         let (doc, site) = (self.peer(peer)?, self.own()?);
         if doc.inbound.is_empty() || doc.suspend || site.suspend {
-            return Err(format!("{peer} has no active grant at {}", site.site_id));
+            return Err(format!("{peer} has no active inbound grant at {}, so it may not compare users", site.site_id));
         }
         let mut next_at = self.comparing.lock().await;
         if let Some(at) = *next_at {
@@ -154,7 +156,7 @@ impl Joining {
 /// A name is asked twice, which would test two guesses at once.
 fn compare(asked: &[Fingerprint], own: &[Fingerprint]) -> Result<Vec<(usize, Difference)>, String> {
     if asked.iter().map(|it| (it.kind, &it.name)).collect::<BTreeSet<_>>().len() < asked.len() {
-        return Err("invalid comparison: a name is listed twice".into());
+        return Err("invalid request to compare users: a name is listed twice".into());
     }
     let own: BTreeMap<_, _> = own.iter().map(|it| ((it.kind, &it.name), &it.digest)).collect();
     let state = |it: &Fingerprint| match own.get(&(it.kind, &it.name)) {

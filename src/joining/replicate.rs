@@ -1,7 +1,8 @@
-//! `isthmus replicate` at the site that runs it: asks the peer for its half, and sets up this site's half.
+//! Runs `isthmus replicate` at the local site: asks the peer to set up its side of the replication, and sets up this site's side.
 //!
-//! Everything is checked before the peer is asked, and the peer is asked before anything changes here. The exception is
-//! `--from`, which opens the local bucket whatever the peer answers. A grant is always active before the rule that needs it.
+//! All local checks run before the peer is contacted, and the peer is contacted before anything changes here. The
+//! exception is `--from`, which grants access to the local bucket regardless of the peer's response. A grant is always
+//! active before the rule that needs it.
 use super::Joining;
 use super::consent::VALID_MILLIS;
 use super::decide::{check_compatible, to_copy, with_texts};
@@ -28,7 +29,7 @@ impl Joining {
         Ok(ReadBack { bucket: bucket.into(), peer: peer.into(), here: here?, there })
     }
 
-    /// Asks a peer for its side of a bucket.
+    /// Asks a peer for the state of a bucket's replication there.
     pub(super) async fn remote_side(&self, peer: &PeerDoc, bucket: &str) -> Remote {
         match self.ask_if_known(peer, &Question::Describe { bucket: bucket.into() }).await {
             Ok(Some(Answer::Described(side))) => side.map_or(Remote::Unshared, Remote::Shared),
@@ -80,7 +81,10 @@ impl<'a> Command<'a> {
                 }
                 false => {
                     let command = terms.mirrored().command(bucket, &half.joining.own()?.site_id);
-                    format!("there is no bucket {bucket} here. To create it from {peer}, run this there:\n\n{command}")
+                    format!(
+                        "there is no bucket {bucket} here. To create it by replicating from {peer}, run this at that \
+                         site:\n\n{command}"
+                    )
                 }
             });
         };
@@ -162,10 +166,14 @@ impl<'a> Command<'a> {
         };
         Ok(match self.here.bucket {
             Some(_) => format!(
-                "{peer} has not agreed to this for bucket {bucket}, so nothing was changed. To complete it at both sites, run the following at {peer} within 24 hours.{warning}\n\n{command}"
+                "{peer} has not agreed to replicate bucket {bucket} with these options, so nothing was changed. To \
+                 complete the setup at both sites, run the following at {peer} within 24 hours.{warning}\n\n{command}"
             ),
             None => {
-                format!("{peer} has not agreed to this for bucket {bucket}. Run this at {peer} first:\n\n{command}")
+                format!(
+                    "{peer} has not agreed to replicate bucket {bucket} with these options. Run this at {peer} \
+                     first:\n\n{command}"
+                )
             }
         })
     }
@@ -220,7 +228,8 @@ impl<'a> Command<'a> {
         } else if let Remote::Unreachable(why) = self.there {
             self.done.peer_error = Some(why.clone());
         } else {
-            self.done.peer_error = Some("it runs an older version, which cannot report it".into());
+            self.done.peer_error =
+                Some("the peer runs an older version that cannot report its replication state".into());
         }
         self.done.run_at_peer = Some(self.mirrored_command(&known_as)?);
         Ok(())
@@ -257,5 +266,5 @@ async fn may_have_null_versions(store: &dyn Store, bucket: &str) -> Result<bool,
 }
 
 fn unexpected(peer: &PeerDoc) -> String {
-    format!("{} sent an unexpected answer; upgrade the older site", peer.name)
+    format!("{} sent an unexpected response; upgrade the older site", peer.name)
 }

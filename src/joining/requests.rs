@@ -25,7 +25,7 @@ pub struct Invited {
 /// The answer to `isthmus join`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Joined {
-    /// The site that invited.
+    /// The ID of the inviting site.
     pub peer: String,
     /// The files or objects written at this site. `there` lists those at the peer.
     pub files: Vec<String>,
@@ -37,15 +37,15 @@ pub struct Joined {
 /// The answer to `isthmus replicate`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Replicated {
-    /// Name of the rule; empty with `--from`.
+    /// The name of the replication rule, or empty with `--from`.
     pub rule: String,
-    /// What was created or changed at this site. `there` lists the changes at the peer.
+    /// The buckets and resources created or changed at this site. `there` lists the changes at the peer.
     pub files: Vec<String>,
     pub there: Vec<String>,
-    /// The command that is left to run at the peer.
+    /// The command that must still be run at the peer, if any.
     #[serde(default)]
     pub run_at_peer: Option<String>,
-    /// Why the peer could not be asked to send the bucket, or refused for another reason than a missing command.
+    /// The error from asking the peer to send the bucket, unless the peer is only waiting for the matching command.
     #[serde(default)]
     pub peer_error: Option<String>,
 }

@@ -9,21 +9,21 @@ use storage_engine::s3::provision::settings::BucketSettings;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Side {
-    /// `None`: the bucket does not exist.
+    /// The bucket's settings, or `None` if the bucket does not exist.
     pub bucket: Option<BucketSettings>,
     /// The grant that lets the peer write to the bucket.
     pub grant: Option<GrantState>,
     /// The rules that send the bucket to the peer.
     pub rules: Vec<RuleState>,
-    /// The terms of a command that ran at this site and waits for the peer's.
+    /// The options of an `isthmus replicate` command that ran at this site and is waiting for the matching command at the peer.
     pub consent: Option<Terms>,
-    /// The Site or the Peer is suspended.
+    /// Whether the Site or the Peer is suspended.
     pub is_suspended: bool,
-    /// The site's clock when this was read, in Unix milliseconds.
+    /// The time at which this state was read, in Unix milliseconds by that site's clock.
     pub read_millis: u64,
 }
 
-/// An inbound grant.
+/// The state of an inbound grant, which lets a peer write to a bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GrantState {
@@ -32,7 +32,7 @@ pub struct GrantState {
     pub limits: Vec<String>,
 }
 
-/// A rule and its link to the peer.
+/// The state of a replication rule and of its link to the peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RuleState {
@@ -51,31 +51,31 @@ pub enum LinkState {
     /// The link has not started.
     #[default]
     Absent,
-    /// The link had nothing left to send at this time, by its site's clock.
+    /// The link's backlog was empty at `at_millis`, by its own site's clock.
     Drained { at_millis: u64 },
     /// The link is sending. An unknown backlog is reported as zero.
     Copying { versions: u64, bytes: u64 },
-    /// The peer refused versions.
+    /// The peer rejected some versions, which are parked until an operator retries them.
     Parked,
     /// The link cannot send, for this reason.
     Blocked(String),
 }
 
-/// What is known about the peer's side.
+/// The result of asking the peer for the state of a bucket's replication there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Remote {
     Shared(Box<Side>),
     /// The peer has no grant, rule or consent for the bucket, and does not say whether it exists.
     Unshared,
-    /// The peer runs a version that cannot describe its side.
+    /// The peer runs an older release that cannot report its replication state.
     Older,
     /// The peer did not answer, for this reason.
     Unreachable(String),
 }
 
 impl Remote {
-    /// The peer's side, if it is known.
+    /// Returns the peer's replication state, if it is known.
     pub fn side(&self) -> Option<&Side> {
         match self {
             Remote::Shared(side) => Some(side),
@@ -90,24 +90,24 @@ impl Side {
         self.bucket.as_ref().is_some_and(|bucket| bucket.versioned)
     }
 
-    /// Whether a grant admits the peer's versions, and its permanent deletes if those are wanted.
+    /// Whether an inbound grant accepts the peer's versions, including permanent deletes if `version_deletes` is set.
     pub fn receives(&self, version_deletes: bool) -> bool {
         self.is_versioned() && self.grant.as_ref().is_some_and(|grant| grant.version_deletes || !version_deletes)
     }
 
-    /// Whether rules send the bucket to the peer, and its permanent deletes if those are wanted.
+    /// Whether rules replicate the bucket to the peer, including permanent deletes if `version_deletes` is set.
     pub fn sends(&self, version_deletes: bool) -> bool {
         self.is_versioned()
             && !self.rules.is_empty()
             && self.rules.iter().all(|rule| rule.version_deletes || !version_deletes)
     }
 
-    /// Whether this side has every grant and rule that the terms need.
+    /// Whether this site has every grant and rule that `terms` requires.
     pub fn fulfils(&self, terms: &Terms) -> bool {
         (!terms.send || self.sends(terms.version_deletes)) && (!terms.receive || self.receives(terms.version_deletes))
     }
 
-    /// The limits of the grant and rules that the terms need.
+    /// Returns the restrictions (such as a prefix filter) on the grant and rules that `terms` requires.
     pub fn limits(&self, terms: &Terms) -> Vec<String> {
         let of_rules = self.rules.iter().filter(|_| terms.send).flat_map(|rule| &rule.limits);
         let of_grant = self.grant.iter().filter(|_| terms.receive).flat_map(|grant| &grant.limits);
@@ -128,7 +128,7 @@ pub fn grant(peer: &PeerDoc, bucket: &str) -> Option<GrantState> {
     Some(GrantState { version_deletes: grant.version_deletes, limits })
 }
 
-/// The rules of `site` that decide what of a bucket is sent to a peer. A rule without a filter hides those of lower priority.
+/// Returns the rules of `site` that replicate a bucket to a peer. A rule without a filter overrides all rules of lower priority.
 pub fn rules(
     set: &RuleSet,
     (site, peer): (&str, &str),
@@ -174,7 +174,7 @@ fn link_state(link: &LinkReport) -> LinkState {
     } else if let Some(condition) = link.conditions.iter().find(|it| it.holds || is_blocking(&it.reason)) {
         LinkState::Blocked(condition.message.clone())
     } else if link.state == "standby" {
-        LinkState::Blocked("another replicator process owns the link; ask that one with `isthmus status`".into())
+        LinkState::Blocked("another replicator process owns the link; run `isthmus status` against that process".into())
     } else if matches!(link.state.as_str(), "peer_down" | "suspended" | "blocked" | "braked") {
         LinkState::Blocked(format!("the link is {}: isthmus explain --peer {}", link.state, link.peer))
     } else if link.state == "live" && link.backlog_versions == Some(0) && link.existing_unread == Some(0) {

@@ -1,29 +1,29 @@
-//! What an `isthmus replicate` command asks for, from the point of view of the site that runs it. Pure.
+//! The options of an `isthmus replicate` command, from the point of view of the site that runs it. This module performs no I/O.
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 pub use storage_engine::s3::provision::settings::Copyable;
 
-/// The terms on which a site replicates a bucket with a peer.
+/// The options with which a site replicates a bucket with a peer: directions, permanent deletes and settings to copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Terms {
-    /// This site sends the bucket, by a rule.
+    /// Whether this site replicates the bucket to the peer, which requires a rule.
     pub send: bool,
-    /// This site receives the bucket, by a grant.
+    /// Whether this site receives the bucket from the peer, which requires an inbound grant.
     pub receive: bool,
-    /// Permanent deletes of versions are replicated.
+    /// Whether permanent deletes of versions are replicated.
     pub version_deletes: bool,
-    /// The settings that are copied once.
+    /// The bucket settings to copy once, during setup.
     pub copy: BTreeSet<Copyable>,
 }
 
 impl Terms {
-    /// The same terms from the peer's point of view.
+    /// Returns these options from the peer's point of view, with sending and receiving swapped.
     pub fn mirrored(&self) -> Terms {
         Terms { send: self.receive, receive: self.send, ..self.clone() }
     }
 
-    /// Whether these terms allow everything that `other` asks for.
+    /// Whether these options allow everything that `other` requests.
     pub fn covers(&self, other: &Terms) -> bool {
         (self.send || !other.send)
             && (self.receive || !other.receive)
@@ -31,7 +31,7 @@ impl Terms {
             && self.copy.is_superset(&other.copy)
     }
 
-    /// The command that asks for these terms.
+    /// Returns the `isthmus replicate` command line for these options.
     pub fn command(&self, bucket: &str, peer: &str) -> String {
         let direction = match (self.send, self.receive) {
             (true, true) => "--with",

@@ -17,7 +17,7 @@ pub type Secret = [u8; 16];
 /// The contents of a join token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// The site that invites.
+    /// The ID of the inviting site.
     #[serde(rename = "f")]
     pub from: String,
     /// The `host:port` of the inviting site's peer listener.

@@ -64,7 +64,9 @@ impl Joining {
             return Err(format!("{peer} is suspended at {own}"));
         }
         let exported = self.administer(AccountRequest::Export).await?.export;
-        exported.map(Answer::Users).ok_or_else(|| "the users cannot be read at the moment".into())
+        exported
+            .map(Answer::Users)
+            .ok_or_else(|| "the store's users cannot be read at the moment; try again later".into())
     }
 
     async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, String> {

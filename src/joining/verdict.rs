@@ -1,4 +1,4 @@
-//! Decides what `isthmus replicate` reports, from the state that was read back from both sites. Pure.
+//! Decides the result that `isthmus replicate` reports, from the replication state of both sites. It performs no I/O.
 use super::side::{LinkState, Remote, Side};
 use super::terms::{Copyable, Terms};
 use serde::{Deserialize, Serialize};
@@ -14,18 +14,18 @@ pub struct ReadBack {
     pub there: Remote,
 }
 
-/// What the state means for the terms of a command.
+/// The result of an `isthmus replicate` command, derived from the state of both sites.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Both sites have what the terms need, and their links are drained.
+    /// Both sites have the required rules and grants, and their links have no backlog.
     Replicated,
-    /// This site's link is drained, but the peer is too old to describe its side.
+    /// This site's link has no backlog, but the peer runs an older release that cannot report its state.
     Sent,
     /// Links are still sending.
     Copying { versions: u64, bytes: u64 },
     /// Existing rules or grants cover only a part of the bucket.
     Partial(Vec<String>),
-    /// Something is missing or cannot send. That may pass, for example while a link starts.
+    /// A rule, grant or link is missing or cannot send. This may be temporary, for example while a link starts.
     Blocked(String),
     /// Versions were refused and stay parked until an operator acts.
     Parked(String),
@@ -53,7 +53,7 @@ pub fn differences(here: &BucketSettings, there: &BucketSettings) -> Vec<(String
 }
 
 impl ReadBack {
-    /// The clocks of this site and the peer when the state was read.
+    /// Returns the times at which the state was read, by this site's clock and by the peer's.
     pub fn read_millis(&self) -> (u64, Option<u64>) {
         (self.here.read_millis, self.there.side().map(|side| side.read_millis))
     }
@@ -65,7 +65,8 @@ impl ReadBack {
         self.here.limits(terms).into_iter().chain(there).collect()
     }
 
-    /// The verdict. A link counts as drained only if it was measured after `since`, an earlier [`ReadBack::read_millis`].
+    /// Returns the result to report. A link's backlog counts as empty only if it was measured after `since`, an earlier
+    /// [`ReadBack::read_millis`].
     pub fn verdict(&self, terms: &Terms, since: (u64, Option<u64>)) -> Verdict {
         let peer = &self.peer;
         let mut limits = self.limits(terms);
@@ -80,13 +81,19 @@ impl ReadBack {
             return Verdict::Partial(limits);
         }
         if !self.here.fulfils(terms) || self.here.is_suspended {
-            return Verdict::Blocked("the rule or grant of this site is not active: isthmus status".into());
+            return Verdict::Blocked(
+                "the rule or inbound grant at this site is not active; run `isthmus status` to see why".into(),
+            );
         }
         let own = self.here.rules.iter().filter(|_| terms.send);
         let mut links: Vec<_> = own.map(|rule| (rule, Some(since.0), String::new())).collect();
         match &self.there {
             Remote::Older if terms.send => {}
-            Remote::Older => return Verdict::Blocked(format!("{peer} is too old to report whether it sends")),
+            Remote::Older => {
+                return Verdict::Blocked(format!(
+                    "{peer} runs an older version that cannot report whether it sends the bucket; upgrade it"
+                ));
+            }
             Remote::Unreachable(why) => return Verdict::Blocked(why.clone()),
             Remote::Shared(there) if there.is_suspended => {
                 return Verdict::Blocked(format!("replication with this site is suspended at {peer}"));
@@ -97,7 +104,7 @@ impl ReadBack {
             }
             Remote::Shared(_) | Remote::Unshared => {
                 return Verdict::Blocked(format!(
-                    "the rule or grant at {peer} is not active: run isthmus status there"
+                    "the rule or inbound grant at {peer} is not active; run `isthmus status` there to see why"
                 ));
             }
         }
@@ -107,10 +114,14 @@ impl ReadBack {
                 LinkState::Drained { at_millis } if since.is_some_and(|since| *at_millis >= since) => continue,
                 LinkState::Drained { .. } => (0, 0),
                 LinkState::Copying { versions, bytes } => (*versions, *bytes),
-                LinkState::Absent => return Verdict::Blocked(format!("{at}rule {} has no link", rule.name)),
+                LinkState::Absent => {
+                    return Verdict::Blocked(format!("{at}rule {} has not started replicating yet", rule.name));
+                }
                 LinkState::Blocked(why) => return Verdict::Blocked(format!("{at}{why}")),
                 LinkState::Parked => {
-                    return Verdict::Parked(format!("{at}some versions were refused: isthmus backlog --parked"));
+                    return Verdict::Parked(format!(
+                        "{at}some versions were refused and are parked; list them with `isthmus backlog --parked`"
+                    ));
                 }
             };
             let (all_versions, all_bytes): (u64, u64) = backlog.unwrap_or_default();
@@ -131,16 +142,18 @@ impl ReadBack {
         outbound.into_iter().chain(inbound).collect()
     }
 
-    /// What the user must know besides the verdict: which deletes replicate, other directions, and settings that differ.
+    /// Returns notes to print after the result: which deletes are replicated, whether the reverse direction is active,
+    /// and which bucket settings differ.
     pub fn notes(&self, terms: &Terms) -> Vec<String> {
         let ReadBack { bucket, peer, here, .. } = self;
         let mut notes = vec![self.note_on_deletes(terms)];
         let there = self.there.side();
         if !terms.receive && here.receives(false) && there.is_none_or(|there| there.sends(false)) {
-            notes.push(format!("The reverse direction stays: {peer} may still write to {bucket} at this site."));
+            notes
+                .push(format!("The reverse direction stays enabled: {peer} may still write to {bucket} at this site."));
         }
         if !terms.send && here.sends(false) {
-            notes.push(format!("The reverse direction stays: this site still sends {bucket} to {peer}."));
+            notes.push(format!("The reverse direction stays enabled: this site still sends {bucket} to {peer}."));
         }
         for (from, _, direction) in self.directions(terms).into_iter().filter(|_| terms.send && terms.receive) {
             notes.extend(from.rules.iter().filter(|rule| !rule.active_active).map(|rule| {

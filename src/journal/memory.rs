@@ -11,7 +11,7 @@ use std::time::Duration;
 use storage_engine::clock::{Clock, SystemClock};
 use storage_engine::version::VersionId;
 
-/// A journal that lives as long as its last clone; several replicators may share it.
+/// An in-memory journal. Clones share its state, so several replicators can use it.
 #[derive(Clone)]
 pub struct MemoryJournal {
     state: Arc<Mutex<State>>,
@@ -56,7 +56,7 @@ impl MemoryJournal {
     pub fn with_clock(clock: Arc<dyn Clock>) -> Self {
         MemoryJournal { state: Arc::default(), clock }
     }
-    /// While `full`, every write returns [`Error::Unavailable`].
+    /// Simulates a full journal: while `full` is set, every write returns [`Error::Unavailable`].
     pub fn set_full(&self, full: bool) {
         self.locked().full = full;
     }

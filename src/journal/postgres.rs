@@ -46,7 +46,7 @@ const SESSION: &str = "SET lock_timeout = '2s'; SET statement_timeout = '30s';
     SELECT set_config('synchronous_commit', 'on', false)
     WHERE current_setting('synchronous_commit') IN ('off', 'local')";
 
-/// How the server's identity is checked.
+/// The TLS mode of the PostgreSQL connection, which determines how the server's certificate is verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tls {
     /// No encryption: for a Unix socket or a private machine.
@@ -203,7 +203,7 @@ fn is_socket(options: &PgConnectOptions) -> bool {
     options.get_socket().is_some() || options.get_host().starts_with('/')
 }
 
-/// Whether a file holds the URL of a database at a Unix socket.
+/// Whether the PostgreSQL URL in `url_file` refers to a Unix socket.
 pub fn names_unix_socket(url_file: &std::path::Path) -> bool {
     let options = std::fs::read_to_string(url_file).ok().and_then(|url| PgConnectOptions::from_str(url.trim()).ok());
     options.is_some_and(|options| is_socket(&options))

@@ -5,8 +5,8 @@ use sqlx::migrate::{Migration, MigrationType, Migrator};
 use sqlx::postgres::PgDatabaseError;
 use std::collections::BTreeMap;
 
-/// Builds a journal's migrations from its files, each given as name without `.sql` (such as `0003_reach`) and text. A
-/// database remembers the hash of each text it has run and refuses a different one: never change a released file.
+/// Builds a journal's migrator from pairs of file name (without `.sql`, such as `0003_reach`) and SQL text. The
+/// database stores a hash of each applied migration and rejects a changed one, so never edit a released file.
 pub fn migrator(files: &[(&'static str, &'static str)]) -> Migrator {
     let migration = |(name, text): &(&'static str, &'static str)| {
         let (number, title) = name.split_once('_').expect("a migration name starts with a number and an underscore");
@@ -48,7 +48,7 @@ impl From<sqlx::Error> for Error {
 pub const GROWING_TABLES: [&str; 8] =
     ["checkpoint", "link_row", "version_map", "upload", "inbound_epoch", "conflict", "accepted_spec", "verb_state"];
 
-/// Counts the rows of each of [`GROWING_TABLES`]: name and number.
+/// A query that returns the name and row count of each table in [`GROWING_TABLES`].
 pub const COUNT: &str = "SELECT 'checkpoint' AS kept, count(*) AS n FROM checkpoint
     UNION ALL SELECT 'link_row', count(*) FROM link_row
     UNION ALL SELECT 'version_map', count(*) FROM version_map
@@ -58,7 +58,7 @@ pub const COUNT: &str = "SELECT 'checkpoint' AS kept, count(*) AS n FROM checkpo
     UNION ALL SELECT 'accepted_spec', count(*) FROM accepted_spec
     UNION ALL SELECT 'verb_state', count(*) FROM verb_state";
 
-/// Converts the result of [`COUNT`].
+/// Converts the result of [`COUNT`] into a map from table name to row count.
 pub fn counted(rows: Vec<(String, i64)>) -> Result<BTreeMap<String, u64>, Error> {
     rows.into_iter().map(|(table, n)| Ok((table, uint(n, "n")?))).collect()
 }
@@ -68,7 +68,7 @@ pub fn int(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-/// Reads an integer back; it was never negative when it was written.
+/// Converts a signed SQL integer from `column` back to `u64`. A negative value is an error, because none is ever written.
 pub fn uint(value: i64, column: &str) -> Result<u64, Error> {
     u64::try_from(value).map_err(|_| Error::Unusable(format!("column {column} is negative")))
 }

@@ -20,7 +20,7 @@ pub(crate) enum Claim {
 }
 
 impl Leader {
-    /// Takes a drill one step further. Returns its status, if there is one to write.
+    /// Reconciles one FailoverDrill resource, and returns its new status if there is one to write.
     pub(crate) async fn drill(
         &self,
         object: &Object,
@@ -80,7 +80,7 @@ impl Leader {
         }
     }
 
-    /// Whether this process runs no drill for this object.
+    /// Whether this process is not running a drill for this FailoverDrill resource.
     pub(crate) async fn has_ended_drill(&self, object: &Object) -> bool {
         let report = self.replicator.drill_report(Some(&request::id(object))).await;
         report.is_none_or(|report| report.is_over())

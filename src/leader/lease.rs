@@ -20,12 +20,12 @@ use tokio_util::sync::CancellationToken;
 /// How long a Lease lasts and how often it is renewed. Source: the defaults of client-go.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms {
-    /// A Lease that was not renewed for this long is free.
+    /// The time after its last renewal at which the Lease expires.
     pub duration: Duration,
-    /// A leader that could not renew the Lease for this long stops leading. Shorter than `duration`, so that there
-    /// are never two leaders.
+    /// The time after which a leader that cannot renew the Lease steps down. It is shorter than `duration`, so that
+    /// there are never two leaders.
     pub renew_deadline: Duration,
-    /// Time between two attempts.
+    /// The interval between attempts to acquire or renew the Lease.
     pub retry: Duration,
 }
 

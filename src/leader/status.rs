@@ -27,8 +27,7 @@ pub const NUMBERS_EVERY: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent status writes: enough for a thousand rules within seconds, without flooding the API
 /// server.
 pub const WRITES_AT_ONCE: usize = 8;
-/// Time after which a round starts no further writes. The rest is written in the next round, after anything more
-/// urgent.
+/// The time limit for starting status writes in one pass. Remaining writes are made in the next pass, after any more urgent ones.
 pub const ROUND: Duration = Duration::from_secs(1);
 /// The field manager that owns the fields written here.
 const MANAGER: &str = "isthmus-controller";
@@ -76,7 +75,7 @@ impl Writer {
         Writer { recorder: Recorder::new(cluster.client.clone(), reporter), cluster, written: BTreeMap::new() }
     }
 
-    /// Writes the statuses that are due and publishes Events, for about one round. Failed and remaining writes are
+    /// Writes the statuses that are due and publishes Events, for about [`ROUND`]. Failed and remaining writes are
     /// retried on the next call.
     pub async fn write(&mut self, objects: &Objects, wanted: impl IntoIterator<Item = WantedStatus>) {
         let now = Instant::now();
@@ -138,7 +137,7 @@ impl Writer {
     }
 }
 
-/// Yields items until the round that began at `began` is over.
+/// Yields items until [`ROUND`] has elapsed since `began`.
 pub fn in_time<T>(began: Instant, all: Vec<T>) -> impl Stream<Item = T> {
     futures::stream::iter(all).take_while(move |_| futures::future::ready(began.elapsed() < ROUND))
 }

@@ -38,20 +38,20 @@ impl Terms {
 pub struct BrakeState {
     /// When the brake engaged, in Unix milliseconds, or `None` if it is not engaged.
     pub engaged_at: Option<Millis>,
-    /// Deletes committed up to this time are sent: they were released, or are older than the link.
+    /// The commit time up to which deletes bypass the brake, because an operator released them or they predate the link.
     pub released_through: Millis,
     /// The value of the rule's `brakeRelease` that was last acted on.
     pub release: u64,
 }
 
-/// Whether a delete that was taken in may be sent.
+/// Whether the mass-delete brake allows a delete to be sent or holds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Goes,
     Held,
 }
 
-/// What the link must do about the deletes that wait.
+/// The action that the mass-delete brake requires for a link's queued deletes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     /// No action is needed, and the deletes may be sent.
@@ -63,7 +63,7 @@ pub(super) enum Decision {
     Engaged,
 }
 
-/// Deletes by slot of their commit time: how many, and how many of them are markers.
+/// The number of deletes in each time slot (by commit time), and how many of those are delete markers.
 #[derive(Clone, Debug, Default)]
 struct Slots(BTreeMap<u64, (u64, u64)>);
 
@@ -76,7 +76,7 @@ struct Waiting {
     sightings: BTreeMap<RowId, (u64, u32)>,
 }
 
-/// The brake of one link.
+/// The mass-delete brake of one link, which holds back a burst of deletes until an operator releases them.
 #[derive(Debug)]
 pub(super) struct Brake {
     state: Option<BrakeState>,
@@ -154,7 +154,7 @@ fn row_id(version: &Version) -> RowId {
 }
 
 impl Brake {
-    /// Restores what the journal kept; `None`: the link is new.
+    /// Restores the brake from its saved state, which is `None` for a new link.
     pub(super) fn load(state: Option<BrakeState>) -> Self {
         Brake {
             state,
@@ -168,27 +168,27 @@ impl Brake {
         }
     }
 
-    /// The state for the journal to keep; `None`: the link has not begun.
+    /// Returns the brake state to save in the journal, or `None` if the link has not started yet.
     pub(super) fn state(&self) -> Option<BrakeState> {
         self.state
     }
-    /// Since when deletes are held back.
+    /// Returns when the brake engaged, or `None` if it is not engaged.
     pub(super) fn engaged_at(&self) -> Option<Millis> {
         self.state.and_then(|k| k.engaged_at)
     }
-    /// How many deletes are held back, counted since the feed was last read again, and the commit time of the oldest.
+    /// Returns the number of deletes held since the change feed was last rewound, and the commit time of the oldest.
     pub(super) fn held(&self) -> (u64, Option<Millis>) {
         (self.held_versions, self.held_oldest)
     }
 
-    /// Deletes committed within the window that ends now, as far as they were sent or wait.
+    /// Returns the number of sent or queued deletes that were committed within the brake's time window ending at `now`.
     pub(super) fn recent(&self, now: Millis, terms: &Terms) -> u64 {
         let slot = slot(terms, now);
         self.sent.within(slot).0 + self.waiting.slots.within(slot).0
     }
 
-    /// Sets up the state of a new link, and releases what is held if the rule's `release` was raised. Returns whether
-    /// something was held.
+    /// Initializes the brake of a new link, or releases the held deletes if the rule's `brakeRelease` was increased.
+    /// Returns whether this disengaged the brake.
     pub(super) fn begin(&mut self, now: Millis, release: u64) -> bool {
         match &mut self.state {
             None => {
@@ -204,7 +204,7 @@ impl Brake {
         }
     }
 
-    /// A person releases everything deleted until now. Returns whether something was held.
+    /// Releases all deletes committed up to `now`, at an operator's request. Returns whether the brake was engaged.
     pub(super) fn release(&mut self, now: Millis) -> bool {
         let Some(state) = &mut self.state else { return false };
         state.released_through = state.released_through.max(now);
@@ -212,7 +212,7 @@ impl Brake {
         state.engaged_at.take().is_some()
     }
 
-    /// Decides whether a delete that is taken in may be sent, and counts it.
+    /// Counts a delete that the link has read, and decides whether it may be sent or must be held.
     pub(super) fn judge(&mut self, terms: &Terms, change: &Change) -> Verdict {
         let since = change.pending_since;
         if self.is_released(since) {
@@ -230,7 +230,7 @@ impl Brake {
         Verdict::Goes
     }
 
-    /// A delete that was taken in is no longer waiting; `counts`: it is new to the peer, so it counts as sent.
+    /// Removes a delete from the count of queued deletes. With `counts`, the delete was new to the peer and is counted as sent.
     pub(super) fn land(&mut self, terms: &Terms, change: &Change, counts: bool) {
         if self.is_released(change.pending_since) {
             return;
@@ -244,28 +244,28 @@ impl Brake {
         }
     }
 
-    /// Forgets the waiting deletes: the link will read them again.
+    /// Resets the counts of queued and held deletes, because the link will reread them from the change feed.
     pub(super) fn forget_waiting(&mut self) {
         (self.waiting, self.peak) = (Waiting::default(), (0, 0));
         (self.held_versions, self.held_oldest) = (0, None);
     }
 
-    /// The terms changed: counts under the old ones cannot be compared.
+    /// Resets all delete counts after the brake's thresholds changed, because the old counts are no longer comparable.
     pub(super) fn forget(&mut self) {
         self.forget_waiting();
         (self.sent, self.total) = (Slots::default(), None);
     }
 
-    /// Takes the number of versions in the bucket.
+    /// Records the number of versions in the bucket, to which the percentage threshold applies.
     pub(super) fn counted(&mut self, now: Millis, versions: u64) {
         self.total = Some(Total { versions, at: now, count_asked_at: self.count_asked_at.take().unwrap_or_default() });
     }
 
-    /// Decides what to do about the waiting deletes.
+    /// Decides whether the queued deletes may be sent, need a count of the bucket's versions first, or engage the brake.
     ///
-    /// The bucket is counted as soon as half of the minimum is reached, so that deletes rarely have to wait for the
-    /// count. A count is valid for one window, but an old count never engages the brake, because the bucket may have
-    /// grown since: the brake engages only on a count that was asked for when the deletes were already that many.
+    /// The count is requested once the deletes reach half of `versions_min`, so that they rarely have to wait for it. A
+    /// count is valid for one time window. An earlier count never engages the brake, because the bucket may have grown
+    /// since: the count must have been requested after the deletes had already reached the threshold.
     pub(super) fn decide(&mut self, now: Millis, terms: &Terms) -> Decision {
         let peak = self.peak;
         if self.engaged_at().is_some() || peak.0 < terms.versions_min.div_ceil(2) {

@@ -10,7 +10,7 @@ use storage_engine::feed::delivery::{Backfill, EXCEPTIONS_MAX, ObjectFilter, Pro
 const SLOW_MS: Millis = 1_000;
 
 impl Scope {
-    /// The objects that the scope covers, as the store selects them.
+    /// Converts the scope into the filter that the store uses to select objects.
     pub fn selection(&self) -> Selection {
         let plain = |filter: &Filter| ObjectFilter { prefix: filter.prefix.clone(), tags: filter.tags.clone() };
         Selection { filter: plain(&self.filter), excluded: self.yields_to.iter().map(plain).collect() }

@@ -10,10 +10,10 @@ use super::progress::Progress;
 use super::{BackfillScan, ExistingPass, Millis, Reach, Scope, Since};
 use storage_engine::feed::Cursor;
 
-/// Batches of passes are numbered from here: no link ever reads so many from the feed.
+/// The first batch number of a backfill. Live batches from the change feed never reach this number, so the two cannot collide.
 pub(super) const FIRST_PLACE: u64 = 1 << 62;
 
-/// Which older versions the link has sent, and the pass that sends the others.
+/// A link's backfill state: which existing versions are already covered, and the scan that replicates the rest.
 #[derive(Debug)]
 pub(super) struct Existing {
     /// All versions in this scope are at the peer, on their way, or part of the pass; `None`: only what changed since
@@ -24,11 +24,12 @@ pub(super) struct Existing {
     pass: Option<Pass>,
     /// A pass has compared since the link was loaded: positions in `progress` may be keys, which cannot be a floor.
     has_compared: bool,
-    /// Shared by all passes since the link was loaded, so that rows of an earlier pass can still release their batch.
+    /// The progress of the backfill's batches. All backfills since the link was loaded share it, so that retry rows
+    /// from an earlier one can still release their batch.
     pub(super) progress: Progress,
-    /// Taken in by the pass and not yet at the peer.
+    /// The changes that the backfill has read but that have not reached the peer yet.
     pub(super) pending: Pending,
-    /// How many of those are in flight.
+    /// The number of backfill changes in flight.
     pub(super) flying: usize,
     /// Whether the shell was last told to read for the pass.
     is_reading: bool,
@@ -44,7 +45,7 @@ struct Pass {
 }
 
 impl Existing {
-    /// Restores what the journal kept; `scope`: what the settings cover, used if the journal has nothing.
+    /// Restores the backfill state from the journal. If none was saved, `scope` (the rule's current scope) counts as covered.
     pub(super) fn load(reach: Option<Reach>, scope: Option<Scope>) -> Self {
         let Reach { covered, since, existing } = reach.unwrap_or(Reach { covered: scope, ..Reach::default() });
         let cursor = existing.as_ref().and_then(|e| e.cursor.clone());
@@ -60,7 +61,7 @@ impl Existing {
         Existing { covered, since, pass, has_compared, progress, pending, flying, is_reading }
     }
 
-    /// The state for the journal to keep.
+    /// Returns the backfill state to save in the journal.
     pub(super) fn reach(&self) -> Reach {
         let saved = |p: &Pass| ExistingPass {
             cursor: self.progress.cursor(),
@@ -72,8 +73,8 @@ impl Existing {
         Reach { covered, since, existing: self.pass.as_ref().map(saved) }
     }
 
-    /// The settings cover `scope` from `now` on; `settled` is the link's cursor. What is newly covered and lies
-    /// before it is read again, if `is_wanted`. The caller must have forgotten everything taken in.
+    /// Applies the rule's new `scope` from `now` on. If the scope widened and `is_wanted` is set, starts a backfill up
+    /// to `settled`, the link's cursor. The caller must first discard all changes that it has read.
     pub(super) fn cover(&mut self, scope: Scope, settled: Option<Cursor>, is_wanted: bool, now: Millis) {
         if self.is_comparing() {
             return self.cover_comparing(scope, is_wanted);
@@ -131,66 +132,67 @@ impl Existing {
         }
     }
 
-    /// The feed lost the link's position and continues at `until`: every key is compared. The caller must have
-    /// forgotten everything taken in.
+    /// Starts a backfill that compares every key with the peer, because the link's feed position expired and reading
+    /// resumes at `until`. The caller must first discard all changes that it has read.
     pub(super) fn compare(&mut self, until: Cursor) {
         self.progress.restart();
         self.pass = Some(Pass { until, except: None, is_read: false, compares: true });
         self.has_compared = true;
     }
 
-    /// The peer holds everything in `held`, whatever its age. If the settings cover no more than that (`scope`), the
-    /// objects from before the bucket was made again are all copied, and the link forgets about them. A rule that
-    /// does not copy existing objects stays as it is.
+    /// Records that the peer has every version in `held`, regardless of age. If that includes the rule's `scope`, the
+    /// objects found in a recreated bucket no longer count as unreplicated. This has no effect on a rule that does not
+    /// replicate existing objects.
     pub(super) fn covered_by(&mut self, held: &Scope, scope: Scope) {
         if self.remade().is_some() && self.pass.is_none() && scope.is_within(held) {
             (self.since, self.covered) = (None, Some(scope));
         }
     }
-    /// The rule's generation when the link noticed that the bucket had been made again.
+    /// Returns the rule's generation at the time the link detected that its bucket was recreated, if it was.
     pub(super) fn remade(&self) -> Option<u64> {
         self.since.as_ref()?.remade
     }
-    /// Whether the pass compares with the peer.
+    /// Whether a backfill is running that compares every key with the peer.
     pub(super) fn is_comparing(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.compares)
     }
 
-    /// Versions not changed since then are not copied.
+    /// Returns the time before which unchanged versions are not replicated, or `None` if existing versions are replicated.
     pub(super) fn since(&self) -> Option<Millis> {
         self.since.as_ref().map(|since| since.at)
     }
-    /// The scope that was sent before the pass began: the pass skips it.
+    /// Returns the scope that the backfill skips, because it was already being replicated before the backfill started.
     pub(super) fn except(&self) -> Option<&Scope> {
         self.pass.as_ref()?.except.as_ref()
     }
-    /// Whether a version read by a pass may be missing at the peer: the pass, or a row of it, keeps the floor back.
+    /// Whether the backfill holds back the checkpoint's low-water mark, because it is still running or has retry rows.
     pub(super) fn holds_floor(&self) -> bool {
         self.pass.is_some() || self.progress.has_holds()
     }
-    /// Everything before it that passes have read is at the peer. It is the beginning if their positions are keys.
+    /// Returns the backfill's low-water mark: the feed position before which everything it read is replicated. After a
+    /// key comparison this is `None` (the start of the feed), because those positions are keys.
     pub(super) fn floor(&self) -> Option<Cursor> {
         if self.has_compared { None } else { self.progress.floor() }
     }
-    /// Whether the shell was told to read for the pass.
+    /// Whether the link's driver has been told to read changes for the backfill.
     pub(super) fn is_reading(&self) -> bool {
         self.is_reading
     }
 
-    /// The pass has been read to its end.
+    /// Records that the backfill has read all of its changes.
     pub(super) fn end_of_reading(&mut self) {
         if let Some(pass) = &mut self.pass {
             pass.is_read = true;
         }
     }
-    /// Ends the pass once every version of it is at the peer or in a row.
+    /// Ends the backfill if it has read everything and each of its versions is replicated or has a retry row.
     pub(super) fn close(&mut self) {
         if self.pass.as_ref().is_some_and(|p| p.is_read) && self.progress.is_settled() {
             self.pass = None;
         }
     }
-    /// Forgets what was taken in. Returns the batch number that its rows belong to from now on, and whether the shell
-    /// must be told to stop reading.
+    /// Discards the backfill's unfinished changes so that they are read again. Returns the batch number that their
+    /// retry rows now belong to, and whether the link's driver must be told to stop reading.
     pub(super) fn rewind(&mut self) -> (Option<u64>, bool) {
         (self.pending, self.flying) = (Pending::default(), 0);
         if let Some(pass) = &mut self.pass {
@@ -199,7 +201,8 @@ impl Existing {
         (self.progress.rewind(), std::mem::take(&mut self.is_reading))
     }
 
-    /// What to tell the shell about reading, if anything; `has_room`: more may be taken in.
+    /// Returns `Some(Some(scan))` if the link's driver must start reading for the backfill, `Some(None)` if it must
+    /// stop, and `None` if nothing changes. `has_room` says whether the queue can accept more changes.
     pub(super) fn steer(&mut self, has_room: bool) -> Option<Option<BackfillScan>> {
         let wanted = self.pass.as_ref().filter(|p| !p.is_read && has_room);
         if wanted.is_some() == self.is_reading {
@@ -209,7 +212,7 @@ impl Existing {
         Some(wanted.map(|p| self.survey_of(p)))
     }
 
-    /// How far the pass has come, so that the shell can count what is left.
+    /// Returns the backfill's read position while it has more to read, so that the caller can count the remaining versions.
     pub(super) fn survey(&self) -> Option<BackfillScan> {
         let pass = self.pass.as_ref().filter(|p| !p.is_read)?;
         Some(self.survey_of(pass))
@@ -217,7 +220,8 @@ impl Existing {
     fn survey_of(&self, pass: &Pass) -> BackfillScan {
         BackfillScan { cursor: self.progress.taken().cloned(), until: pass.until.clone(), compares: pass.compares }
     }
-    /// The newest commit time the pass has reached: the maximum without a pass, 0 if it goes by keys.
+    /// Returns the newest commit time that the backfill has completed: `Millis::MAX` if no backfill is running, and 0
+    /// if it compares keys.
     pub(super) fn through(&self) -> Millis {
         match &self.pass {
             Some(pass) if pass.compares => 0,

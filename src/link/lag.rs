@@ -38,7 +38,7 @@ impl Pending {
     }
 }
 
-/// The earlier of two times of which either may be unknown.
+/// Returns the earlier of two optional times, ignoring one that is `None`.
 pub(super) fn earliest(a: Option<Millis>, b: Option<Millis>) -> Option<Millis> {
     match (a, b) {
         (Some(a), Some(b)) => Some(a.min(b)),

@@ -268,7 +268,8 @@ impl Link {
         Checkpoint { cursor, floor, committed_through, reach, brake: self.brake.state() }
     }
 
-    /// The earlier of the two floors. Their order is unknown, so if rows hold back both, it is the beginning.
+    /// Returns the checkpoint's low-water mark, combining live replication and the backfill. If both hold it back,
+    /// their positions cannot be ordered, so it is `None` (the start of the feed).
     pub(super) fn floor(&self) -> Option<Cursor> {
         match (self.existing.holds_floor(), self.progress.has_holds()) {
             (false, _) => self.progress.floor(),

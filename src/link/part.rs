@@ -26,9 +26,10 @@ pub fn to_send(settings: &Settings, version: &Version) -> Option<Version> {
     (!is_empty).then_some(part)
 }
 
-/// The parts of a version that `origin` sends: what it made itself, and all guards it knows; the parts join at the
-/// receiver. `None`: it has none. If another site has purged the version since, only guards and purges are left: that
-/// site sends the purge that counts, and the bytes are gone.
+/// Returns the parts of a version that were written at `origin`, plus all known Object Lock changes, or `None` if
+/// `origin` wrote none. The receiver merges the parts from all sites. If another site has permanently deleted the
+/// version, only Object Lock changes and permanent deletes remain, because the data is gone and that site sends its own
+/// delete.
 pub(crate) fn own_part(version: &Version, origin: &Origin) -> Option<Version> {
     let mut part = version.clone();
     part.purges.retain(|p| p.origin == *origin);

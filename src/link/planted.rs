@@ -6,7 +6,7 @@
 pub enum Planted {
     /// A failed change gets no retry row, and the cursor passes it.
     CursorPastFailed,
-    /// The checkpoint's floor ignores retry rows.
+    /// The checkpoint's low-water mark ignores retry rows.
     FloorFromCursor,
     /// In-flight versions become retry rows when the peer goes down.
     RowForDownPeer,
@@ -42,11 +42,11 @@ pub enum Planted {
     ClockForgotten,
     /// A store drops a permanent delete that arrives before its version.
     EarlyPurgeForgotten,
-    /// A newer null version of another site overwrites the one that is held.
+    /// A newer null version from another site overwrites the locally stored one.
     HeldNullOverwritten,
     /// An older null version of another site is dropped.
     OlderNullDropped,
-    /// A client that overwrites or deletes a null version leaves no tombstone for its displaced form.
+    /// Overwriting or deleting a null version leaves no tombstone under the ID that the version gets when it is displaced.
     NullLeavesNoTombstone,
     /// An eighth of the flow-control credit is never returned.
     CreditLeaked,

@@ -7,10 +7,10 @@ use super::Millis;
 use std::collections::BTreeMap;
 use storage_engine::feed::Cursor;
 
-/// The batch number of rows loaded from the journal: before every batch read since.
+/// The batch number of retry rows loaded from the journal. It sorts before every batch read afterwards.
 pub(super) const LOADED: u64 = 0;
 
-/// Unfinished batches, and rows that keep the floor back.
+/// Tracks the unfinished change batches and the retry rows that limit how far a link's checkpoint may advance.
 #[derive(Debug)]
 pub(super) struct Progress {
     /// Unfinished batches. One that finishes early is merged into the one before it, so there are never more batches
@@ -38,8 +38,8 @@ struct Hold {
 }
 
 impl Progress {
-    /// Starts from a checkpoint; the `rows` loaded with it keep its floor back together, since the order of their own
-    /// floors is unknown.
+    /// Restores progress from a checkpoint. The `rows` retry rows loaded with it hold back its low-water mark as one
+    /// group, because the order of their positions is unknown.
     pub(super) fn new(cursor: Option<Cursor>, floor: Option<Cursor>, committed_through: Millis, rows: usize) -> Self {
         let mut holds = BTreeMap::new();
         if rows > 0 {
@@ -56,52 +56,52 @@ impl Progress {
         }
     }
 
-    /// Starts from a cursor without rows; batches are numbered from `first`.
+    /// Creates a tracker that starts at `cursor`, has no retry rows and numbers its batches from `first`.
     pub(super) fn numbered_from(first: u64, cursor: Option<Cursor>) -> Self {
         Progress { next: first, ..Progress::new(cursor, None, 0, 0) }
     }
 
-    /// Starts at the beginning of the feed again; nothing may be outstanding. Rows keep the floor back, at the
-    /// beginning too.
+    /// Restarts at the beginning of the change feed, and moves the positions held by retry rows there too. No changes
+    /// may be outstanding.
     pub(super) fn restart(&mut self) {
         debug_assert!(self.is_settled(), "no changes are outstanding");
         (self.taken, self.folded, self.newest_folded) = (None, None, 0);
         self.holds.values_mut().for_each(|hold| hold.before = None);
     }
 
-    /// Continues from a cursor that is unrelated to the last one; nothing may be outstanding. The floors of existing
-    /// rows lie in a feed that is lost, so they become the beginning.
+    /// Continues from `cursor` after the previous feed position expired. The positions held by retry rows are no longer
+    /// valid, so they move to the beginning of the feed. No changes may be outstanding.
     pub(super) fn go_on_at(&mut self, cursor: Cursor) {
         debug_assert!(self.is_settled(), "no changes are outstanding");
         (self.taken, self.folded) = (Some(cursor.clone()), Some(cursor));
         self.holds.values_mut().for_each(|hold| hold.before = None);
     }
 
-    /// Whether no change taken in is outstanding.
+    /// Whether every change that was read is replicated or has a retry row.
     pub(super) fn is_settled(&self) -> bool {
         self.batches.is_empty()
     }
-    /// Whether rows keep the floor back.
+    /// Whether any retry row holds back the checkpoint's low-water mark.
     pub(super) fn has_holds(&self) -> bool {
         !self.holds.is_empty()
     }
 
-    /// Everything before it is at the peer or in a row.
+    /// Returns the feed position before which every change is replicated or has a retry row.
     pub(super) fn cursor(&self) -> Option<Cursor> {
         self.folded.clone()
     }
 
-    /// The cursor behind the last change taken in.
+    /// Returns the feed position after the last change that was read.
     pub(super) fn taken(&self) -> Option<&Cursor> {
         self.taken.as_ref()
     }
 
-    /// Newest commit time among the batches the cursor has passed.
+    /// Returns the newest commit time among the completed batches before the cursor.
     pub(super) fn newest_folded(&self) -> Millis {
         self.newest_folded
     }
 
-    /// Everything before it is at the peer.
+    /// Returns the low-water mark: the feed position before which every change is replicated.
     pub(super) fn floor(&self) -> Option<Cursor> {
         let unfinished = self.batches.keys().next().copied().unwrap_or(self.next);
         match self.holds.first_key_value() {
@@ -110,7 +110,7 @@ impl Progress {
         }
     }
 
-    /// Takes a batch in; returns its number.
+    /// Registers a batch of `outstanding` changes that ends at `cursor`, and returns its batch number.
     pub(super) fn take_in(&mut self, cursor: Cursor, outstanding: usize, newest: Millis) -> u64 {
         let number = self.next;
         self.next += 1;
@@ -122,7 +122,7 @@ impl Progress {
         number
     }
 
-    /// One change of a batch is at the peer or in a row.
+    /// Marks one change of batch `number` as finished, because it was replicated or got a retry row.
     pub(super) fn finish(&mut self, number: u64) {
         let batch = self.batches.get_mut(&number).expect("a batch exists while it has outstanding changes");
         batch.outstanding -= 1;
@@ -146,7 +146,8 @@ impl Progress {
         }
     }
 
-    /// A change of this batch has a row; returns the floor that the row keeps.
+    /// Registers a retry row for a change of batch `number`. Returns the feed position before that batch, which the
+    /// low-water mark cannot pass while the row exists.
     pub(super) fn hold(&mut self, number: u64) -> Option<Cursor> {
         let before =
             self.batches.get(&number).expect("a retry row is created before its batch finishes").before.clone();
@@ -154,7 +155,7 @@ impl Progress {
         before
     }
 
-    /// A row of this batch is done.
+    /// Unregisters a retry row of batch `place`, so that it no longer holds back the low-water mark.
     pub(super) fn release(&mut self, place: u64) {
         let hold = self.holds.get_mut(&place).expect("every retry row has a hold on its feed position");
         hold.rows -= 1;
@@ -163,8 +164,8 @@ impl Progress {
         }
     }
 
-    /// Forgets every unfinished batch: they will be read again under new numbers. Returns the batch number that their
-    /// rows belong to from now on, which is lower than those.
+    /// Discards all unfinished batches, which will be read again under new, higher numbers. Returns the batch number
+    /// that their retry rows now belong to, or `None` if no batch was unfinished.
     pub(super) fn rewind(&mut self) -> Option<u64> {
         self.taken = self.folded.clone();
         let (first, _) = self.batches.pop_first()?;

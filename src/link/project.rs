@@ -14,7 +14,7 @@ use storage_engine::version::{Guards, Origin, Purges, Stamp, Version, VersionKin
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Projection {
     pub prefix: String,
-    /// A version must have all of these tags; empty: no condition.
+    /// The tags that a version must have to be compared. Empty means no tag filter.
     pub tags: BTreeMap<String, String>,
     /// The filters of higher-priority rules, whose versions are not compared.
     pub yields_to: Vec<Filter>,
@@ -22,13 +22,13 @@ pub struct Projection {
     pub source: Origin,
     /// The link's destination site, which responds.
     pub target: Origin,
-    /// The source relays: changes made at other sites are compared too, except those made only at the target.
+    /// Whether the source relays other sites' changes. If so, those are compared too, except changes made only at the target.
     pub forward_all: bool,
     pub delete_markers: bool,
     pub version_deletes: bool,
-    /// Object tags are compared.
+    /// Whether object tags are compared.
     pub object_tags: bool,
-    /// Retention and legal hold are compared.
+    /// Whether retention and legal hold are compared.
     pub object_lock: bool,
     /// If set, versions last changed before this time (Unix milliseconds) are not compared, because the rule does not
     /// replicate them.
@@ -36,7 +36,7 @@ pub struct Projection {
 }
 
 impl Projection {
-    /// The projection for a link that sends all that its settings cover.
+    /// Returns the projection that selects everything a link with these settings replicates.
     pub fn of(settings: &Settings) -> Self {
         Projection {
             prefix: settings.prefix.clone(),

@@ -22,7 +22,7 @@ pub const LEAF_ITEMS: usize = 32;
 /// items.
 pub const FANOUT: usize = 16;
 
-/// One version in a comparison.
+/// One object version's entry in a comparison between two sites.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Item {
     pub key: String,
@@ -78,7 +78,7 @@ impl Beside {
     }
 }
 
-/// Keys after `after` (`None`: from the beginning) up to and including `upto` (`None`: to the end).
+/// A range of object keys, from `after` (exclusive) to `upto` (inclusive). A bound that is `None` is open.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyRange {
     pub after: Option<String>,
@@ -131,7 +131,7 @@ impl Item {
         self.key.len() + 40 + self.beside.as_ref().map_or(0, |beside| beside.gathered.len() + 24)
     }
 
-    /// Whether `there` holds everything that this item holds.
+    /// Whether the peer's item `there` contains all of this item's state.
     pub fn is_within(&self, there: &Item) -> bool {
         if self.hash.is_some() && self.hash == there.hash {
             return true;
@@ -229,7 +229,7 @@ struct Span {
 }
 
 impl Descent {
-    /// Compares the keys of `range`; `here` holds all of this side's items in it, in any order.
+    /// Starts comparing the keys in `range`. `here` must contain all local items in that range, in any order.
     pub fn new(range: KeyRange, mut here: Vec<Item>) -> Self {
         debug_assert!(here.iter().all(|item| range.contains(&item.key)), "every item lies in the range");
         here.sort();
@@ -321,7 +321,7 @@ impl Descent {
 }
 
 impl Difference {
-    /// Key and id of the version.
+    /// Returns the object key and version ID of the differing version.
     pub fn place(&self) -> (&str, VersionId) {
         match self {
             Difference::OnlyHere { key, version_id, .. }

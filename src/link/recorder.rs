@@ -7,7 +7,7 @@ use super::{Action, Checkpoint, Millis, Record};
 const AGAIN_MIN_MS: Millis = 100;
 const AGAIN_MAX_MS: Millis = 5_000;
 
-/// The record under way and the last checkpoint.
+/// Tracks a link's outstanding journal write, its retries, and the last checkpoint submitted.
 #[derive(Debug, Default)]
 pub(super) struct Recorder {
     seq: u64,
@@ -19,28 +19,28 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    /// Starts from what the journal holds.
+    /// Creates a recorder from the checkpoint that is stored in the journal.
     pub(super) fn new(checkpoint: Checkpoint) -> Self {
         Recorder { last: checkpoint, ..Recorder::default() }
     }
     pub(super) fn is_idle(&self) -> bool {
         self.outstanding.is_none()
     }
-    /// Whether the journal is failing: then nothing new should be taken in.
+    /// Whether the last journal write failed. While it is failing, the link should not read new changes.
     pub(super) fn is_failing(&self) -> bool {
         self.failures > 0
     }
-    /// When a failed record is due again.
+    /// Returns when the failed journal write is due to be retried, if there is one.
     pub(super) fn again_at(&self) -> Option<Millis> {
         self.again_at
     }
-    /// Whether a checkpoint differs from the one last asked for.
+    /// Whether `checkpoint` differs from the last one submitted to the journal.
     pub(super) fn is_news(&self, checkpoint: &Checkpoint) -> bool {
         let decisions = |c: &Checkpoint| (c.cursor.clone(), c.floor.clone(), c.reach.clone(), c.brake);
         decisions(checkpoint) != decisions(&self.last)
     }
 
-    /// Asks for a new record; only when idle.
+    /// Returns the action that writes `record` to the journal. Call it only when no other write is outstanding.
     pub(super) fn ask(&mut self, record: Record) -> Action {
         debug_assert!(self.is_idle(), "only one journal write is outstanding at a time");
         self.seq += 1;
@@ -49,7 +49,7 @@ impl Recorder {
         Action::Record { seq: self.seq, record }
     }
 
-    /// Asks for a failed record again once its time has come.
+    /// Returns the action that retries the failed journal write, if its backoff has elapsed.
     pub(super) fn ask_again(&mut self, now: Millis) -> Option<Action> {
         let (seq, record) = self.outstanding.as_ref()?;
         if self.again_at? > now {
@@ -59,7 +59,7 @@ impl Recorder {
         Some(Action::Record { seq: *seq, record: record.clone() })
     }
 
-    /// The clock went back: a failed record is due no later than the longest pause from now.
+    /// Limits the wait before retrying a failed journal write to the maximum backoff, in case the clock was set back.
     pub(super) fn wait_no_longer(&mut self, now: Millis) {
         self.again_at = self.again_at.map(|at| at.min(now.saturating_add(AGAIN_MAX_MS)));
     }

@@ -29,23 +29,23 @@ pub(super) const CLOCK_AHEAD: &str = "clock_ahead";
 /// `last_error` of a version that waits for an older one of its key.
 const BEHIND: &str = "waiting for an older version of the same key that failed to replicate";
 
-/// Identifies a row: key and version id.
+/// Identifies a retry row by object key and version ID.
 pub(super) type RowId = (String, VersionId);
-/// What a change adds to its row: its commit time, its bytes, and its traceparent.
+/// The values that a failed change contributes to its retry row: commit time, size in bytes and W3C traceparent.
 pub(super) type Changed = (Millis, u64, Option<String>);
 
-/// A row, and what the journal does not keep of it.
+/// A retry row together with its in-memory state, which is not saved in the journal.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) row: Row,
-    /// The batch that this row belongs to: the floor stays before it.
+    /// The number of the change batch that this row belongs to. The checkpoint's low-water mark stays before that batch.
     pub(super) place: u64,
     /// Refusals in a row. A restart resets the count, which parks a version later, never sooner.
     refusals: u32,
     is_flying: bool,
 }
 
-/// All rows of a link.
+/// A link's retry queue, with one row for each failed version.
 #[derive(Debug, Default)]
 pub(super) struct Rows {
     rows: BTreeMap<RowId, Entry>,
@@ -60,7 +60,7 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    /// Restores the rows that the journal kept.
+    /// Restores the retry queue from the rows saved in the journal.
     pub(super) fn load(rows: Vec<Row>, place: u64, by_arrival: bool) -> Self {
         let mut loaded = Rows { by_arrival, ..Rows::default() };
         for row in rows {
@@ -75,14 +75,14 @@ impl Rows {
     pub(super) fn parked(&self) -> u64 {
         self.parked.values().sum()
     }
-    /// How many are parked for each reason.
+    /// Returns the number of parked versions for each reason code.
     pub(super) fn parked_by(&self) -> &BTreeMap<Reason, u64> {
         &self.parked
     }
     pub(super) fn clock_ahead(&self) -> u64 {
         self.clock_ahead
     }
-    /// How many rows are retried by themselves.
+    /// Returns the number of failed versions that will be retried automatically.
     pub(super) fn retrying(&self) -> u64 {
         self.pending.versions - self.parked()
     }
@@ -90,12 +90,12 @@ impl Rows {
         self.rows.get(id).map(|e| &e.row)
     }
 
-    /// The rows in this state.
+    /// Returns the IDs of the retry rows in `state`.
     pub(super) fn ids_in(&self, state: RowState) -> impl Iterator<Item = &RowId> {
         self.rows.iter().filter(move |(_, entry)| entry.row.state == state).map(|(id, _)| id)
     }
 
-    /// Whether another version of this key has a row.
+    /// Whether another version of this key has a retry row.
     pub(super) fn has_other_of_key(&self, key: &str, id: VersionId) -> bool {
         self.of_key(key).any(|entry| entry.row.version_id != id)
     }
@@ -103,7 +103,8 @@ impl Rows {
         let from = (key.to_string(), VersionId::from_bytes([0; 16]));
         self.rows.range(from..).map(|(_, entry)| entry).take_while(move |entry| entry.row.key == key)
     }
-    /// Makes a new row wait until the other rows of its key are done; a row that failed itself keeps its reason.
+    /// Makes a new retry row wait for the other retry rows of its key. A row that already has an error keeps that error
+    /// and its reason code.
     pub(super) fn wait(&mut self, id: &RowId, now: Millis) {
         self.touched.insert(id.clone());
         self.alter(id, |e| {
@@ -113,16 +114,16 @@ impl Rows {
         });
     }
 
-    /// Rows that are due, oldest first, at most `limit`.
+    /// Returns up to `limit` retry rows that are due, earliest due first.
     pub(super) fn due(&self, now: Millis, limit: usize) -> Vec<RowId> {
         self.due.iter().take_while(|(at, _)| *at <= now).take(limit).map(|(_, id)| id.clone()).collect()
     }
-    /// When the next row is due.
+    /// Returns when the next retry is due, if any is scheduled.
     pub(super) fn next_due(&self) -> Option<Millis> {
         self.due.first().map(|(at, _)| *at)
     }
 
-    /// The clock went back: nobody knows how much of a pause is left, so every row is due soon.
+    /// Brings forward retries that are scheduled too far ahead because the clock was set back.
     pub(super) fn wait_no_longer(&mut self, now: Millis) {
         let latest = now.saturating_add(CLOCK_WAIT_MAX_MS);
         let too_late: Vec<RowId> =
@@ -132,16 +133,16 @@ impl Rows {
         }
     }
 
-    /// The row is being sent: it is not due until [`Rows::land`] or [`Rows::fail`].
+    /// Marks a retry row as in flight. It is not due again until [`Rows::land`] or [`Rows::fail`] is called.
     pub(super) fn take_off(&mut self, id: &RowId) {
         self.alter(id, |e| e.is_flying = true);
     }
-    /// Its push ended without an answer that counts as an attempt.
+    /// Marks a retry row as no longer in flight, without counting a failed attempt.
     pub(super) fn land(&mut self, id: &RowId) {
         self.alter(id, |e| e.is_flying = false);
     }
 
-    /// The peer answered and did not take the version: sets the next attempt, or parks the row.
+    /// Records a failed attempt for a retry row, and either schedules the next attempt or parks the version.
     pub(super) fn fail(&mut self, id: &RowId, now: Millis, seed: u64, failure: &Failure) {
         self.touched.insert(id.clone());
         self.alter(id, |e| {
@@ -170,7 +171,7 @@ impl Rows {
         });
     }
 
-    /// Makes a row for a version that has none yet; call [`Rows::fail`] next to schedule it.
+    /// Creates a retry row for a version that has none. Call [`Rows::fail`] next to schedule it.
     pub(super) fn make(&mut self, id: RowId, change: Changed, place: u64, floor: Option<Cursor>) {
         let ((key, version_id), (pending_since, bytes, traceparent)) = (id, change);
         let row = Row {
@@ -189,8 +190,7 @@ impl Rows {
         self.put(Entry { row, place, refusals: 0, is_flying: false });
     }
 
-    /// Another change of a version that already has a row failed too: the older commit time counts, and the later
-    /// trace.
+    /// Merges another failed change into a version's existing retry row, keeping the older commit time and the newer traceparent.
     pub(super) fn merge(&mut self, id: &RowId, (pending_since, bytes, traceparent): Changed) {
         self.alter(id, |e| {
             e.row.pending_since = e.row.pending_since.min(pending_since);
@@ -199,7 +199,7 @@ impl Rows {
         });
     }
 
-    /// Removes a row: its version is at the peer, or the rule no longer covers it.
+    /// Removes a retry row, because its version was replicated or the rule no longer covers it.
     pub(super) fn remove(&mut self, id: &RowId) -> Option<Entry> {
         let entry = self.take(id)?;
         self.touched.insert(id.clone());
@@ -207,7 +207,8 @@ impl Rows {
         Some(entry)
     }
 
-    /// Retries these rows now, because a person asked. They get as many refusals as a new row before they are parked.
+    /// Makes the selected retry rows due now, at an operator's request. Their attempt counts are reset, so they are not
+    /// parked again immediately.
     pub(super) fn release(&mut self, now: Millis, which: &RetryRequest) {
         let selected = self.rows.iter().filter(|(_, e)| !e.is_flying && which.matches(&e.row));
         let ids: Vec<RowId> = selected.map(|(id, _)| id.clone()).collect();
@@ -222,7 +223,7 @@ impl Rows {
         }
     }
 
-    /// Parked rows first, then the others by when they are due; at most `limit`.
+    /// Returns up to `limit` retry rows: parked ones first, then the others by due time.
     pub(super) fn all(&self, limit: usize) -> Vec<Row> {
         let of = |state| self.rows.values().map(|e| &e.row).filter(move |r| r.state == state);
         let mut pending: Vec<&Row> = of(RowState::Pending).collect();
@@ -230,7 +231,7 @@ impl Rows {
         of(RowState::Parked).chain(pending).take(limit).cloned().collect()
     }
 
-    /// Parked rows, the newest change first; at most `limit`.
+    /// Returns up to `limit` parked retry rows, newest change first.
     pub(super) fn newest_parked(&self, limit: usize) -> Vec<Row> {
         let mut parked: Vec<&Row> =
             self.rows.values().map(|e| &e.row).filter(|r| r.state == RowState::Parked).collect();
@@ -238,27 +239,27 @@ impl Rows {
         parked.into_iter().take(limit).cloned().collect()
     }
 
-    /// Rows of keys without `prefix`, which the rule no longer covers.
+    /// Returns the retry rows whose keys do not start with `prefix`, and which the rule therefore no longer covers.
     pub(super) fn outside(&self, prefix: &str) -> Vec<RowId> {
         self.rows.keys().filter(|(key, _)| !key.starts_with(prefix)).cloned().collect()
     }
 
-    /// No row is in flight: the link forgot its pushes.
+    /// Marks all retry rows as no longer in flight, after the link has abandoned its transfers.
     pub(super) fn land_all(&mut self) {
         let flying: Vec<RowId> = self.rows.iter().filter(|(_, e)| e.is_flying).map(|(id, _)| id.clone()).collect();
         flying.iter().for_each(|id| self.land(id));
     }
-    /// Rows of these batches, which were just forgotten, belong to the first of them from now on.
+    /// Reassigns the retry rows of the discarded batches `places` to the first batch of that range.
     pub(super) fn move_back(&mut self, places: std::ops::Range<u64>) {
         let moved = self.rows.values_mut().filter(|e| places.contains(&e.place));
         moved.for_each(|e| e.place = places.start);
     }
 
-    /// Whether rows changed since the last record.
+    /// Whether any retry row changed since the last journal write was built.
     pub(super) fn is_touched(&self) -> bool {
         !self.touched.is_empty()
     }
-    /// Changes for the next record: rows to write, and rows to delete.
+    /// Takes the retry row changes for the next journal write: the rows to upsert and the IDs to delete.
     pub(super) fn take_touched(&mut self) -> (Vec<Row>, Vec<RowId>) {
         let (mut upserts, mut deletes) = (Vec::new(), Vec::new());
         for id in std::mem::take(&mut self.touched) {
@@ -332,8 +333,7 @@ impl Rows {
     }
 }
 
-/// The pause before the attempt after `attempts` failed ones: between 100 ms and 100 ms · 2^attempts,
-/// at most 5 min.
+/// Returns the backoff after `attempts` failed attempts: between 100 ms and 100 ms · 2^attempts, at most 5 min.
 ///
 /// # Source
 /// "Full jitter": M. Brooker, "Exponential Backoff And Jitter", AWS Architecture Blog, 2015.

@@ -43,7 +43,8 @@ pub(super) fn has_tags(version: &Version, tags: &BTreeMap<String, String>) -> bo
     tags.iter().all(|(name, value)| set.and_then(|s| s.get(name)) == Some(value))
 }
 
-/// Which changes of a bucket a link sends. Origins are left out: they never change while the link exists.
+/// The set of a bucket's changes that a link replicates. It omits the origin site IDs, because they never change while
+/// the link exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
     pub filter: Filter,
@@ -112,7 +113,7 @@ impl Scope {
             && is_ours_to_send(settings, self.forward_all, version)
     }
 
-    /// The same, and no part of `version` is left out that the link could send.
+    /// Whether a link with these settings sends `version` under this scope without omitting any part that it could send.
     pub(super) fn sends_whole(&self, settings: &Settings, version: &Version) -> bool {
         self.includes(settings, version)
             && (self.object_tags || version.tags.is_none())
@@ -126,7 +127,7 @@ pub fn includes(settings: &Settings, version: &Version) -> bool {
     version.key.starts_with(&settings.prefix) && settings.scope().includes(settings, version)
 }
 
-/// Why a link with these settings does not send `version`; `None`: it does.
+/// Returns why a link with these settings does not replicate `version`, or `None` if it does.
 pub(super) fn why_not(settings: &Settings, version: &Version) -> Option<&'static str> {
     let scope = settings.scope();
     let is_marker = version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::DeleteMarker);
@@ -168,13 +169,13 @@ fn sends_kind(delete_markers: bool, version_deletes: bool, version: &Version) ->
         && (delete_markers || !is_marker)
 }
 
-/// Whether a rule with these switches sends a permanent delete. Removing a delete marker deletes no data, so it is sent
-/// wherever delete markers are.
+/// Whether a rule with these options replicates a permanent delete. Removing a delete marker deletes no data, so it is
+/// replicated whenever delete markers are.
 pub(super) fn sends_purge(delete_markers: bool, version_deletes: bool, purge: &Stamp) -> bool {
     version_deletes || delete_markers && purge.removes_marker()
 }
 
-/// Size of the body to send: 0 for markers and purged versions.
+/// Returns the size of the object data to send, which is 0 for delete markers and permanently deleted versions.
 pub(super) fn body_bytes(version: &Version) -> u64 {
     if version.is_live() { version.birth.as_ref().map_or(0, |b| b.size_bytes) } else { 0 }
 }
@@ -184,7 +185,7 @@ pub fn weight_of(version: &Version) -> u64 {
     weight(body_bytes(version))
 }
 
-/// What a change with a body of `body_bytes` counts for in window and bandwidth.
+/// Returns the bytes that a change counts against the send window and bandwidth limits: its object data plus a fixed overhead.
 pub(super) fn weight(body_bytes: u64) -> u64 {
     body_bytes.saturating_add(HEAD_BYTES)
 }
@@ -192,23 +193,24 @@ pub(super) fn weight(body_bytes: u64) -> u64 {
 /// A larger version is streamed at the peer's pace, and never takes more memory than this.
 const STREAMED_BYTES: u64 = 4 << 20;
 
-/// What a change of this weight takes of the window: a large one must not keep all others out.
+/// Returns the bytes of the send window that a change of this weight occupies. The value is capped, so that one large
+/// object cannot block all others.
 pub(super) fn room(weight: u64) -> u64 {
     weight.min(STREAMED_BYTES)
 }
 
-/// Whether the two settings send different changes: then what was read under the old ones must be judged again.
+/// Whether the old and new settings select different changes. If so, changes that were already read must be filtered again.
 pub(super) fn is_altered(old: &Settings, new: &Settings) -> bool {
     let origins = |s: &Settings| (s.own_origin.clone(), s.peer_origin.clone(), s.existing_objects);
     old.scope() != new.scope() || origins(old) != origins(new)
 }
 
-/// A change taken in, and the batch it came with.
+/// A change that the link has read, with the number of its batch.
 #[derive(Clone, Debug)]
 pub(super) struct Item {
     pub(super) change: Change,
     pub(super) batch: u64,
-    /// Place in the order of intake; unchanged when the item goes back to the queue.
+    /// The sequence number in which the change was read. It stays the same if the change is requeued.
     pub(super) ticket: u64,
 }
 
@@ -219,17 +221,17 @@ impl Item {
     pub(super) fn bytes(&self) -> u64 {
         body_bytes(&self.change.version)
     }
-    /// Whether its version is older than that of `other`; for two changes of one version, whether it was taken in
-    /// first.
+    /// Whether this change's version is older than `other`'s. For two changes of the same version, whether this one was
+    /// read first.
     pub(super) fn is_older(&self, other: &Item) -> bool {
         let age = |item: &Item| (item.change.version.birth.as_ref().map(|b| b.order.clone()), item.ticket);
         age(self) < age(other)
     }
-    /// Whether it is a change of this version.
+    /// Whether this change belongs to the version with this key and ID.
     pub(super) fn is_of(&self, (key, id): &(String, VersionId)) -> bool {
         self.change.version.id == *id && self.change.version.key == *key
     }
-    /// Whether it came from a pass over existing versions: then it gives way to live changes.
+    /// Whether this change comes from a backfill, and therefore has lower priority than live changes.
     pub(super) fn is_existing(&self) -> bool {
         self.batch >= super::existing::FIRST_PLACE
     }

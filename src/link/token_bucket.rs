@@ -27,7 +27,7 @@ pub struct TokenBucket {
 }
 
 impl TokenBucket {
-    /// Sets the limit; the same limit again changes nothing.
+    /// Sets the bandwidth limit, or removes it with `None`. Setting the same limit again has no effect.
     pub fn set(&mut self, bytes_per_second: Option<u64>) {
         if self.rate != bytes_per_second {
             (self.rate, self.free_at_micros, self.gave_way) = (bytes_per_second, 0, 0);
@@ -39,7 +39,7 @@ impl TokenBucket {
         self.rate.is_some()
     }
 
-    /// How many bytes pass in a tenth of a second; `None`: no limit.
+    /// Returns the number of bytes that the limit allows in 100 ms, or `None` if there is no limit.
     pub fn slice_bytes(&self) -> Option<u64> {
         self.rate.map(|rate| (rate / 10).max(1))
     }

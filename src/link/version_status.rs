@@ -14,7 +14,7 @@ pub enum VersionStatus {
     OutOfScope(&'static str),
     /// The version was sent and is awaiting acknowledgement.
     Flying,
-    /// Waiting in the queue; the change was committed at this time.
+    /// The version is queued for sending. `pending_since` is the change's commit time.
     Queued { pending_since: Millis },
     /// The version failed to replicate and has this retry row.
     Row(Row),
@@ -50,7 +50,7 @@ impl Link {
         self.rows.all(limit)
     }
 
-    /// Parked versions, the newest first; at most `limit`.
+    /// Lists up to `limit` parked versions, newest first.
     pub fn parked(&self, limit: usize) -> Vec<Row> {
         self.rows.newest_parked(limit)
     }

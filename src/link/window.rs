@@ -6,7 +6,7 @@ use super::Millis;
 use super::scope::Item;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Changes waiting for their turn, at most one of a key in flight.
+/// The changes waiting to be sent. At most one change per object key is in flight at a time.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     lanes: BTreeMap<String, Lane>,
@@ -23,13 +23,13 @@ struct Lane {
 }
 
 impl Queue {
-    /// Changes that wait.
+    /// Returns the number of queued changes.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    /// Inserts a change into the lane of its key, by ticket: behind live changes taken in before it, and before
-    /// existing versions. `by_arrival`: before versions younger than its own.
+    /// Adds a change to its key's queue, after live changes that were read earlier and before backfill changes. With
+    /// `by_arrival`, the key's changes are ordered by version age instead, oldest first.
     pub(super) fn push(&mut self, item: Item, by_arrival: bool) {
         let (key, ticket) = (item.key().to_string(), item.ticket);
         let lane = self.lanes.entry(key.clone()).or_default();
@@ -61,7 +61,7 @@ impl Queue {
         self.lanes.get(key).into_iter().flat_map(|lane| &lane.waiting)
     }
 
-    /// Removes that change; its key counts as in flight until [`Queue::land`].
+    /// Removes and returns the change that [`Queue::peek`] shows. Its key counts as in flight until [`Queue::land`].
     pub(super) fn pop(&mut self) -> Option<Item> {
         let (_, key) = self.ready.pop_first()?;
         let lane = self.lanes.get_mut(&key).expect("a ready key has a lane");
@@ -70,7 +70,8 @@ impl Queue {
         Some(lane.waiting.pop_front().expect("a ready lane is not empty"))
     }
 
-    /// Marks `key` as in flight for a push that is not from the queue (a row); false: it already is.
+    /// Marks `key` as in flight for a retry, which does not come from this queue. Returns `false` if the key is already
+    /// in flight.
     pub(super) fn take_off(&mut self, key: &str) -> bool {
         let lane = self.lanes.entry(key.to_string()).or_default();
         if lane.is_flying {
@@ -83,7 +84,7 @@ impl Queue {
         true
     }
 
-    /// The push for `key` has ended; `back` returns to its place in the lane.
+    /// Marks the transfer for `key` as finished. If `back` is given, that change is requeued at its original position.
     pub(super) fn land(&mut self, key: &str, back: Option<Item>, by_arrival: bool) {
         if let Some(item) = back {
             self.push(item, by_arrival);
@@ -101,7 +102,7 @@ impl Queue {
     }
 }
 
-/// A token bucket counted in time: when the next byte may go.
+/// A token bucket for a link's bandwidth limit, stored as the time at which the next byte may be sent.
 #[derive(Debug, Default)]
 pub(super) struct Pacer {
     free_at_micros: u64,
@@ -111,13 +112,13 @@ pub(super) struct Pacer {
 const BURST_MICROS: u64 = 100_000;
 
 impl Pacer {
-    /// When the next version may go.
+    /// Returns the earliest time at which the bandwidth limit allows the next version to be sent.
     pub(super) fn ready_at(&self) -> Millis {
         self.free_at_micros.div_ceil(1000)
     }
 
-    /// Spends `bytes` at `bytes_per_second`. A version larger than the bucket is sent at once, and the next ones wait
-    /// longer.
+    /// Charges `bytes` against the limit `bytes_per_second`. A version larger than the burst allowance is still sent at
+    /// once, and later versions wait longer.
     pub(super) fn spend(&mut self, now: Millis, bytes: u64, bytes_per_second: Option<u64>) {
         let Some(rate) = bytes_per_second else {
             self.free_at_micros = 0;

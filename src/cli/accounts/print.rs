@@ -56,7 +56,7 @@ pub fn users(accounts: &AccountList, format: Format) {
     });
 }
 
-/// Prints a user; `false`: there is none of this name.
+/// Prints the named user. Returns `false` if the user does not exist.
 pub fn user(accounts: &AccountList, name: &str, format: Format) -> bool {
     let Some(user) = accounts.users.iter().find(|user| user.name == name) else { return false };
     if format.is_data() {
@@ -80,7 +80,7 @@ fn members(accounts: &AccountList, group: &str) -> String {
     names(&accounts.users.iter().filter(is_in).map(|user| user.name.clone()).collect::<Vec<_>>())
 }
 
-/// Prints a group; `false`: there is none of this name.
+/// Prints the named group. Returns `false` if the group does not exist.
 pub fn group(accounts: &AccountList, name: &str, format: Format) -> bool {
     let Some(group) = accounts.groups.iter().find(|group| group.name == name) else { return false };
     if format.is_data() {
@@ -98,7 +98,7 @@ pub fn policies(accounts: &AccountList, format: Format) {
     });
 }
 
-/// Prints the document of a policy, as `policy add` reads it; `false`: there is none of this name.
+/// Prints the named policy document in the form that `policy add` reads. Returns `false` if the policy does not exist.
 pub fn policy(accounts: &AccountList, name: &str, format: Format) -> bool {
     let Some(policy) = accounts.policies.iter().find(|policy| policy.name == name) else { return false };
     match format {
@@ -113,7 +113,7 @@ pub fn keys(accounts: &AccountList, format: Format) {
     rows(format, &keys, &KEY_HEAD, OwnedKey::row);
 }
 
-/// Prints a key; `false`: there is none.
+/// Prints an access key. Returns `false` if the key does not exist.
 pub fn key(accounts: &AccountList, access_key: &str, format: Format) -> bool {
     let mut keys = accounts.users.iter().flat_map(keys_of);
     let Some(key) = keys.find(|key| key.key.access_key == access_key) else { return false };

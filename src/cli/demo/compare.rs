@@ -27,7 +27,7 @@ struct S3Version {
 
 type Versions = BTreeMap<(String, String), S3Version>;
 
-/// The result of a comparison.
+/// The result of comparing the object versions of all demo sites.
 pub struct Comparison {
     pub sites: usize,
     pub versions: usize,

@@ -24,7 +24,7 @@ const CONTESTED: usize = 24;
 /// Directories that hold no input.
 const SKIPPED: [&str; 3] = [".git", "target", "node_modules"];
 
-/// A file to write, by its path below the directory.
+/// An input file that the demo uploads, identified by its path relative to the input directory.
 #[derive(Clone, Debug)]
 pub struct Input {
     pub key: String,
@@ -103,7 +103,7 @@ impl Load {
         self.delete(sites).await
     }
 
-    /// Writes on the site that was killed and is back.
+    /// Runs the phase after the outage: writes objects at the restarted site.
     pub async fn after_return(&self, site: &Site) -> anyhow::Result<()> {
         for input in self.inputs.iter().take(10) {
             put_file(&site.client, &format!("after/{}", input.key), &input.path).await?;

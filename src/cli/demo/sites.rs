@@ -29,7 +29,7 @@ pub struct Site {
     pub name: String,
     pub dir: PathBuf,
     pub endpoint: String,
-    /// URL of its status page.
+    /// The URL of the site's status page.
     pub page: String,
     pub secret_key: String,
     pub client: Client,
@@ -42,7 +42,7 @@ impl Site {
     }
 }
 
-/// Three running sites.
+/// The demo's three running sites.
 pub struct Sites {
     dir: TempDir,
     sites: Vec<Site>,
@@ -52,10 +52,10 @@ pub struct Sites {
 }
 
 impl Sites {
-    /// Writes all files, starts the processes and waits until each answers.
+    /// Writes the sites' configuration files, starts their processes and waits until each is ready.
     ///
     /// # Errors
-    /// When a process does not start; its log is named.
+    /// Fails if a process does not start. The message names its log file.
     pub async fn start() -> anyhow::Result<Sites> {
         let dir = tempfile::Builder::new()
             .prefix("isthmus-demo-")
@@ -90,12 +90,12 @@ impl Sites {
         &self.sites
     }
 
-    /// The site that is killed.
+    /// Returns the site that the demo kills and restarts.
     pub fn last(&self) -> &Site {
         &self.sites[self.sites.len() - 1]
     }
 
-    /// Name of the site that is down, while one is.
+    /// Returns a shared handle to the name of the site that is currently down, if any.
     pub fn away(&self) -> Arc<Mutex<Option<String>>> {
         self.away.clone()
     }
@@ -103,7 +103,7 @@ impl Sites {
     /// Kills the last site with SIGKILL.
     ///
     /// # Errors
-    /// When the process does not run.
+    /// Fails if the site's process is not running.
     pub async fn kill_last(&mut self) -> anyhow::Result<()> {
         let last = self.sites.len() - 1;
         *self.away.lock().expect("no panic while held") = Some(self.sites[last].name.clone());
@@ -111,10 +111,10 @@ impl Sites {
         child.kill().await.context("cannot kill the site")
     }
 
-    /// Starts the killed site on its own drives again and waits until it is ready.
+    /// Restarts the killed site with its existing drives and waits until it is ready.
     ///
     /// # Errors
-    /// When it does not become ready.
+    /// Fails if the site does not become ready.
     pub async fn restart_last(&mut self) -> anyhow::Result<()> {
         let last = self.sites.len() - 1;
         self.spawn(last)?;

@@ -4,7 +4,7 @@ use crate::cli::output::{self, Format};
 use serde::Serialize;
 use std::time::Duration;
 
-/// Lag of the links between running sites, in seconds, as sampled.
+/// Samples of the replication lag between running sites, in seconds.
 #[derive(Debug, Default)]
 pub struct Lag {
     pub samples: Vec<f64>,
@@ -38,7 +38,7 @@ pub struct Verdict {
     pub sites: usize,
     pub versions: usize,
     pub bytes: u64,
-    /// Pairs of versions written on two sites at once. Both are kept.
+    /// The number of pairs of versions written concurrently at two sites. Both versions are kept.
     pub conflicts: u64,
     pub mismatches: usize,
     pub lag_seconds: LagFigures,
@@ -49,7 +49,7 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// The verdict on a comparison.
+    /// Builds the demo's result from the comparison of the sites and the measured lag and durations.
     pub fn new(comparison: &Comparison, lag: Lag, catch_up: Duration, duration: Duration) -> Self {
         Verdict {
             verdict: if comparison.is_equal() { "converged" } else { "diverged" },

@@ -63,7 +63,7 @@ pub struct Access<'a> {
     pub endpoint: &'a str,
     pub access_key: &'a str,
     pub secret_key: &'a str,
-    /// The CA that clients need, for TLS.
+    /// The CA certificate file that clients must trust, if the endpoint uses TLS.
     pub ca: Option<&'a Path>,
 }
 

@@ -49,7 +49,7 @@ fn row_of(row: &PgRow) -> Result<Row, Error> {
     })
 }
 
-/// The number of a link, if its current epoch is this one. The epoch cannot change until the transaction ends.
+/// Returns the link's database ID if `epoch` is its current epoch. The epoch cannot change until the transaction ends.
 pub(super) async fn owned(db: &mut PgConnection, link: &LinkId, epoch: u64) -> Result<i64, Failure> {
     let found: Option<i64> = sqlx::query_scalar(
         "SELECT o.link FROM link_owner o JOIN link l ON l.id = o.link
@@ -180,7 +180,7 @@ pub async fn release(pool: &PgPool, link: &LinkId, epoch: u64) -> Result<(), Fai
     Ok(())
 }
 
-/// All links with a checkpoint, or those of one rule.
+/// Lists the links that have a checkpoint, optionally for one rule only.
 pub async fn links(pool: &PgPool, rule: Option<&str>) -> Result<Vec<(LinkId, Checkpoint)>, Failure> {
     let mut sql = QueryBuilder::new(
         "SELECT rule, bucket, peer, cursor, floor, committed_through, reach, brake

@@ -27,9 +27,9 @@ pub struct View<'a> {
     pub rules: &'a RuleSet,
     pub problems: &'a [Problem],
     pub report: &'a SiteReport,
-    /// The leader, which writes the status.
+    /// The name of the leader process, which writes the status.
     pub leader: &'a str,
-    /// How often the leader has changed.
+    /// The number of leadership changes so far.
     pub leader_epoch: i64,
     /// The current time in Unix milliseconds.
     pub now: u64,
@@ -55,8 +55,8 @@ pub fn time(millis: u64) -> Time {
     Time(at.unwrap_or(Timestamp::UNIX_EPOCH))
 }
 
-/// Completes conditions with generation and time. A condition whose status is unchanged keeps the time of its last
-/// change.
+/// Adds the observed generation and transition time to conditions. A condition whose status is unchanged keeps its
+/// previous transition time.
 pub fn conditions(verdicts: Vec<ConditionDraft>, object: &Object, now: u64) -> Vec<Condition> {
     conditions_at(verdicts, &object.status.json()["conditions"], object.generation, now)
 }
@@ -213,7 +213,7 @@ impl View<'_> {
         }
     }
 
-    /// Whether this process writes the status of a rule: it serves the rule's Site, or there is no such Site.
+    /// Whether this process writes a rule's status, which it does if it serves the rule's Site or if that Site does not exist.
     pub fn is_ours(&self, rule: &Object) -> bool {
         let site = rule.spec["siteRef"]["name"].as_str().unwrap_or_default();
         site == self.site || !self.rules.sites.contains_key(site)

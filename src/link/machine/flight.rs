@@ -9,7 +9,7 @@ use crate::link::{Action, Failure, Link, Millis, Outcome, PushId, Reason, Settin
 /// Pause after a push reported that the peer is gone, unless `PeerDown` comes first as it should.
 const PEER_GONE_PAUSE_MS: Millis = 1_000;
 
-/// One push without an answer yet.
+/// A transfer to the peer that is awaiting its response.
 #[derive(Debug)]
 pub(in crate::link) struct Flight {
     key: String,
@@ -33,7 +33,7 @@ impl Flight {
 }
 
 impl Link {
-    /// Sends rows that are due. They go before changes, but take at most half of the window.
+    /// Sends the retries that are due. They have priority over new changes, but use at most half of the send window.
     pub(super) fn push_rows(&mut self, now: Millis, out: &mut Vec<Action>) {
         let most = (self.settings.window_versions / 2).max(1).saturating_sub(self.flying_rows);
         for id in self.rows.due(now, most) {

@@ -41,7 +41,8 @@ impl Link {
         }
     }
 
-    /// Takes in what a pass found. Batches that arrive after it was stopped are ignored: they will be read again.
+    /// Queues a batch of changes from the backfill. A batch that arrives after reading was stopped is ignored, because
+    /// it will be read again.
     pub(super) fn take_in_existing(&mut self, changes: Vec<Change>, cursor: Cursor, is_last: bool) {
         if !self.existing.is_reading() || !self.is_open() {
             return;
@@ -67,7 +68,8 @@ impl Link {
         }
     }
 
-    /// Starts reading below half of the bound and stops above it, so that it does not flap at the edge.
+    /// Pauses or resumes reading the change feed according to the queue's size. Reading resumes only below half of the
+    /// limit, so that it does not flap.
     pub(super) fn set_intake(&mut self, out: &mut Vec<Action>) {
         let bound = self.settings.window_versions.max(1) * INTAKE_WINDOWS;
         // Existing versions have their own bound, and never keep live changes out.
@@ -82,7 +84,7 @@ impl Link {
         }
     }
 
-    /// Reads for a pass while at most one window of its versions is waiting.
+    /// Starts or stops reading for the backfill, which continues only while at most one send window of its versions is waiting.
     pub(super) fn set_survey(&mut self, out: &mut Vec<Action>) {
         let bound = self.settings.window_versions.max(1) as u64;
         let waiting = self.existing.pending.versions;

@@ -75,8 +75,8 @@ impl Link {
         }
     }
 
-    /// Commit time of the oldest change that was taken in and is neither at the peer nor in a row, including what the
-    /// brake holds.
+    /// Returns the commit time of the oldest change that was read but is not replicated and has no retry row. This
+    /// includes deletes held by the brake.
     pub(in crate::link) fn oldest_taken_in(&self) -> Option<Millis> {
         let (_, held) = self.brake.held();
         earliest(earliest(self.pending.oldest(), self.existing.pending.oldest()), held)
