@@ -26,7 +26,7 @@ pub type MaySend = Arc<dyn Fn() -> bool + Send + Sync>;
 /// Which part of a version is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Portion {
-    /// The whole version.
+    /// The complete version, sent in a single transfer.
     #[default]
     Whole,
     /// One chunk of the object data, which is split into chunks of `piece_bytes`. Clients at the receiver cannot see it
@@ -39,7 +39,7 @@ pub enum Portion {
 
 /// A version to send to a peer.
 pub struct Outgoing {
-    /// The link that sends it, as `rule uid/bucket uuid`, and the sender's epoch on it.
+    /// The sending link's name, as `rule uid/bucket uuid`. `epoch` is the sender's fencing token for this link.
     pub link: String,
     pub epoch: u64,
     /// Whether the sender still owns the link; called before each frame.
@@ -47,7 +47,7 @@ pub struct Outgoing {
     /// The bucket at the peer.
     pub bucket: String,
     pub version: Version,
-    /// The object data, if the version has any and it is to be sent now.
+    /// The object data, or `None` if the version has no data or only its metadata is being sent.
     pub body: Option<Body>,
     pub portion: Portion,
     pub traceparent: Option<String>,
@@ -59,7 +59,7 @@ pub struct Outgoing {
 pub struct Incoming {
     /// The peer's siteID, from its certificate.
     pub site: String,
-    /// The name of its Peer resource.
+    /// The name of the sender's Peer resource at this site.
     pub peer: String,
     pub link: String,
     pub epoch: u64,
@@ -83,7 +83,7 @@ pub enum Ack {
     NeedsPieces {
         held: Vec<u32>,
     },
-    /// The version is outside the grant or permanently unacceptable, and needs manual action.
+    /// The peer's inbound grant does not allow the version, or the version is invalid. This needs manual action.
     Refused(Why),
     /// A temporary failure. The sender should retry after the given delay.
     Retry {
@@ -94,7 +94,7 @@ pub enum Ack {
     ClockAhead {
         after_ms: u64,
     },
-    /// The epoch is below the highest one seen: the sender no longer owns the link.
+    /// The sender's epoch (fencing token) is below the highest one that the receiver has seen, so it no longer owns the link.
     Fenced {
         highest: u64,
     },
@@ -110,7 +110,7 @@ pub trait Receiver: Send + Sync + 'static {
     fn takes_pieces(&self) -> bool {
         false
     }
-    /// The highest epoch seen of a link from this site; announced in Hello.
+    /// Returns the highest epoch (fencing token) seen for a link from the peer `site`. It is reported in the Hello frame.
     async fn highest_epoch(&self, site: &str, link: &str) -> u64;
     /// Serves a proxied read for a peer, if it is authorized. The default implementation refuses.
     async fn lend(&self, _peer: &str, _read: ReadRequest) -> ReadAnswer {

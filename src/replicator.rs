@@ -168,7 +168,7 @@ impl Replicator {
         self
     }
 
-    /// Reports the certificates of the process's other listeners too.
+    /// Adds the certificates of the process's other listeners to the site's status report.
     pub fn also_showing(mut self, others: OtherCertificates) -> Self {
         self.other_certificates = others;
         self
@@ -297,12 +297,12 @@ impl Replicator {
         &self.site
     }
 
-    /// Unix milliseconds of the process' clock.
+    /// Returns the current time by this process's clock, in Unix milliseconds.
     pub fn now_millis(&self) -> u64 {
         self.shared.clock.now_millis()
     }
 
-    /// Whether a link of this rule runs here or is still ending.
+    /// Whether any link of this rule is running or still shutting down in this process.
     pub fn runs_links_of(&self, rule_uid: &str) -> bool {
         let mut state = self.state();
         state.ending.retain(|_, task| !task.is_finished());
@@ -320,7 +320,7 @@ impl Replicator {
         self.ready.load(Ordering::Relaxed)
     }
 
-    /// The full report on this site.
+    /// Returns the full status report of this site.
     pub fn report(&self) -> SiteReport {
         let state = self.state();
         let snapshot = self.rules.borrow();

@@ -189,7 +189,7 @@ impl FarDoc {
             FarDoc::S3(target) => &target.name,
         }
     }
-    /// The siteID; for an S3 endpoint its address, which can never be a siteID.
+    /// Returns the peer's siteID or, for an external S3 target, its endpoint, which can never be mistaken for a siteID.
     pub fn site_id(&self) -> String {
         match self {
             FarDoc::Site(peer) => peer.site_id.clone(),
@@ -213,7 +213,7 @@ pub struct FileRef {
     pub key: String,
 }
 
-/// What a peer may write into one bucket.
+/// An inbound grant: a peer's write permissions for one local bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     pub bucket: String,
@@ -240,13 +240,13 @@ pub struct Rule {
     pub filter: Filter,
     pub destinations: Vec<Destination>,
     pub replicate: Replicate,
-    /// Relay: also send what other sites wrote, except what the peer itself wrote.
+    /// Whether the rule also relays versions written at other sites, except those that the destination itself wrote.
     pub forward_all: bool,
     /// Whether a GET may be answered from a peer.
     pub read_from_peers: bool,
     /// Whether the rule has bulk priority and yields bandwidth to interactive rules.
     pub is_bulk: bool,
-    /// Versions are applied at the peer in commit order.
+    /// Whether versions are applied at the peer in commit order.
     pub commit_order: bool,
     /// The thresholds of the mass-delete brake.
     pub brake: Brake,
@@ -254,10 +254,11 @@ pub struct Rule {
     pub brake_release: u64,
     /// The bandwidth limit for all of the rule's destinations, in bytes per second.
     pub bandwidth: Option<u64>,
-    /// Longest acceptable lag.
+    /// The recovery point objective: the maximum acceptable lag, in milliseconds.
     pub rpo_millis: Option<u64>,
     pub suspend: bool,
-    /// Increases with every change of the spec. In a rules directory it is counted since the journal was created.
+    /// The rule's generation, which increases with each change of the spec. For a rules directory, counting starts when the
+    /// journal is created.
     pub generation: u64,
 }
 
@@ -293,7 +294,7 @@ pub struct Problem {
     pub place: String,
     /// The reason code in CamelCase, as used in Kubernetes conditions.
     pub reason: &'static str,
-    /// What is wrong, and what to write instead.
+    /// A message that describes the problem and how to fix it.
     pub message: String,
 }
 

@@ -25,7 +25,7 @@ pub const DRIVES: usize = 4;
 /// Entries that file systems and file managers create, and that an empty directory may therefore contain.
 const NOTHING: [&str; 3] = ["lost+found", ".DS_Store", ".directory"];
 
-/// The contents of a directory that is meant for a site.
+/// The kind of contents found in the directory given for a site.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Found {
     /// The directory is empty, or holds the remains of an interrupted setup. A site can be created in it.

@@ -41,14 +41,15 @@ pub trait Store: Send + Sync + 'static {
         body: Option<Body>,
         traceparent: Option<String>,
     ) -> Result<Applied, Error>;
-    /// Every version of one key that S3 lists, newest first.
+    /// Lists the versions of one key that are visible to S3 clients, newest first.
     async fn versions_of(&self, bucket: &str, key: &str) -> Result<Vec<Version>, Error>;
     /// Like [`Store::versions_of`], but may omit versions created before `since`, so that a long history is cheap to
     /// query.
     async fn versions_since(&self, bucket: &str, key: &str, _since: Option<Hlc>) -> Result<Vec<Version>, Error> {
         self.versions_of(bucket, key).await
     }
-    /// Versions that S3 lists after this one, keys ascending, newest first within a key, at most `limit`.
+    /// Lists up to `limit` versions that are visible to S3 clients, starting after the given one. Keys are in ascending
+    /// order, and each key's versions are newest first.
     async fn list_versions(
         &self,
         bucket: &str,
@@ -61,11 +62,11 @@ pub trait Store: Send + Sync + 'static {
     /// Registers a change feed consumer, and returns its committed low-water mark (floor) if it was already registered.
     /// With `keeps_versioning`, the bucket's versioning cannot be suspended while the consumer exists.
     async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error>;
-    /// Commits how far a consumer has read (`cursor`), and up to where everything is durable at its destination
-    /// (`floor`).
+    /// Commits a change feed consumer's read position (`cursor`) and the position up to which all changes are durable at its
+    /// destination (`floor`).
     async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error>;
-    /// Reports which versions are at a consumer's destination, and commits `place` (cursor and floor) in the same write.
-    /// A store that shows no replication status answers [`Error::Invalid`] and commits nothing.
+    /// Reports a consumer's replication progress, and commits its read cursor and low-water mark (`place`) in the same write.
+    /// A store that does not support replication status returns [`Error::Invalid`] and commits nothing.
     async fn commit_progress(
         &self,
         _bucket: &str,
@@ -75,7 +76,7 @@ pub trait Store: Send + Sync + 'static {
     ) -> Result<(), Error> {
         Err(Error::Invalid("this store does not support replication status".into()))
     }
-    /// Replaces the destinations of all buckets, which the store shows to S3 clients.
+    /// Replaces the replication destinations of all buckets, which the store reports to S3 clients.
     async fn set_destinations(&self, _destinations: Destinations) -> Result<(), Error> {
         Err(Error::Invalid("this store does not support replication status".into()))
     }
@@ -85,7 +86,7 @@ pub trait Store: Send + Sync + 'static {
     async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error> {
         Ok(Vec::new())
     }
-    /// Reports what a bucket's lifecycle rules affect, and their progress.
+    /// Reports which versions a bucket's lifecycle rules apply to, and the progress of those rules.
     async fn lifecycle(&self, _question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error> {
         Err(Error::Invalid("this store does not support lifecycle queries".into()))
     }
@@ -144,7 +145,7 @@ pub trait Provisioning: Send + Sync {
 /// Chunked transfer of large versions, so that an interrupted transfer can resume.
 #[async_trait]
 pub trait Pieces: Send + Sync {
-    /// The bytes of a version in `range`.
+    /// Streams a byte range of a version's object data.
     async fn read_range(&self, bucket: &str, key: &str, id: VersionId, range: Range<u64>) -> Result<Body, Error>;
     /// Stores one chunk durably. It is invisible to clients until the version is assembled.
     async fn put_piece(
@@ -222,7 +223,7 @@ pub trait Client: Send + Sync {
         let ttl_millis = ttl.as_millis().try_into().unwrap_or(u64::MAX);
         self.drill(bucket, DrillRequest::Fence { drill: drill.into(), shuts_reads, ttl_millis }).await.map(drop)
     }
-    /// Reads the whole latest version.
+    /// Reads the complete data of an object's latest version.
     async fn read(&self, bucket: &str, key: &str) -> Result<Bytes, Error> {
         match self.drill(bucket, DrillRequest::Read { key: key.into() }).await? {
             DrillReply::Read(bytes) => Ok(bytes),

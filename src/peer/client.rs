@@ -101,11 +101,11 @@ impl Error {
 /// Opens connections to peers. Simulations implement it to replace TCP.
 #[async_trait]
 pub trait Dial: Send + Sync + 'static {
-    /// Like [`PeerClient::connect`], over any network.
+    /// Connects to a peer like [`PeerClient::connect`], but over the transport that the implementation provides.
     async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, Error>;
 }
 
-/// Connects to peers; its [`Dial`] uses TCP.
+/// The default [`Dial`] implementation, which connects to peers over TCP.
 pub struct PeerClient;
 
 #[async_trait]
@@ -131,10 +131,10 @@ impl PeerClient {
         PeerClient::connect_over(tcp, target, identity, tasks).await
     }
 
-    /// Like [`PeerClient::connect`], over the stream that `opening` returns.
+    /// Connects to a peer like [`PeerClient::connect`], but over the stream that `opening` returns.
     ///
     /// # Errors
-    /// As [`PeerClient::connect`].
+    /// The same errors as [`PeerClient::connect`].
     pub async fn connect_over<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         opening: impl Future<Output = std::io::Result<S>>,
         target: &Target,
@@ -326,8 +326,8 @@ impl Connection {
         self.shared.abilities.undeletes
     }
 
-    /// Waits for a permit to send a chunk. Permits are few because each chunk is held in memory. Fails with
-    /// [`Error::PeerGone`].
+    /// Waits for a permit to send one chunk of a large version. The number of permits is small because each chunk is held in
+    /// memory. Fails with [`Error::PeerGone`] if the connection ends.
     pub async fn piece_turn(&self) -> Result<tokio::sync::SemaphorePermit<'_>, Error> {
         self.shared.pieces.acquire().await.map_err(|_| self.shared.gone())
     }

@@ -22,7 +22,7 @@ pub const SENDER_SILENCE_MAX: Duration = Duration::from_secs(10);
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// The maximum size of a Data frame, small enough for many transfers to interleave on a slow connection.
 pub const DATA_BYTES_MAX: usize = 256 << 10;
-/// The largest body that is sent inside its Put.
+/// The largest object body that is sent inline in its Put frame. Larger bodies are streamed in Data frames.
 pub const INLINE_BYTES_MAX: u64 = 1 << 20;
 /// The most bytes of frames that wait for the writer; further senders wait in their own tasks. Twice the largest
 /// inline body, so that one is written while the next is prepared.
@@ -49,7 +49,7 @@ pub enum Ended {
     /// The remote side violated the protocol.
     #[error("protocol violation: {0}")]
     Protocol(&'static str),
-    /// The other end said Goodbye, and everything in flight is finished.
+    /// The remote side closed the connection gracefully with a Goodbye frame, and all in-flight requests have finished.
     #[error("the remote side closed the connection gracefully: {0}")]
     Goodbye(String),
     /// The connection was closed locally.
@@ -79,7 +79,7 @@ pub struct Outbox {
     room: Arc<Semaphore>,
 }
 
-/// The writing task's end of an [`Outbox`].
+/// The receiving end of an [`Outbox`], from which the connection's writer task takes frames.
 pub struct Outgoing {
     control: mpsc::UnboundedReceiver<Bytes>,
     control_waiting: Arc<AtomicUsize>,
@@ -90,7 +90,7 @@ pub struct Outgoing {
     large: Bytes,
 }
 
-/// Creates an empty outbox and the writing task's end of it.
+/// Creates an empty [`Outbox`] and the receiving end for the connection's writer task.
 pub fn outbox() -> (Outbox, Outgoing) {
     let (control, control_rx) = mpsc::unbounded_channel();
     let (data, data_rx) = mpsc::unbounded_channel();
@@ -107,7 +107,7 @@ pub fn outbox() -> (Outbox, Outgoing) {
 }
 
 impl Outbox {
-    /// Queues a small control frame. It is lost if the connection has ended, as it would be anyway.
+    /// Queues a small control frame. The frame is discarded if the connection has ended.
     pub fn control(&self, frame: &Frame) {
         if let Ok(bytes) = frame.encode() {
             self.control_waiting.fetch_add(1, Ordering::Relaxed);
@@ -142,7 +142,7 @@ impl Outbox {
         let _ = self.data.send((bytes, Some(room)));
     }
 
-    /// Queues an End after the Data of its stream. It never waits, because `Drop` calls it.
+    /// Queues an End frame after the Data frames of its stream. It never waits, because it is called from `Drop`.
     pub fn end(&self, stream: u32, aborted: bool) {
         let end = Frame { stream, message: Message::End { aborted } };
         if let Ok(bytes) = end.encode() {
@@ -152,8 +152,8 @@ impl Outbox {
 }
 
 impl Outgoing {
-    /// Writes until `line` breaks or every [`Outbox`] is dropped, joining waiting frames into one write. Adds the
-    /// number of bytes written to `written`. If it is dropped half way, the next call continues from there.
+    /// Writes queued frames to the connection `line` until it fails or every [`Outbox`] is dropped, coalescing frames into
+    /// one write. Adds the number of bytes written to `written`. Cancel-safe: the next call resumes a partial write.
     ///
     /// # Errors
     /// [`Ended`]: the connection broke.
@@ -178,7 +178,7 @@ impl Outgoing {
         }
     }
 
-    /// Writes the frames that are waiting, then returns.
+    /// Writes all frames that are currently queued to the connection, then returns.
     ///
     /// # Errors
     /// [`Ended`]: the connection broke.
@@ -268,7 +268,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Reads and drops everything until the other end closes.
+    /// Reads and discards incoming data until the remote side closes the connection.
     pub async fn discard(&mut self) {
         self.buffer.reserve(READ_BYTES);
         while self.line.read_buf(&mut self.buffer).await.is_ok_and(|count| count > 0) {
@@ -298,8 +298,8 @@ impl Window {
         self.open.fetch_update(Ordering::AcqRel, Ordering::Acquire, spend).is_ok()
     }
 
-    /// Counts consumed bytes. Returns the credit to give back now, once it is an eighth of the window: small enough
-    /// that the sender never has to wait for it, large enough that few frames carry credit.
+    /// Records consumed bytes, and returns flow-control credit for the sender once it has accumulated to an eighth of the
+    /// window. That threshold keeps the sender from stalling without sending many Credit frames.
     pub fn consumed(&self, cost: usize) -> Option<u32> {
         let owed = self.owed.fetch_add(cost as u64, Ordering::AcqRel) + cost as u64;
         if owed < self.size / 8 {
@@ -329,8 +329,8 @@ pub fn check(windows: Windows) -> Result<Windows, Ended> {
     Ok(windows)
 }
 
-/// The largest payload of a Data frame under `windows`: half a stream's window, so that one frame is consumed while
-/// the next is on its way.
+/// Returns the maximum payload of a Data frame. It is at most half a stream's flow-control window, so that one frame can be
+/// in transit while the previous one is consumed.
 pub fn data_bytes(windows: Windows) -> usize {
     DATA_BYTES_MAX.min(windows.stream_bytes as usize / 2 - CREDIT_PER_FRAME)
 }

@@ -36,7 +36,7 @@ use reconcile::{Answer, Question};
 use std::ops::Range;
 use storage_engine::wire::{self, Fields};
 
-/// The largest frame, without its length word: it bounds the memory that one frame can take at the receiver.
+/// The maximum size of a frame, excluding its length prefix. It bounds the memory that one frame can use at the receiver.
 pub const FRAME_BYTES_MAX: usize = 8 << 20;
 /// Frames of these sizes get memory of their own, which spares a copy. Longer ones are rare, and their length word alone must
 /// not allocate that much.
@@ -101,31 +101,30 @@ impl From<wire::Error> for Error {
 pub enum Message {
     Hello(Hello),
     Put(Box<Put>),
-    /// Bytes of a streamed body.
+    /// A chunk of a streamed object body.
     Data(Bytes),
     /// The streamed body is complete, or was aborted.
     End {
         aborted: bool,
     },
     Ack(Ack),
-    /// This many more bytes may be sent: on this stream, or on the connection (stream 0).
+    /// Flow-control credit: the number of additional bytes that may be sent on this stream, or on the connection (stream 0).
     Credit(u32),
     Ping(u64),
-    /// Answers the Ping of this number.
+    /// The response to the Ping frame with the same number.
     Pong {
         number: u64,
-        /// The clock of the end that answers, Unix milliseconds; `None`: it does not tell.
+        /// The responder's clock in Unix milliseconds, or `None` if it does not report its time.
         clock_millis: Option<u64>,
     },
     /// Starts a graceful close: no new requests may be sent, but those in flight may finish.
     Goodbye(String),
-    /// Asks which versions the other side holds in ranges of keys. There are two frame types: for digests and for
-    /// items.
+    /// A comparison request, which asks for either the digests of key ranges or the versions in one key range.
     Question(Box<Question>),
     Answer(Answer),
     /// Requests a bucket's settings, and may carry bucket configuration.
     Bucket(Box<BucketAsk>),
-    /// Asks for a version and some of its bytes.
+    /// A proxied read, which requests a version's metadata and a byte range of its data.
     Read(Box<ReadRequest>),
     Found(ReadAnswer),
     /// Requests hashes of the object data of versions.
@@ -166,7 +165,7 @@ mod kind {
 }
 
 impl Frame {
-    /// A frame on the connection itself.
+    /// Creates a frame on stream 0, which is for messages about the connection as a whole.
     pub fn connection(message: Message) -> Self {
         Frame { stream: 0, message }
     }
@@ -179,7 +178,7 @@ impl Frame {
         assemble(self.stream, self.message.parts())
     }
 
-    /// Takes the first frame from `buffer`, with its cost in credit; `None`: it is not complete yet.
+    /// Removes the first frame from `buffer` and returns it with its flow-control cost, or `None` if it is still incomplete.
     ///
     /// # Errors
     /// Any [`Error`]: the buffer cannot be used any further.
@@ -245,7 +244,7 @@ fn begin(length: usize) -> Result<BytesMut, Error> {
     Ok(out)
 }
 
-/// Copies `encoded`, with its length raised by `raw_bytes`. The caller appends exactly that many.
+/// Copies an encoded frame and increases its length prefix by `raw_bytes`. The caller must append exactly that many bytes.
 ///
 /// # Errors
 /// [`Error::Oversized`]: it would be larger than [`FRAME_BYTES_MAX`].
@@ -255,7 +254,7 @@ pub fn with_room_for(encoded: &Bytes, raw_bytes: usize) -> Result<BytesMut, Erro
     Ok(out)
 }
 
-/// Moves an encoded frame to another stream: frames are encoded before their stream is known.
+/// Sets the stream ID of an encoded frame. This is needed because frames are encoded before a stream is assigned.
 pub fn on_stream(encoded: Bytes, stream: u32) -> Bytes {
     let mut frame = encoded.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
     frame[LENGTH_BYTES + 2..LENGTH_BYTES + HEADER_BYTES].copy_from_slice(&stream.to_be_bytes());
@@ -267,7 +266,7 @@ pub fn credit_cost(encoded: &Bytes) -> usize {
     encoded.len() - LENGTH_BYTES - HEADER_BYTES + CREDIT_PER_FRAME
 }
 
-/// The size in bytes of a frame with this cost.
+/// Converts a frame's flow-control cost to its size in bytes.
 pub fn frame_bytes(cost: usize) -> u64 {
     (cost - CREDIT_PER_FRAME + LENGTH_BYTES + HEADER_BYTES) as u64
 }

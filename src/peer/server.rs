@@ -37,11 +37,11 @@ pub struct Settings {
     pub windows: Windows,
     /// The maximum number of concurrent connections from all peers.
     pub connections_max: usize,
-    /// How many versions of one connection are written to the store at once; more wait, within the windows.
+    /// The maximum number of concurrent store writes per connection. Further versions wait, bounded by flow control.
     pub receives_max: usize,
     /// Age at which a connection is closed with Goodbye, so that the peer's certificate is checked again regularly.
     pub lifetime: Duration,
-    /// How long versions in flight may take after Goodbye.
+    /// How long in-flight versions may take to finish once a graceful close (a Goodbye frame) has started.
     pub drain: Duration,
 }
 
@@ -62,33 +62,33 @@ impl Default for Settings {
 /// An authenticated peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownPeer {
-    /// Its siteID.
+    /// The peer's siteID.
     pub site: String,
-    /// The name of its Peer resource.
+    /// The name of the peer's Peer resource.
     pub peer: String,
     /// The CAs that may sign this peer's certificate, so that another peer's CA cannot impersonate it.
     pub authority: CaBundle,
 }
 
-/// Finds the peer with this URI under the current rules; `None`: there is none, or it is suspended.
+/// Looks up a peer by the URI in its certificate. Returns `None` if no active Peer resource matches or the peer is suspended.
 pub type Resolver = Arc<dyn Fn(&str) -> Option<KnownPeer> + Send + Sync>;
 
-/// Why a caller or frame was refused; a label of `peer_frames_refused_total`.
+/// Why the peer listener rejected a connection or frame. Used as a metric label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refusal {
-    /// TLS failed: no certificate, a wrong CA, an expired one.
+    /// The TLS handshake failed because the client certificate was missing, expired or signed by an untrusted CA.
     Certificate,
     /// The certificate does not contain exactly one URI.
     Name,
-    /// The URI belongs to no peer.
+    /// The URI in the client certificate matches no Peer resource.
     UnknownPeer,
     /// The site ID in Hello does not match the certificate.
     ForgedSite,
-    /// No common protocol version.
+    /// The client and this site have no protocol version in common.
     ProtocolVersion,
     /// The handshake failed or timed out before a valid Hello.
     Handshake,
-    /// Too many connections.
+    /// The listener has reached its connection limit.
     ConnectionLimit,
     /// A frame exceeded the size limit.
     Oversized,
@@ -101,7 +101,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Every reason, in the order of its discriminant.
+    /// All rejection reasons, in declaration order.
     pub const ALL: [Refusal; 11] = [
         Refusal::Certificate,
         Refusal::Name,
@@ -138,11 +138,11 @@ impl Refusal {
 #[derive(Debug, Default)]
 pub struct Counters {
     refused: [AtomicU64; Refusal::ALL.len()],
-    /// Connections that are open now, after Hello.
+    /// The number of currently open connections that have completed the Hello handshake.
     pub connections_open: AtomicU64,
-    /// All connections since the start, after Hello.
+    /// The number of connections that have completed the Hello handshake since the process started.
     pub connections: AtomicU64,
-    /// Versions handed to the receiver.
+    /// The number of incoming versions passed to the `Receiver`.
     pub versions: AtomicU64,
     /// The number of frame bytes received, excluding TLS overhead.
     pub bytes_in: Arc<AtomicU64>,
@@ -150,7 +150,7 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// How often something was refused for this reason.
+    /// Returns the number of connections or frames rejected for this reason.
     pub fn refused(&self, why: Refusal) -> u64 {
         self.refused[why as usize].load(Ordering::Relaxed)
     }
@@ -161,7 +161,7 @@ impl Counters {
 
 /// The peer listener.
 pub struct Server {
-    /// siteID of this site.
+    /// This site's siteID.
     pub site: String,
     pub identity: Arc<Identity>,
     pub resolver: Resolver,
@@ -223,7 +223,7 @@ fn comes_for<S: AsyncRead + AsyncWrite + Unpin>(started: &StartHandshake<S>, wha
 }
 
 impl Server {
-    /// Accepts connections until `stop`, then returns; open connections say Goodbye and finish on `tasks`.
+    /// Accepts peer connections until `stop` is cancelled. Open connections then close gracefully on `tasks`.
     pub async fn run(self: Arc<Self>, mut listener: impl Listen, tasks: TaskTracker, stop: CancellationToken) {
         let slots = ConnectionSlots::new(SlotLimits {
             connections_max: OpenFileLimit::of_process().for_replication(self.settings.connections_max),

@@ -192,7 +192,7 @@ pub async fn ask(
     tokio::time::timeout(VISIT_MAX, asking).await.map_err(late)?
 }
 
-/// Reads the question on an accepted connection and sends the answer.
+/// Reads one join or setup request from an accepted connection and sends the response.
 pub(super) async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
     mut line: tokio_rustls::server::TlsStream<S>,
     from: SocketAddr,

@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use storage_engine::version::VersionId;
 
-/// Which page of versions to list.
+/// The query parameters that select one page of a version listing.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct VersionQuery {
     pub bucket: String,
@@ -36,7 +36,7 @@ pub struct VersionQuery {
     pub after_id: Option<String>,
 }
 
-/// Versions on one page.
+/// The maximum number of versions in one page of a listing.
 pub const PAGE: usize = 1000;
 
 /// The routes served on the network port. They need no authentication, so none may reveal an object key.
@@ -48,7 +48,7 @@ pub fn public(replicator: Arc<Replicator>) -> Router {
         .with_state(replicator)
 }
 
-/// Routes of the local socket.
+/// The routes served on the local admin socket, including those that reveal object keys or change state.
 pub fn local(replicator: Arc<Replicator>) -> Router {
     Router::new()
         .route("/status", get(status))

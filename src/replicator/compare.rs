@@ -23,8 +23,8 @@ impl Replicator {
         self.verify_to(rule, None, repair, false)
     }
 
-    /// The same, for one peer only if `peer` is given. `existing` includes versions that the rule leaves where they
-    /// are.
+    /// Starts a comparison like [`Replicator::verify`], limited to one peer if `peer` is given. With `existing`, it also
+    /// covers the existing versions that the rule skips.
     pub(super) fn verify_to(
         &self,
         rule: &str,
@@ -53,12 +53,12 @@ impl Replicator {
         Some(first)
     }
 
-    /// The last comparison of a rule, or the progress of a running one.
+    /// Returns the report of a rule's last comparison with its peers, or the progress of a running one.
     pub fn verified(&self, rule: &str) -> Option<VerifyReport> {
         self.state().verifies.get(rule).map(|v| v.borrow().clone())
     }
 
-    /// The settings for comparing one link under its present rule.
+    /// Builds the settings for comparing one link with its peer, from the link's current rule.
     pub(super) fn comparison(&self, view: &LinkView, link: LinkWatch, repair: bool) -> Comparison {
         Comparison {
             settings: view.settings(),

@@ -12,11 +12,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The line to one peer.
+/// A handle to the task that maintains the connection to one peer.
 pub(super) struct PeerLine {
     pub doc: PeerDoc,
     standing: Arc<ConnectionState>,
-    /// Why there is no connection.
+    /// The error that explains why the peer is not connected, if there is one.
     pub trouble: watch::Receiver<Option<String>>,
     /// When its last connection ended.
     ended: watch::Receiver<Option<Instant>>,
@@ -24,7 +24,7 @@ pub(super) struct PeerLine {
 }
 
 impl PeerLine {
-    /// The connection, while there is one.
+    /// Returns the connection to the peer, or `None` while it is disconnected.
     pub fn connection(&self) -> Option<Arc<Connection>> {
         match &*self.standing.borrow() {
             Some(FarEnd::Site(connection)) => Some(connection.clone()),
@@ -64,7 +64,7 @@ impl PeerLine {
 }
 
 impl Replicator {
-    /// Starts, replaces and ends lines to match the documents.
+    /// Starts, replaces and stops peer connections to match the Peer resources in `set`.
     pub(super) async fn keep_lines(&self, set: &RuleSet) {
         for (name, peer) in &set.peers {
             let current = self.state().lines.get(name).map(|l| (l.doc.clone(), l.standing.clone()));

@@ -50,7 +50,7 @@ fn is_of_drill(usage: &ConsumerUsage) -> bool {
     link_of_consumer(&usage.name).is_some_and(|link| is_canary(&link.rule))
 }
 
-/// The consumers that no rule needs, no drill and no receiver of events.
+/// Returns the change feed consumers that are not used by any rule, drill or notification target.
 pub(super) fn unneeded(rules: &RuleSet, found: Vec<ConsumerUsage>) -> Vec<ConsumerReport> {
     let others = found.into_iter().filter(|usage| !is_of_drill(usage));
     let reports = others.map(|usage| report(rules, usage));
@@ -91,7 +91,7 @@ impl Replicator {
         Ok(found.into_iter().map(|usage| report(rules, usage)).collect())
     }
 
-    /// Reports what a bucket's lifecycle rules affect, and which replication rules and peers delay them.
+    /// Reports which versions a bucket's lifecycle rules apply to, and which replication rules and peers are delaying them.
     ///
     /// # Errors
     /// The store does not answer, or there is no such bucket.

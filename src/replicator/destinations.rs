@@ -23,7 +23,7 @@ pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// The pause before a report is sent again that the store could not take.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The destinations of the buckets of a site. The buckets of drills are left out.
+/// Builds the list of replication destinations for each bucket of a site. Canary buckets of drills are omitted.
 pub(super) fn of(set: &RuleSet, site: &str) -> Destinations {
     let mut all = Destinations::new();
     for view in plan::links(set, site).values().filter(|view| !is_canary(&view.rule.bucket)) {
@@ -51,7 +51,8 @@ fn destination(view: &LinkView) -> Destination {
     }
 }
 
-/// Identifies a link together with its scope, so that progress under an earlier scope does not count for a wider one.
+/// Returns a destination ID made from a link and its scope, so that progress made under an earlier scope is not credited to a
+/// wider one.
 pub(super) fn id(rule_uid: &str, far_end: &str, scope: &Scope) -> String {
     let text = serde_json::to_string(&(rule_uid, far_end, scope)).expect("the value serializes to JSON");
     STANDARD_NO_PAD.encode(&Sha256::digest(text)[..16])

@@ -88,14 +88,14 @@ struct DrivenDrill {
     abort: CancellationToken,
 }
 
-/// All drills that concern this site.
+/// Tracks all failover drills in which this site takes part.
 #[derive(Default)]
 pub struct Drills {
     parts: Mutex<BTreeMap<String, Part>>,
     /// Notified when a fault begins or ends.
     turned: watch::Sender<()>,
     driven: Mutex<Option<DrivenDrill>>,
-    /// The last drill that this site drove to its end, also before a restart.
+    /// The last completed drill that this site initiated, including one from before a restart.
     pub(super) last: LastSeen<LastDrill>,
     /// Allows one removal at a time.
     removal: tokio::sync::Mutex<()>,
@@ -104,7 +104,7 @@ pub struct Drills {
 }
 
 impl Drills {
-    /// Adds the rules of the canaries to those of the documents.
+    /// Adds the temporary rules of canary drills to the rule set.
     pub(super) fn lay_over(&self, set: &mut RuleSet, site: &str) {
         let is_run = |part: &Part| part.live.is_none() && part.is_made_here && !part.is_ending;
         for (id, part) in self.parts().iter().filter(|(_, part)| is_run(part)) {
@@ -115,7 +115,7 @@ impl Drills {
         }
     }
 
-    /// The peer with the extra grant that a canary gives it for this bucket.
+    /// Returns the Peer with an extra inbound grant for `bucket`, if that is the canary bucket of a drill with this peer.
     pub(super) fn granting(&self, mut peer: PeerDoc, bucket: &str) -> PeerDoc {
         let granted = id_of(bucket)
             .is_some_and(|id| self.parts().get(id).is_some_and(|part| part.peer == peer.name && !part.is_ending));
@@ -134,7 +134,7 @@ impl Drills {
         peer
     }
 
-    /// Whether a drill has this site refuse what this link of a peer sends to a bucket.
+    /// Whether a drill's injected fault makes this site reject the versions that a peer's link sends to `bucket`.
     pub(super) fn is_refused(&self, peer: &str, link: &str, bucket: &str) -> bool {
         self.parts().iter().any(|(id, part)| {
             part.fault.cut.inbound
@@ -155,14 +155,15 @@ impl Drills {
         self.parts().iter().any(|entry| entry.1.fault.cut.outbound && names_link(entry))
     }
 
-    /// The live drill that has cut a link of the site, in either direction: then nothing can be read over it either.
+    /// Returns the ID of the live drill that has disconnected a link in either direction, if any. Proxied reads over such a
+    /// link are blocked too.
     pub(super) fn cut_by(&self, name: &LinkName) -> Option<String> {
         let names_link = |part: &Part| part.live.as_ref().is_some_and(|live| live.acts_on(name));
         let parts = self.parts();
         parts.iter().find(|(_, part)| part.fault.cut.is_some() && names_link(part)).map(|(id, _)| id.clone())
     }
 
-    /// The report of a link, with the drill that has cut it as its error.
+    /// Returns the link's report, with an error that names the drill if one has disconnected the link.
     pub(super) fn with_cut(&self, name: &LinkName, report: LinkReport) -> LinkReport {
         match self.cut_by(name) {
             Some(id) => LinkReport {
@@ -218,7 +219,7 @@ impl Drills {
         true
     }
 
-    /// The line of a link as drills let it through: it appears broken while a drill cuts the link.
+    /// Wraps a link's connection channel so that the peer appears unreachable while a drill disconnects the link.
     pub(super) fn line_with_cuts(self: &Arc<Self>, name: &LinkName, mut line: Far, tasks: &TaskTracker) -> Far {
         let turned = self.turned.subscribe();
         let is_cut = self.is_cut_off(name);

@@ -14,8 +14,8 @@ const JOURNAL_EVERY: Duration = Duration::from_secs(60);
 /// Time between two looks at the consumers of the store, which counts for each what waits for it.
 const CONSUMERS_EVERY: Duration = Duration::from_secs(60);
 
-/// The value seen last; `None` if it is not known. It is returned as a copy, never as a guard: a caller that held the
-/// lock and then asked again would deadlock.
+/// A cached value, which is `None` until it is known. Readers get a copy instead of a lock guard, because a caller that held
+/// the lock and read the value again would deadlock.
 pub(super) struct LastSeen<T>(Mutex<Option<T>>);
 
 impl<T> Default for LastSeen<T> {
@@ -36,7 +36,7 @@ impl<T: Clone> LastSeen<T> {
     }
 }
 
-/// The last known state of the store, of its consumers and of the journal.
+/// The last known health of the store, its change feed consumers and the journal.
 #[derive(Default)]
 pub(super) struct Health {
     pub store: LastSeen<StoreReport>,
@@ -45,7 +45,7 @@ pub(super) struct Health {
 }
 
 impl Health {
-    /// Checks all of them until it is dropped.
+    /// Periodically checks the store, its change feed consumers and the journal, until the future is dropped.
     pub(super) async fn watch(self: Arc<Self>, store: Arc<dyn Store>, journal: Arc<dyn Journal>) {
         let consumers = async {
             loop {
@@ -71,7 +71,7 @@ impl Health {
 }
 
 impl Replicator {
-    /// The certificates of all listeners but the peer listener: this process's own, and those that the store reports.
+    /// Returns the certificates other than the peer listener's: those of this process and those that the store reports.
     pub(super) fn certificates_elsewhere(&self) -> Vec<OtherCertificate> {
         let of_store = self.health.store.get().map_or_else(Vec::new, |store| store.certificates);
         [(self.other_certificates)(), of_store].concat()

@@ -78,7 +78,7 @@ impl LinkHandle {
 }
 
 impl Replicator {
-    /// Starts, changes and stops links, lines and limits as needed to get from the rule set in force to this one.
+    /// Applies a new rule set by starting, updating and stopping links, peer connections and rate limits.
     pub(super) async fn carry_out(&self, set: RuleSet) {
         let old = std::mem::replace(&mut self.state().in_force, set.clone());
         self.limits.set(&set, &self.site);
@@ -185,7 +185,7 @@ impl Replicator {
     }
 }
 
-/// Reports on an S3 endpoint. It counts as up while all links to it can send.
+/// Returns the status of an external S3 target. The target counts as up while all links to it can send.
 pub(super) fn foreign_report(doc: &ForeignDoc, links: &BTreeMap<LinkName, LinkHandle>) -> PeerReport {
     let its_links: Vec<&LinkHandle> = links.iter().filter(|(name, _)| name.peer == doc.name).map(|(_, l)| l).collect();
     PeerReport {

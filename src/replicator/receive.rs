@@ -42,7 +42,7 @@ const EPOCH_FRESH_MS: u64 = 2_000;
 
 /// The receiving side of a site.
 pub struct SiteReceiver {
-    /// siteID of this site.
+    /// This site's siteID.
     pub site_id: String,
     pub rules: watch::Receiver<Snapshot>,
     pub store: Arc<dyn Store>,
@@ -55,9 +55,9 @@ pub struct SiteReceiver {
     pub refill: Arc<Refill>,
     /// The highest epoch seen of each incoming link, and when the journal last confirmed it in Unix milliseconds.
     pub epochs: Mutex<BTreeMap<String, (u64, u64)>>,
-    /// Conflicts seen since the start.
+    /// The number of write conflicts detected since the process started.
     pub conflicts: AtomicU64,
-    /// Versions refused since the start.
+    /// The number of incoming versions rejected since the process started.
     pub refused: AtomicU64,
 }
 
@@ -330,7 +330,7 @@ fn too_early_ms(version: &Version, now: u64) -> Option<u64> {
     version.purges.iter().filter_map(retained).chain(no_date).max()
 }
 
-/// Checks that the record is consistent and that S3 could have produced it; nobody checks it later.
+/// Checks that an incoming version's record is consistent and valid under S3's rules. No later step validates it.
 pub(super) fn well_formed(version: &Version) -> Result<(), String> {
     if !(1..=KEY_BYTES_MAX).contains(&version.key.len()) {
         return Err(format!("invalid key length of {} bytes", version.key.len()));
@@ -349,8 +349,8 @@ pub(super) fn well_formed(version: &Version) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a permanent delete of `version` would remove an object that the store holds. The removal of a null marker never
-/// does: the store displaces an object that it finds in its place.
+/// Whether permanently deleting `version` would remove object data from the store. Removing a null delete marker never does,
+/// because an object with the same version ID is displaced instead of deleted.
 pub(super) async fn deletes_data(store: &dyn Store, bucket: &str, version: &Version) -> Result<bool, Error> {
     if version.id.is_null() {
         return Ok(false);

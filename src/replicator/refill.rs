@@ -107,12 +107,14 @@ impl Refill {
         Refill { store, journal, clock, memory, judging, is_started, last_loss }
     }
 
-    /// The own store ended here before anybody could write to it.
+    /// Records the end of the local change feed before the store accepted any writes, so that new writes cannot hide data
+    /// loss.
     pub(super) fn store_ended_at(&self, end: Cursor) {
         self.memory().first_end = Some((self.clock.now_millis(), end));
     }
 
-    /// Judges the own store by what the journal knew of it, if it is known where it ended at the start.
+    /// Checks the local store for data loss at startup, by comparing the end of its change feed with the high-water mark in
+    /// the journal. The check is skipped if the feed's end at startup is unknown.
     pub(super) async fn judge_start(&self) {
         let _judging = self.judging.lock().await;
         let first_end = self.memory().first_end.clone();
@@ -122,14 +124,14 @@ impl Refill {
         self.is_started.send_replace(true);
     }
 
-    /// Returns once the own store was judged by what the journal knew of it.
+    /// Waits until the local store has been checked for data loss at startup.
     pub(super) async fn judged(&self) {
         // The sender lives as long as `self`.
         let _ = self.is_started.subscribe().wait_for(|is_started| *is_started).await;
     }
 
-    /// Takes over what the journal has: another replicator of the site may know more. Numbers only rise, so that an
-    /// older state changes nothing.
+    /// Merges the data loss state saved in the journal, which another replicator of the site may have updated. Values only
+    /// increase, so an older state has no effect.
     pub(super) fn learn(&self, states: &[(String, String)]) {
         let mut memory = self.memory();
         for (subject, state) in states {
@@ -164,7 +166,7 @@ impl Refill {
         self.show_loss(&memory);
     }
 
-    /// What to tell a peer with a question about a bucket, or with the answer to one.
+    /// Returns the change feed high-water marks to include in a bucket request or response for a peer.
     pub(super) async fn news_for(&self, site: &str, bucket: &str) -> StoreNews {
         self.judge_store(bucket, None).await;
         let memory = self.memory();
@@ -176,7 +178,8 @@ impl Refill {
         }
     }
 
-    /// Takes in what a peer tells: how far its store has come, and how far it saw this site's store come.
+    /// Processes the high-water marks that a peer sent: that of its own store, and the last one it recorded for this site's
+    /// store.
     pub(super) async fn hear(&self, site: &str, bucket: &str, news: &StoreNews) {
         // Only while no process ran could a store be replaced, so what one peer remembers counts once. A loss in the
         // future is none: it would hide all later ones.
@@ -198,13 +201,14 @@ impl Refill {
         }
     }
 
-    /// Takes in how far a link of a peer is with comparing everything. Older builds do not say, and do not compare.
+    /// Records the most recent local data loss for which a peer's link has completed a full comparison. Older releases
+    /// neither report this nor run the comparison.
     pub(super) fn hear_link(&self, site: &str, link: &str, compared_after: Option<u64>) {
         let loss = compared_after.unwrap_or_default();
         self.memory().incoming.insert(format!("{site}/{link}"), (loss, Instant::now()));
     }
 
-    /// The last losses after which a link has compared everything.
+    /// Returns the most recent data losses for which a link has completed a full comparison.
     pub(super) fn compared(&self, link: &str) -> Losses {
         self.memory().compared.get(link).copied().unwrap_or_default()
     }
@@ -217,17 +221,19 @@ impl Refill {
         }
     }
 
-    /// When the own store last lost data, Unix milliseconds; 0: never. What was written before is probably at the peers.
+    /// When the local store last lost data, in Unix milliseconds, or 0 if never. Versions written before then are probably
+    /// already at the peers.
     pub(super) fn last_loss(&self) -> Arc<AtomicU64> {
         self.last_loss.clone()
     }
 
-    /// The loss after which the own store is still being filled.
+    /// Returns the time of the data loss from which the local store is still resyncing, or `None` if no resync is in
+    /// progress.
     pub(super) fn open_loss(&self) -> Option<u64> {
         self.memory().own.as_ref().filter(|own| own.is_refilled).map(|own| own.mark.loss)
     }
 
-    /// What is shown while the own store is being filled.
+    /// Returns the progress of the local store's resync, or `None` if no resync is in progress.
     pub(super) fn report(&self) -> Option<RefillReport> {
         let since = self.open_loss()?;
         let memory = self.memory();

@@ -63,11 +63,11 @@ pub enum Ended {
     BucketGone,
     /// The link's lease was lost, so nothing more may be sent or recorded.
     Lost,
-    /// The receiver or the journal has seen another owner of the link, under this epoch.
+    /// The peer or the journal reported a newer owner of the link, whose epoch is `highest`.
     Fenced { highest: u64 },
 }
 
-/// A running link and everything its loop uses.
+/// The state and resources of a running link's event loop.
 pub struct RunningLink<'a> {
     labels: LinkLabels,
     route: Arc<Route>,
@@ -137,8 +137,7 @@ struct Ending {
 }
 
 impl RunningLink<'_> {
-    /// Runs until the link is drained or fenced. It may be cancelled: what was in flight is sent again after a
-    /// restart.
+    /// Runs the link until it has drained or lost its ownership. Cancel-safe: in-flight versions are resent after a restart.
     pub async fn run(mut self) -> Ended {
         let is_up = self.far_end.borrow_and_update().is_some();
         self.step(if is_up { Event::PeerUp } else { Event::PeerDown });

@@ -1,7 +1,7 @@
 //! The JSON responses of the admin API. `replicator/admin.rs` produces them and `cli` reads them.
 use serde::{Deserialize, Serialize};
 
-/// What suspended a link, and when.
+/// The command or resource field that suspended a link, and when.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspended {
     /// The command that suspended the link, or the resource field that does.
@@ -88,7 +88,7 @@ pub struct Explained {
     pub key: String,
     /// The object's versions, newest first.
     pub versions: Vec<VersionPlaces>,
-    /// Rules of this site that were rejected and so replicate nothing, each with the reason.
+    /// This site's rules that were rejected and therefore replicate nothing, each with the reason.
     #[serde(default)]
     pub not_in_force: Vec<String>,
 }

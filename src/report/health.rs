@@ -19,9 +19,9 @@ pub struct HealthReason {
     /// The reason code, in CamelCase.
     pub word: &'static str,
     pub count: u64,
-    /// What `count` counts, as a plural noun phrase.
+    /// A plural noun phrase for the items that `count` counts, such as "failing storage tiers".
     pub what: &'static str,
-    /// The command that shows more.
+    /// The CLI command that shows the details.
     pub command: &'static str,
     /// The full message, including the next step.
     pub message: String,
@@ -95,7 +95,7 @@ impl SiteReport {
         let lacking = store.drives.iter().filter(|d| d.healing.as_ref().is_some_and(HealingReport::lacks_data));
         let (healing, filled) = (lacking.clone().count(), lacking.filter(|d| d.offline.is_some()).count());
         let offline = of - online - filled;
-        let message = format!("{offline} of {of} drives offline: see STORE");
+        let message = format!("{offline} of {of} drives offline: see the STORE section");
         all.add("DriveOffline", offline, "drives offline", status, message);
         let message = format!("{healing} of {of} drives are rebuilding or catching up: isthmus store heal-status");
         all.add("DriveHealing", healing, "drives rebuilding or catching up", "isthmus store heal-status", message);

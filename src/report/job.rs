@@ -17,7 +17,8 @@ pub struct JobRequest {
     pub existing: bool,
     /// Whether to read and compare object content as well.
     pub content: bool,
-    /// How many bytes it may send per second on each link, or read at each end when it compares bytes.
+    /// The job's bandwidth limit in bytes per second. It applies to sending on each link or, in a content comparison, to
+    /// reading at each site.
     pub bytes_per_second: Option<u64>,
     /// Whether the job is paused at its current position.
     pub is_suspended: bool,
@@ -28,8 +29,8 @@ pub struct JobRequest {
 }
 
 impl JobRequest {
-    /// Whether work begun for `self` also serves the request `now`. The limit and the suspension may change while it
-    /// runs.
+    /// Whether the updated request `now` asks for the same work as `self`, so that progress can be kept. The bandwidth limit
+    /// and the suspension may differ.
     pub fn is_same_work(&self, now: &JobRequest) -> bool {
         let work = |of: &JobRequest| JobRequest {
             bytes_per_second: None,

@@ -9,12 +9,12 @@
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// A version should be at the peer within this many milliseconds of its commit.
+/// The replication SLO: a version should reach the peer within this many milliseconds of its commit.
 pub const IN_TIME_MS: u64 = 60_000;
 /// Shortest time between two stored measurements, in milliseconds. 61 of them cover the last minute.
 const APART_MS: u64 = 1_000;
 
-/// How many versions met the objective, and how many did not.
+/// The numbers of versions that met and missed the replication SLO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Judged {
     /// When counting started, in Unix milliseconds. A restarted link starts a new count.
@@ -25,7 +25,7 @@ pub struct Judged {
     pub late: u64,
 }
 
-/// The measurements of one link over the last minute.
+/// Counts a link's late versions from its backlog measurements over the last minute.
 #[derive(Debug, Default)]
 pub struct Lateness {
     /// Time in Unix milliseconds, and how many versions had come by then.
@@ -36,18 +36,18 @@ pub struct Lateness {
 }
 
 impl Lateness {
-    /// Counts a version that was acked this long after its commit.
+    /// Records a version that the peer acknowledged `waited_ms` milliseconds after its commit.
     pub fn acked(&mut self, waited_ms: u64) {
         self.judged.in_time += u64::from(waited_ms <= IN_TIME_MS);
     }
 
-    /// The counts so far; `None` before the first measurement.
+    /// Returns the SLO counts so far, or `None` before the first measurement.
     pub fn judged(&self) -> Option<Judged> {
         Some(self.judged).filter(|judged| judged.since > 0)
     }
 
-    /// Adds a measurement: `done` versions since the link started, `pending` at the moment. Returns how many versions
-    /// became late since the last call, each version once.
+    /// Adds a measurement of the versions `done` since the link started and those `pending` now. Returns the number of
+    /// versions that have become late since the last call. Each version is counted only once.
     pub fn measured(&mut self, now: u64, done: u64, pending: u64) -> u64 {
         if self.judged.since == 0 {
             self.judged.since = now;

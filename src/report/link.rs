@@ -28,18 +28,17 @@ pub struct LinkReport {
     pub measured_at: u64,
     /// Commit time of the oldest change that is not at the peer, in Unix milliseconds; absent if there is none.
     pub oldest_pending: Option<u64>,
-    /// The present time minus `oldest_pending`; absent if it is not known.
+    /// The replication lag: the age of the oldest change that has not reached the peer, in seconds. Absent if unknown.
     pub lag_seconds: Option<f64>,
     /// Versions that are not durable at the peer yet; absent if that is not known.
     pub backlog_versions: Option<u64>,
     pub backlog_bytes: Option<u64>,
-    /// Part of the backlog: versions that existed before the rule covered them.
+    /// The number of backlog versions that existed before the rule covered them, and that the backfill has to send.
     #[serde(default)]
     pub existing_versions: Option<u64>,
     #[serde(default)]
     pub existing_bytes: Option<u64>,
-    /// Part of `existing_versions`: those that the pass over existing versions has not read yet. Counted every few
-    /// seconds.
+    /// The number of `existing_versions` that the backfill has not read yet. Updated every few seconds.
     #[serde(default)]
     pub existing_unread: Option<u64>,
     pub retry_versions: u64,
@@ -48,13 +47,13 @@ pub struct LinkReport {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parked_by: BTreeMap<String, u64>,
     pub clock_ahead_versions: u64,
-    /// Deletes that the brake holds back; they are included in backlog and lag.
+    /// The number of deletes held by the mass-delete brake. They are included in the backlog and the lag.
     #[serde(default)]
     pub braked_versions: u64,
     /// When the brake engaged, in Unix milliseconds; absent if it has not.
     #[serde(default)]
     pub braked_since: Option<u64>,
-    /// Deletes within the window of the brake, which it has not held back.
+    /// The number of deletes within the mass-delete brake's time window that the brake did not hold.
     #[serde(default)]
     pub recent_deletes: u64,
     /// The rule skips versions last changed before this time, in Unix milliseconds; absent if it replicates everything.
@@ -79,7 +78,7 @@ pub struct LinkReport {
     /// Problems that need manual action.
     #[serde(default)]
     pub conditions: Vec<ConditionReport>,
-    /// What suspended the link; absent if it is not suspended.
+    /// The command or resource field that suspended the link; absent if the link is not suspended.
     #[serde(default)]
     pub suspended: Option<Suspended>,
     /// The rule's recovery point objective; absent if it has none.
@@ -102,7 +101,7 @@ pub struct ConditionReport {
     /// The reason code: BucketNotFound, VersioningDisabled, ObjectLockMismatch, RefusedByPeer, DocumentsRefused,
     /// BucketRecreated or PeerLostData. External S3 targets also use the codes in `store/s3/error.rs`.
     pub reason: String,
-    /// What is wrong, where, and what to do.
+    /// A message that describes the problem and how to fix it.
     pub message: String,
     /// Whether the problem blocks the link. Its changes then stay in the change feed.
     pub holds: bool,
@@ -111,13 +110,13 @@ pub struct ConditionReport {
 /// Progress of the continuous comparison of a link with its peer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProofReport {
-    /// When the last successful pass began, in Unix milliseconds: at its end every version was at the peer.
+    /// When the last successful verification pass began, in Unix milliseconds. That pass found every version at the peer.
     pub verified_at: Option<u64>,
-    /// When the present pass began, in Unix milliseconds.
+    /// When the current verification pass began, in Unix milliseconds.
     pub began_at: u64,
-    /// Versions that the present pass has compared.
+    /// The number of versions that the current verification pass has compared.
     pub versions: u64,
-    /// The last key that the present pass has compared.
+    /// The last object key that the current verification pass has compared.
     pub behind_key: Option<String>,
     /// Versions permanently deleted at this site, as counted by the last complete pass.
     #[serde(default)]
@@ -128,11 +127,11 @@ pub struct ProofReport {
     /// Tombstones that the link should have replicated but the peer did not have.
     #[serde(default)]
     pub unacked_tombstones: Option<u64>,
-    /// Differences since the process started; each is a bug, or a loss at the peer.
+    /// The number of differences found since the process started. Each indicates a bug or data loss at the peer.
     pub differences: u64,
     /// Differences that were sent again and accepted by the peer.
     pub repaired: u64,
-    /// Why the comparison does not proceed.
+    /// The error that is currently blocking background verification, if any.
     pub last_error: Option<String>,
 }
 
@@ -142,26 +141,26 @@ impl LinkReport {
         self.measured_at > 0 && !matches!(self.state.as_str(), "standby" | "blocked")
     }
 
-    /// The longest acceptable lag in seconds: the objective of the rule, or else the general one.
+    /// The maximum acceptable lag in seconds: the rule's recovery point objective, or the default if it has none.
     pub fn objective_seconds(&self) -> f64 {
         self.rpo_seconds.unwrap_or(IN_TIME_MS as f64 / 1000.0)
     }
-    /// Whether the link is known to be behind its objective.
+    /// Whether the link's lag is known and exceeds its objective.
     pub fn is_late(&self) -> bool {
         self.lag_seconds.is_some_and(|lag| lag > self.objective_seconds())
     }
-    /// Whether versions wait because the far end is full.
+    /// Whether versions are waiting because the destination has no free space.
     pub fn waits_for_room(&self) -> bool {
         let waits = self.retry_versions > 0 || self.parked_versions > 0;
         let said = self.last_error.as_ref().filter(|_| waits).map(|why| why.to_lowercase());
         said.is_some_and(|why| FULL.iter().any(|word| why.contains(word)))
     }
-    /// Whether versions wait because the far end cannot encrypt them.
+    /// Whether versions are waiting because the destination cannot encrypt them.
     pub fn waits_for_encryption(&self) -> bool {
         let waits = self.retry_versions > 0 || self.parked_versions > 0;
         waits && self.last_error.as_ref().is_some_and(|why| why.contains("cannot encrypt"))
     }
-    /// Orders links by lag. An unknown lag counts as the largest, since it may be.
+    /// Orders links by lag. An unknown lag sorts as the largest.
     pub fn by_lag(&self, other: &LinkReport) -> std::cmp::Ordering {
         let lag = |link: &LinkReport| link.lag_seconds.unwrap_or(f64::INFINITY);
         lag(self).total_cmp(&lag(other))
@@ -218,8 +217,8 @@ impl LinkReport {
         self.conditions.iter().any(|c| c.reason == PEER_LOST_DATA)
     }
 
-    /// Whether this process should be replicating on the link and know its lag: it owns the link, the peer is up, and
-    /// nothing holds it.
+    /// Whether the link should be replicating and have a known lag: this process owns it, the peer is up, and it is not
+    /// suspended, braked or blocked by a condition.
     pub fn is_expected_to_run(&self) -> bool {
         !self.is_held() && !matches!(self.state.as_str(), "standby" | "peer_down")
     }

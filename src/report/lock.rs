@@ -11,9 +11,9 @@ pub struct LockReport {
     pub written: u64,
     pub bytes: u64,
     pub etag: String,
-    /// `COMPLIANCE` or `GOVERNANCE`; `None`: it has no retention, or that has ended.
+    /// The retention mode, `COMPLIANCE` or `GOVERNANCE`, or `None` if the version has no retention or it has expired.
     pub retention: Option<String>,
-    /// Unix milliseconds at which that retention ends.
+    /// When the retention period ends, in Unix milliseconds.
     pub until: Option<u64>,
     pub legal_hold: bool,
 }
@@ -22,7 +22,7 @@ pub struct LockReport {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LockPage {
     pub versions: Vec<LockReport>,
-    /// The next page begins after this key; `None`: this is the last one.
+    /// The key after which the next page starts, or `None` if this is the last page.
     pub next: Option<String>,
 }
 

@@ -27,7 +27,7 @@ pub struct PeerReport {
     /// When the peer's certificate expires, in Unix milliseconds; absent while the peer is down.
     #[serde(default)]
     pub certificate_until: Option<u64>,
-    /// When it was last connected, in Unix milliseconds; the present time while it is up. Absent if it has not been
+    /// When the peer was last connected, in Unix milliseconds, or the current time while it is up. Absent if it has not been
     /// connected since the process started.
     #[serde(default)]
     pub last_seen: Option<u64>,
@@ -70,20 +70,20 @@ pub struct RefillReport {
     pub since: u64,
     /// Versions originally written at this site that were restored since the process started.
     pub versions: u64,
-    /// What must still happen before the resync is complete, one sentence each.
+    /// The steps that remain before the resync is complete, as one message each.
     pub waits_for: Vec<String>,
 }
 
-/// Everything that a process reports about its site.
+/// The full status report of a site, as seen by one process.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SiteReport {
     pub site: String,
     pub peers: Vec<PeerReport>,
     pub links: Vec<LinkReport>,
     pub problems: Vec<ProblemReport>,
-    /// Conflicts seen since the process started.
+    /// The number of write conflicts detected since the process started.
     pub conflicts: u64,
-    /// Frames of peers refused since the process started.
+    /// The number of frames from peers that were rejected since the process started.
     pub frames_refused: u64,
     /// Why the local store is unreachable; absent if it is reachable.
     pub store_error: Option<String>,
@@ -96,13 +96,13 @@ pub struct SiteReport {
     /// Size of the journal; absent while it is not known.
     #[serde(default)]
     pub journal: Option<JournalReport>,
-    /// Validity of the peer listener's certificate; absent if that has no identity.
+    /// The validity period of the peer listener's certificate; absent if no certificate is loaded.
     #[serde(default)]
     pub certificate: Option<Validity>,
     /// The identity (URI) in the peer listener's certificate; absent if it has none.
     #[serde(default)]
     pub certificate_uri: Option<String>,
-    /// Validity of the CA bundle that expires first, of those the peer listener trusts; absent if there is none.
+    /// The validity period of the peer listener's trusted CA bundle that expires first; absent if there is none.
     #[serde(default)]
     pub authorities: Option<Validity>,
     /// All other certificates that this process or its store uses.
@@ -125,25 +125,25 @@ pub struct StoreReport {
     pub write_quorum: u32,
     /// Writes acknowledged before every drive had stored them, since the store started.
     pub below_target: u64,
-    /// The certificates of its listeners, if the store runs in another process.
+    /// The certificates of the store's listeners, if the store runs in another process.
     #[serde(default)]
     pub certificates: Vec<OtherCertificate>,
     /// Why the store considers its machine's clock wrong; absent if the clock is plausible.
     #[serde(default)]
     pub clock_doubt: Option<String>,
-    /// Problems with the encryption master keys, one sentence each.
+    /// One message for each problem with the encryption master keys.
     #[serde(default)]
     pub key_troubles: Vec<String>,
     /// A problem with the users, groups or policies that needs manual action, if any.
     #[serde(default)]
     pub accounts_trouble: Option<String>,
-    /// Notification targets that reject events, with the reason, one sentence each.
+    /// One message for each notification target that rejects events, with the reason.
     #[serde(default)]
     pub event_troubles: Vec<String>,
-    /// Storage tiers that fail, with the reason, one sentence each.
+    /// One message for each failing storage tier, with the reason.
     #[serde(default)]
     pub tier_troubles: Vec<String>,
-    /// Inventory reports that cannot be written, with the reason, one sentence each.
+    /// One message for each inventory report that cannot be written, with the reason.
     #[serde(default)]
     pub inventory_troubles: Vec<String>,
     /// The usage of each bucket; empty if there are no buckets or the usage is unknown.
@@ -213,7 +213,8 @@ pub struct HealingReport {
 }
 
 impl HealingReport {
-    /// Returns the stage as people read it: `checking`, `catching up` or `rebuilding`. JSON and metrics keep `stage`.
+    /// Returns the healing stage for display: `checking`, `catching up` or `rebuilding`. JSON and metrics use the `stage`
+    /// field.
     pub fn state(&self) -> &str {
         match HealingStage::by_name(&self.stage) {
             Some(HealingStage::Compared) => "checking",
@@ -222,7 +223,7 @@ impl HealingReport {
         }
     }
 
-    /// Whether the drive is known to lack something.
+    /// Whether the drive is known to be missing data.
     pub fn lacks_data(&self) -> bool {
         self.stage != HealingStage::Compared.name()
     }
@@ -278,13 +279,14 @@ impl From<StoreHealth> for StoreReport {
 /// The size of the journal, counted once a minute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournalReport {
-    /// Rows by table: `link_row` has the versions that failed, `version_map` the ids of versions at S3 endpoints.
+    /// The number of rows in each journal table. `link_row` holds failed versions, and `version_map` holds the IDs of
+    /// versions at external S3 targets.
     pub rows: BTreeMap<String, u64>,
     /// Free bytes on the file system that holds the SQLite journal. Absent for a PostgreSQL journal.
     pub free_bytes: Option<u64>,
 }
 
-/// A certificate other than the peer listener's: of another listener, or of the client of the store's private API.
+/// A certificate other than the peer listener's, such as that of the S3 listener or of the private API client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OtherCertificate {
     /// The certificate's owner as written in messages, such as `the S3 listener's`.

@@ -21,7 +21,7 @@ pub fn backlog(link: &LinkReport) -> String {
 /// So many recent deletes are shown, long before a brake holds any back.
 const DELETES_SHOWN_MIN: u64 = 1_000;
 
-/// Why a link is held back, or else its last error.
+/// Returns the reason why a link is not replicating or, if nothing blocks it, its last error.
 pub fn why(link: &LinkReport) -> String {
     if let Some(condition) = link.conditions.first().filter(|_| link.suspended.is_none()) {
         return format!("{}: {}", condition.reason, condition.message);

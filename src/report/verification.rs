@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// Most differences that are named; all are counted.
 const SAMPLES_MAX: usize = 20;
 
-/// What the comparison of a rule has found so far.
+/// The progress or result of comparing a rule's bucket with its peers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct VerifyReport {
     pub rule: String,
@@ -18,7 +18,7 @@ pub struct VerifyReport {
     pub links: Vec<LinkVerify>,
 }
 
-/// One link's comparison.
+/// The progress or result of comparing a bucket with one peer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LinkVerify {
     pub peer: String,

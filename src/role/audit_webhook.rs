@@ -14,15 +14,15 @@ use storage_engine::s3::AuditReceiver;
 /// Longest time for a request, including its answer.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Lets the store send its audit log to the webhook of the configuration, if there is one.
+/// Configures the store to send its audit log to the webhook, if one is configured.
 ///
 /// # Errors
-/// A file or the address cannot be used.
+/// The webhook's URL or one of its files is invalid.
 pub async fn attach(node: &mut StoreNode, webhook: Option<&Webhook>) -> anyhow::Result<()> {
     let Some(Webhook { url, token_file, ca_file }) = webhook else { return Ok(()) };
     let client = AddressClient::new(url, token_file.as_deref(), ca_file.as_deref(), TIMEOUT).await;
     let log = AuditWebhook(client.context("store.audit_webhook")?.with_secret_path());
-    node.send_audit_to(Arc::new(log)).context("read the delivery position of the audit log")
+    node.send_audit_to(Arc::new(log)).context("cannot read the audit log's saved webhook delivery position")
 }
 
 struct AuditWebhook(AddressClient);

@@ -13,10 +13,10 @@ use storage_engine::node::StoreNode;
 /// Longest time for a receiver to take an event.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Lets the store tell the receivers of its configuration of events.
+/// Configures the store to deliver bucket events to the configured notification targets.
 ///
 /// # Errors
-/// A file or an address cannot be used.
+/// A target's address or one of its files is invalid.
 pub async fn attach(node: &mut StoreNode, settings: &Settings) -> anyhow::Result<()> {
     let mut connections = BTreeMap::new();
     for receiver in &settings.event_receivers {

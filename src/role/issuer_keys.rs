@@ -11,7 +11,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Most bytes of a set of keys.
 const KEYS_BYTES_MAX: usize = 1 << 20;
 
-/// The way of this process to such addresses.
+/// Returns the function with which the store fetches an issuer's signing keys from a URL.
 pub fn reader() -> ReadUrl {
     Arc::new(|place| Box::pin(async move { read(place).await.map_err(|error| format!("{error:#}")) }))
 }
@@ -23,6 +23,6 @@ async fn read(place: KeyPlace) -> anyhow::Result<Vec<u8>> {
     // Its CAs may be others than last time, and it is asked seldom.
     let client = AddressClient::new(&url, token_file.as_deref(), ca_file.as_deref(), TIMEOUT).await?;
     let hint = if token_file.is_none() { " without a token_file (a Kubernetes API server requires one)" } else { "" };
-    let keys = client.get_json(KEYS_BYTES_MAX).await.with_context(|| format!("fetch the signing keys{hint}"))?;
+    let keys = client.get_json(KEYS_BYTES_MAX).await.with_context(|| format!("the HTTP request failed{hint}"))?;
     Ok(keys.to_vec())
 }

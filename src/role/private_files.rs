@@ -1,8 +1,8 @@
-//! Keeps the files of a server process from other users of the machine.
+//! Protects the files of a server process from other users of the machine.
 //!
-//! `main.rs` sets a umask that makes new files private. This module lists the paths of a role, lets the group in if one of
-//! them is in a setgid directory, and restricts what an earlier release or a restore left readable. Secret files that an
-//! administrator provides are only reported, because other programs may read them too.
+//! `main.rs` sets a umask that makes new files private. This module lists the paths that a role uses, allows group access if
+//! one of them is in a setgid directory, and restricts files that an earlier release or a restore left readable. Secret files
+//! that an administrator provides are only reported, because other programs may need to read them too.
 use crate::config;
 use crate::journal;
 use std::fs;
@@ -105,12 +105,12 @@ impl PrivateFiles {
         paths.extend(self.audit_dir.iter().flat_map(|dir| entries(dir)).filter(is_audit_file));
         let restricted = paths.iter().filter(|path| restrict(path)).count();
         if restricted > 0 {
-            tracing::info!(paths = restricted, "Removed the access of other users to drive, journal or audit files.");
+            tracing::info!(paths = restricted, "Made drive, journal or audit files inaccessible to other users.");
         }
         self.secrets.sort();
         self.secrets.dedup();
         for file in self.secrets.iter().filter(|file| permissions::is_world_readable(file)) {
-            tracing::warn!(file = %file.display(), "Every user of this machine can read a secret file. Run chmod o= on it.");
+            tracing::warn!(file = %file.display(), "A secret file is world-readable; restrict it with `chmod o= FILE`.");
         }
     }
 }
@@ -122,7 +122,7 @@ fn restrict(path: &Path) -> bool {
         tracing::warn!(
             path = %path.display(),
             %error,
-            "Cannot remove the access of other users to private data. Make this process's user the owner, or run chmod go= on it."
+            "Cannot make private data inaccessible to other users; chown it to this process's user, or run `chmod go= PATH`."
         );
         false
     })

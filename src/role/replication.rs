@@ -35,10 +35,10 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Everything was read, checked and opened, but no port is bound yet.
+/// A replicator whose resources, certificates and journal are loaded, but whose ports are not bound yet.
 pub struct Replication {
     pub settings: config::Replicator,
-    /// The Site document this process serves, as it was at the start.
+    /// The Site resource that this process serves, as loaded at startup.
     pub site: SiteDoc,
     refs: Refs,
     source: Source,
@@ -54,7 +54,7 @@ enum Source {
     Kubernetes(Watching),
 }
 
-/// The same with its listeners bound.
+/// A replicator whose listeners are bound and which is ready to run.
 pub struct Bound {
     opened: Replication,
     other_certificates: OtherCertificates,
@@ -68,18 +68,19 @@ pub struct Bound {
 }
 
 impl Replication {
-    /// Reads documents and certificates, and opens the journal.
+    /// Loads the resources and certificates, and opens the journal.
     ///
     /// # Errors
-    /// What is wrong, and where.
+    /// Returns an error that names the invalid setting or file.
     pub(super) async fn open(settings: config::Replicator) -> Result<Self, Failed> {
         let refs = Refs::new(&settings.refs_dir);
         let journal = journal::open(&settings.journal).await.map_err(|e| {
             // A database that is away is no mistake in the configuration.
             let kind = if e.is_retryable() { Internal } else { Configuration };
-            kind(anyhow::Error::from(e).context("open the journal"))
+            kind(anyhow::Error::from(e).context("cannot open the journal"))
         })?;
-        let restored = accepted_documents::restore(&*journal).await.context("read the journal").map_err(Internal)?;
+        let restored =
+            accepted_documents::restore(&*journal).await.context("cannot read the journal").map_err(Internal)?;
         if let Some(server) = &settings.kubernetes {
             let watching = Watching::begin(server, restored, refs.clone()).await?;
             let (site, identity) = watching.own_site(&settings, &refs).await;
@@ -88,21 +89,21 @@ impl Replication {
         let restored = LoadedFolder::restore(restored);
         let loaded = watch_directory::read(&settings.rules_dir, Some(&restored));
         let site = own_site(&loaded.snapshot, &settings).map_err(Configuration)?;
-        let identity = identity(&site, &refs).await.context("read the site's certificate");
+        let identity = identity(&site, &refs).await.context("cannot read the site's certificate");
         let identity = identity.map_err(Configuration)?;
         Ok(Replication { settings, site, refs, source: Source::Folder(Box::new(loaded)), identity, journal })
     }
 
-    /// Whether the journal knows that this site had a store.
+    /// Whether the journal records that this site has had a store before.
     pub(super) async fn knows_store(&self) -> Result<bool, Failed> {
-        let states = self.journal.verb_states().await.context("read the journal").map_err(Internal)?;
+        let states = self.journal.verb_states().await.context("cannot read the journal").map_err(Internal)?;
         Ok(refill::knows_store(&states))
     }
 
-    /// The certificate this process shows to a store in another process, and the CAs it trusts there.
+    /// Loads the client certificate and the trusted CAs for connecting to a store in another process.
     ///
     /// # Errors
-    /// A file cannot be used.
+    /// A certificate file is missing or invalid.
     pub async fn store_identity(&self) -> anyhow::Result<Arc<Identity>> {
         Ok(Arc::new(Identity::load(self.refs.identity(&self.site.api_secret)?).await?))
     }
@@ -110,12 +111,13 @@ impl Replication {
     /// Binds the peer and admin listeners and the local socket.
     ///
     /// # Errors
-    /// An address is taken.
+    /// An address is already in use.
     pub async fn bind(self) -> anyhow::Result<Bound> {
         self.bind_reserved(Vec::new()).await
     }
 
-    /// Like [`Replication::bind`], but uses those of `reserved` that are bound to the configured addresses.
+    /// Binds the listeners like [`Replication::bind`], but reuses any sockets in `reserved` that match the configured
+    /// addresses.
     pub(super) async fn bind_reserved(self, mut reserved: Vec<std::net::TcpListener>) -> anyhow::Result<Bound> {
         let peers = match take_reserved(&mut reserved, self.settings.peer_listen) {
             Some(listener) => listener,
@@ -140,20 +142,20 @@ impl Replication {
 }
 
 impl Bound {
-    /// The bound addresses.
+    /// Returns the addresses of the bound listeners as JSON.
     pub fn addresses(&self) -> serde_json::Value {
         serde_json::json!({
             "peer": self.peers.local_addr().ok(), "admin": self.public.local_addr().ok(), "socket": self.opened.settings.admin_socket,
         })
     }
 
-    /// Adds the certificates that other listeners of the process show to the report.
+    /// Adds the certificates of the process's other listeners to the site's status report.
     pub fn also_showing(mut self, others: OtherCertificates) -> Self {
         self.other_certificates = others;
         self
     }
 
-    /// Lets people change who may sign S3 requests at the store, over the local socket.
+    /// Enables the commands that manage the store's users, groups, policies and access keys on the local admin socket.
     pub fn administering(mut self, accounts: Arc<dyn Administration>) -> Self {
         self.accounts = Some(accounts);
         self
@@ -165,13 +167,13 @@ impl Bound {
         self
     }
 
-    /// Tells where the store ended before it was served to anybody.
+    /// Records the end of the store's change feed before it accepted any requests, for detecting data loss.
     pub fn store_ended_at(mut self, end: Cursor) -> Self {
         self.store_end = Some(end);
         self
     }
 
-    /// Replicates until `stop`, then drains the links. The probes answer until `ended`.
+    /// Replicates until `stop` is cancelled, then drains the links. The health probes keep responding until `ended`.
     pub async fn run(
         self,
         store: Arc<dyn Store>,
@@ -302,8 +304,8 @@ pub(super) fn own_site(first: &Snapshot, settings: &config::Replicator) -> anyho
     })
 }
 
-/// The certificate of the peer listener. The replicator adds the CAs of the peers, since they change with the
-/// documents.
+/// Loads the peer listener's certificate. The replicator adds the peers' CAs later, because they change with the Peer
+/// resources.
 pub(super) async fn identity(site: &SiteDoc, refs: &Refs) -> anyhow::Result<Arc<Identity>> {
     Ok(Arc::new(Identity::load(refs.identity(&site.tls_secret)?).await?))
 }

@@ -20,7 +20,7 @@ use storage_engine::clock::{Clock, SystemClock};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Runs until a signal; returns the exit code.
+/// Runs the `replicator` role until it receives a shutdown signal, and returns the exit code.
 pub async fn run(file: Option<&Path>, kubeconfig: Option<PathBuf>) -> u8 {
     match config::replicator(file, kubeconfig) {
         Ok(settings) => exit_code(serve(settings).await),
@@ -29,14 +29,14 @@ pub async fn run(file: Option<&Path>, kubeconfig: Option<PathBuf>) -> u8 {
 }
 
 async fn serve(settings: config::Replicator) -> Result<(), Failed> {
-    let stop = shutdown::on_signal().context("listen for signals").map_err(Internal)?;
+    let stop = shutdown::on_signal().context("cannot install the signal handlers").map_err(Internal)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let ports_file = settings.ports_file.clone();
     let private_files = PrivateFiles::prepare(None, Some(&settings));
     // This may wait for an API server that is away.
     let Some(opened) = stop.run_until_cancelled(Replication::open(settings)).await else { return Ok(()) };
     let replication = opened?;
-    let identity = replication.store_identity().await.context("read the certificate for the store");
+    let identity = replication.store_identity().await.context("cannot read the client certificate for the store");
     let identity = identity.map_err(Configuration)?;
     let site = replication.site.clone();
 

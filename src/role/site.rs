@@ -22,8 +22,8 @@ use storage_engine::version::Origin;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Runs until a signal; returns the exit code. `new_store`: the drives may be empty although the site had a store.
-/// `listening` is called with the bound addresses once all are bound.
+/// Runs the `site` role until it receives a shutdown signal, and returns the exit code. `new_store` allows starting on empty
+/// drives although the site had a store before. `listening` is called with the addresses once all listeners are bound.
 pub async fn run(file: &Path, new_store: bool, listening: impl FnOnce(&serde_json::Value)) -> u8 {
     run_on(file, new_store, Vec::new(), listening).await
 }
@@ -49,7 +49,7 @@ async fn serve(
     mut reserved: Vec<TcpListener>,
     listening: impl FnOnce(&serde_json::Value),
 ) -> Result<(), Failed> {
-    let stop = shutdown::on_signal().context("listen for signals").map_err(Internal)?;
+    let stop = shutdown::on_signal().context("cannot install the signal handlers").map_err(Internal)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let ports_file = settings.replicator.ports_file.clone();
     let private_files = PrivateFiles::prepare(Some(&settings.store), Some(&settings.replicator));
@@ -59,7 +59,7 @@ async fn serve(
     let origin = Origin::new(&replication.site.site_id);
     settings.store.had_store = !new_store && replication.knows_store().await?;
     let node = StoreNode::open(&settings.store, clock.clone(), origin).await;
-    let node = node.context("open the store").map_err(Configuration)?;
+    let node = node.context("cannot open the store").map_err(Configuration)?;
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Site)));
     attach_services(&mut node, &settings.store).await.map_err(Configuration)?;
 

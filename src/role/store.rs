@@ -25,7 +25,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Runs until a signal; returns the exit code. `new_store`: the drives may be empty although they held a store.
+/// Runs the `store` role until it receives a shutdown signal, and returns the exit code. `new_store` allows starting on empty
+/// drives although they held a store before.
 pub async fn run(file: &Path, new_store: bool) -> u8 {
     match config::store(file) {
         Ok(settings) => exit_code(serve(file, settings, new_store).await),
@@ -34,7 +35,7 @@ pub async fn run(file: &Path, new_store: bool) -> u8 {
 }
 
 async fn serve(file: &Path, mut settings: config::Store, new_store: bool) -> Result<(), Failed> {
-    let stop = shutdown::on_signal().context("listen for signals").map_err(Internal)?;
+    let stop = shutdown::on_signal().context("cannot install the signal handlers").map_err(Internal)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     // Without a journal, a note beside the configuration remembers that there was a store.
     let (note, text) = (file.with_added_extension("started"), format!("{} has a store\n", settings.origin));
@@ -42,7 +43,7 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool) -> Res
     settings.store.had_store = is_noted && !new_store;
     let private_files = PrivateFiles::prepare(Some(&settings.store), None).with_secret(&settings.api.files.key);
     let node = StoreNode::open(&settings.store, clock, Origin::new(&settings.origin)).await;
-    let node = node.context("open the store").map_err(Configuration)?;
+    let node = node.context("cannot open the store").map_err(Configuration)?;
     if !is_noted && let Err(error) = std::fs::write(&note, text) {
         tracing::info!(note = %note.display(), %error, "Cannot write the marker file; if all drives are empty at the next start, they will be formatted as a new store.");
     }

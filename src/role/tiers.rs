@@ -10,8 +10,10 @@ use storage_engine::config::{Settings, TierSettings, redact_url};
 use storage_engine::node::StoreNode;
 use storage_engine::object::Tier;
 
+/// Creates an S3 client for each configured tier and passes it to the store.
+///
 /// # Errors
-/// A file cannot be used. A tier that is away does not keep the store from starting.
+/// A tier's credentials or CA file is unusable. An unreachable tier does not prevent the store from starting.
 pub async fn attach(node: &StoreNode, settings: &Settings) -> anyhow::Result<()> {
     let mut tiers = BTreeMap::new();
     for tier in &settings.tiers {

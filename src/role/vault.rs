@@ -14,10 +14,10 @@ use storage_engine::seal::KeyService;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 16 << 10;
 
-/// Lets the Vault of the configuration, if it names one, open the keys of the store.
+/// Decrypts the store's master keys with Vault, if it is configured.
 ///
 /// # Errors
-/// A file or the address cannot be used.
+/// The Vault URL or one of its files is invalid.
 pub async fn attach(node: &StoreNode, settings: &Settings) -> anyhow::Result<()> {
     let Some(Webhook { url, token_file, ca_file }) = &settings.encryption_vault else { return Ok(()) };
     let client = AddressClient::new(url, token_file.as_deref(), ca_file.as_deref(), TIMEOUT).await;

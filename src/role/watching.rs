@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// How long the leader's work may take to end: it needs one write, and to give back the Lease.
 const DUTIES_END_MAX: Duration = Duration::from_secs(5);
 
-/// An API server that is watched.
+/// The running watches on a Kubernetes API server.
 pub struct Watching {
     pub cluster: Cluster,
     pub tell: watch::Sender<Snapshot>,
@@ -46,11 +46,11 @@ pub struct Watching {
 }
 
 impl Watching {
-    /// Waits until the server answers, checks it, and starts to watch it. `restored` holds the documents from the
-    /// journal.
+    /// Waits for the API server, checks the CRDs and permissions, and starts watching resources. `restored` holds the
+    /// resources saved in the journal.
     ///
     /// # Errors
-    /// The settings name no server, or resource definitions or rights are missing.
+    /// No API server is configured, or CRDs or RBAC permissions are missing.
     pub(super) async fn begin(
         settings: &config::Kubernetes,
         restored: Vec<(u64, String)>,
@@ -74,7 +74,7 @@ impl Watching {
                     );
                     tokio::time::sleep(PAUSE).await;
                 }
-                Err(e) => return Err(Unprepared(anyhow::Error::from(e).context("use the API server"))),
+                Err(e) => return Err(Unprepared(anyhow::Error::from(e).context("cannot use the API server"))),
             }
         }
         let secrets = Secrets::new(refs.clone(), !settings.watches_secrets);
@@ -95,12 +95,12 @@ impl Watching {
         })
     }
 
-    /// The documents, as they change.
+    /// Returns a watch channel with the current snapshot of the resources.
     pub fn rules(&self) -> watch::Receiver<Snapshot> {
         self.tell.subscribe()
     }
 
-    /// Waits for the Site document and its certificate, since `kubectl apply` may create them after the pod.
+    /// Waits for the Site resource and its certificate, because `kubectl apply` may create them after the pod.
     pub(super) async fn own_site(&self, settings: &config::Replicator, refs: &Refs) -> (SiteDoc, Arc<Identity>) {
         let mut objects = self.objects.clone();
         let mut last_reason = String::new();
@@ -110,7 +110,7 @@ impl Watching {
             let snapshot = self.tell.borrow().clone();
             let site = match own_site(&snapshot, settings) {
                 Ok(site) => {
-                    let own = identity(&site, refs).await.context("read the site's certificate");
+                    let own = identity(&site, refs).await.context("cannot read the site's certificate");
                     own.map(|identity| (site, identity))
                 }
                 Err(e) => Err(e),
@@ -123,12 +123,12 @@ impl Watching {
         }
     }
 
-    /// The leader, as far as this process knows.
+    /// Returns a watch channel with the state of the leader election, as last seen by this process.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
     }
 
-    /// Takes part in the election and does the leader's work, until `drained`.
+    /// Takes part in the leader election and, while elected, does the leader's work, until `drained`.
     pub(super) fn lead(
         &self,
         process: String,
@@ -151,7 +151,7 @@ impl Watching {
 }
 
 impl Watching {
-    /// Waits a short time for the Lease to be given back.
+    /// Waits briefly for the leader Lease to be released at shutdown.
     pub(super) async fn ended(&self) {
         self.duties.close();
         if tokio::time::timeout(DUTIES_END_MAX, self.duties.wait()).await.is_err() {

@@ -259,7 +259,7 @@ pub fn has_ip_host(url: &str) -> bool {
     uri.is_some_and(|uri| uri.host().is_some_and(|host| host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()))
 }
 
-/// Converts a limit to bytes a second. 0 is refused: a link that is to send nothing is suspended instead.
+/// Converts a bandwidth limit to bytes per second. A limit of 0 is rejected; suspend the link instead.
 ///
 /// # Errors
 /// [`UnusableField`] for `field`.

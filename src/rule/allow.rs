@@ -25,23 +25,31 @@ pub struct Facts<'a> {
 /// Why a peer's request was denied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The peer is suspended here: it may try again later.
+    /// The peer is suspended at this site, and may retry later.
     #[error("the receiving site has suspended this peer")]
     Suspended,
-    /// No grant names the bucket.
-    #[error("the receiving site's Peer resource has no inbound entry for bucket {bucket}")]
+    /// The peer has no inbound grant for the bucket.
+    #[error(
+        "the receiving site's Peer resource has no inbound entry for bucket {bucket}; add one to spec.replicator.inbound"
+    )]
     Bucket { bucket: String },
-    /// The key lies outside of the grant.
+    /// The object key is outside the grant's prefix.
     #[error("the inbound entry for bucket {bucket} allows only keys with prefix {prefix:?}")]
     Prefix { bucket: String, prefix: String },
     /// The grant does not allow delete markers.
-    #[error("the inbound entry for bucket {bucket} does not allow deletes")]
+    #[error(
+        "the inbound entry for bucket {bucket} does not allow deletes; set deletes: Enabled in it at the receiving site"
+    )]
     Deletes { bucket: String },
     /// The grant does not allow permanent deletes.
-    #[error("the inbound entry for bucket {bucket} does not allow versionDeletes")]
+    #[error(
+        "the inbound entry for bucket {bucket} does not allow versionDeletes (permanent deletes); enable it at the receiver"
+    )]
     VersionDeletes { bucket: String },
     /// The grant does not allow bucket configuration.
-    #[error("the inbound entry for bucket {bucket} does not allow documents (bucket configuration)")]
+    #[error(
+        "the inbound entry for bucket {bucket} does not allow bucket configuration; set documents: Enabled at the receiver"
+    )]
     Documents { bucket: String },
     /// Bucket policies are never accepted from a peer.
     #[error("the policy of bucket {bucket} cannot be set by a peer; bucket policies are not replicated")]
@@ -55,7 +63,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Whether another try can succeed without anybody changing a grant.
+    /// Whether a retry can succeed without a change to the peer's grants.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Refusal::Suspended)
     }
@@ -84,8 +92,8 @@ pub fn may(peer: &PeerDoc, facts: &Facts<'_>) -> Result<(), Refusal> {
     facts.origins.iter().try_for_each(|origin| may_bring(peer, grant, origin, facts.relayed))
 }
 
-/// All sites that set a component of the version. Guards do not count: every site that knows them passes them on, and
-/// naming another site in a guard gains a sender nothing.
+/// Lists all sites that wrote a part of the version. Object Lock settings are not counted, because every site that knows them
+/// forwards them, and a sender gains nothing by attributing them to another site.
 pub(crate) fn origins(version: &Version) -> Vec<&str> {
     let birth = version.birth.as_ref().map(|b| b.order.origin.as_str());
     let tags = version.tags.as_ref().map(|t| t.stamp.origin.as_str());
@@ -97,8 +105,8 @@ pub(crate) fn origins(version: &Version) -> Vec<&str> {
     all
 }
 
-/// What a version asks for, whatever components it brings at once: a purge needs its right also where the version is sent
-/// whole.
+/// Extracts the properties that determine whether a version is authorized. A permanent delete needs its own permission even
+/// if it arrives together with the rest of the version.
 pub(crate) fn facts<'a>(bucket: &'a str, version: &'a Version, origins: &'a [&'a str], relayed: bool) -> Facts<'a> {
     Facts {
         bucket,
@@ -110,7 +118,7 @@ pub(crate) fn facts<'a>(bucket: &'a str, version: &'a Version, origins: &'a [&'a
     }
 }
 
-/// What a peer is allowed to do with a version that it sends.
+/// The result of authorizing a version that a peer sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permission {
     Granted,

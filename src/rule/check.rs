@@ -83,7 +83,7 @@ pub struct Diagnostic {
     pub field: String,
     /// The reason code, as used in Kubernetes conditions.
     pub reason: String,
-    /// What is wrong, and what to write instead.
+    /// A message that describes the problem and how to fix it.
     pub message: String,
 }
 

@@ -57,8 +57,8 @@ impl StoredDocument {
         serde_json::to_string(&stored).expect("the value serializes to JSON")
     }
 
-    /// Reads the JSON of [`StoredDocument::encode`]. `None`: this version cannot read it, and the resource counts as
-    /// never accepted.
+    /// Parses the JSON written by [`StoredDocument::encode`]. Returns `None` if this release cannot read it, in which case
+    /// the resource is treated as never accepted.
     pub fn decode(generation: u64, json: &str) -> Option<(PathBuf, ValidDocument)> {
         let StoredDocument { file, place, kind, document } = serde_json::from_str(json).ok()?;
         let resource = Resource::from_json(&kind, document).ok()?;

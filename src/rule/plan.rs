@@ -7,16 +7,16 @@ use super::{Destination, FarDoc, Filter, Rule, RuleSet, SiteDoc, link_settings};
 use crate::link;
 use std::collections::BTreeMap;
 
-/// Names a link of one site.
+/// Identifies a link within a site by its rule and peer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkName {
-    /// Uid of the rule.
+    /// The UID of the link's rule.
     pub rule: String,
     /// Name of the Peer.
     pub peer: String,
 }
 
-/// What to do with one link.
+/// An action on one link that results from a change of the rule set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Drain the link and remove its cursor, so that the store retains no changes for it.
@@ -69,7 +69,7 @@ pub fn links(set: &RuleSet, site: &str) -> BTreeMap<LinkName, LinkView> {
     set.links_of(site).filter_map(view).collect()
 }
 
-/// The changes from `old` to `new` for the links of a Site.
+/// Computes the links of a Site to start, update and stop when the rule set changes from `old` to `new`.
 pub fn plan(old: &RuleSet, new: &RuleSet, site: &str) -> Vec<Change> {
     let (before, after) = (links(old, site), links(new, site));
     let mut changes = Vec::new();

@@ -56,7 +56,7 @@ impl Refs {
     /// Directory of a Secret or ConfigMap.
     ///
     /// # Errors
-    /// As [`Refs::file`].
+    /// The same errors as [`Refs::file`].
     pub fn folder(&self, is_secret: bool, name: &str) -> Result<PathBuf, BadName> {
         let file = self.file(&FileRef { is_secret, name: name.into(), key: "key".into() })?;
         Ok(file.parent().expect("a key file has a parent directory").into())
@@ -65,7 +65,7 @@ impl Refs {
     /// Paths of a TLS Secret.
     ///
     /// # Errors
-    /// As [`Refs::file`].
+    /// The same errors as [`Refs::file`].
     pub fn tls(&self, secret: &str) -> Result<TlsFiles, BadName> {
         let file = |key: &str| self.file(&FileRef { is_secret: true, name: secret.into(), key: key.into() });
         Ok(TlsFiles { certificate: file("tls.crt")?, key: file("tls.key")?, ca: file("ca.crt")? })
@@ -75,16 +75,17 @@ impl Refs {
     /// Secret.
     ///
     /// # Errors
-    /// As [`Refs::file`].
+    /// The same errors as [`Refs::file`].
     pub fn identity(&self, secret: &str) -> Result<IdentityFiles, BadName> {
         let own = self.tls(secret)?;
         Ok(IdentityFiles { certificate: own.certificate, key: own.key, authorities: vec![own.ca.into()] })
     }
 
-    /// The certificate and key that a site shows to a peer, and the CA bundle that the peer must chain to.
+    /// Returns the certificate and key that a site presents to a peer, and the CA bundle that the peer's certificate must
+    /// chain to.
     ///
     /// # Errors
-    /// As [`Refs::file`].
+    /// The same errors as [`Refs::file`].
     pub fn towards(&self, site: &SiteDoc, peer: &PeerDoc) -> Result<IdentityFiles, BadName> {
         let own = self.tls(peer.client_secret.as_ref().unwrap_or(&site.tls_secret))?;
         Ok(IdentityFiles { certificate: own.certificate, key: own.key, authorities: vec![self.bundle(peer)?] })
@@ -93,7 +94,7 @@ impl Refs {
     /// The CA bundle that a peer's certificate must chain to, with its revocation lists.
     ///
     /// # Errors
-    /// As [`Refs::file`].
+    /// The same errors as [`Refs::file`].
     pub fn bundle(&self, peer: &PeerDoc) -> Result<CaBundle, BadName> {
         let revocations = peer.crl.as_ref().map(|list| self.file(list)).transpose()?;
         Ok(CaBundle { authorities: self.file(&peer.ca)?, revocations })
@@ -130,7 +131,7 @@ impl Refs {
     }
 }
 
-/// Reasons of [`Refs::missing`].
+/// The reason codes of the problems that [`Refs::missing`] reports.
 pub const MISSING_REASONS: [&str; 2] = ["SecretNotFound", "ConfigMapNotFound"];
 
 /// Lists all Secrets (`true`) and ConfigMaps (`false`) that the resources refer to, including the client certificate

@@ -50,7 +50,7 @@ pub type ObjectId = (&'static str, String);
 /// All watched isthmus resources.
 pub type Objects = BTreeMap<ObjectId, Arc<Object>>;
 
-/// The parts of an object at the API server that are needed here.
+/// The fields of a Kubernetes object that the watcher and the leader need.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Object {
     pub kind: &'static str,

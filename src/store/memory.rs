@@ -174,15 +174,15 @@ impl MemoryStore {
         }
     }
 
-    /// The whole record of a version.
+    /// Returns a version's complete record.
     pub fn get(&self, key: &str, id: VersionId) -> Option<&Version> {
         self.keys.get(key)?.get(&id).map(|h| &h.version)
     }
-    /// All records of one key, by id.
+    /// Returns all version records of one key, ordered by version ID.
     pub fn versions_of(&self, key: &str) -> impl Iterator<Item = &Version> {
         self.keys.get(key).into_iter().flat_map(|ids| ids.values().map(|h| &h.version))
     }
-    /// All records, with their position in the feed.
+    /// Returns all version records, each with its position in the change feed.
     pub fn versions(&self) -> impl Iterator<Item = (u64, &Version)> {
         self.keys.values().flat_map(|ids| ids.values().map(|h| (h.lsn, &h.version)))
     }
@@ -190,17 +190,17 @@ impl MemoryStore {
     pub fn pending_since(&self, key: &str, id: VersionId) -> Option<u64> {
         self.keys.get(key)?.get(&id).map(|h| h.pending_since)
     }
-    /// Versions of one key that S3 lists, newest first.
+    /// Lists the versions of one key that are visible to S3 clients, newest first.
     pub fn list(&self, key: &str) -> Vec<&Version> {
         let mut live: Vec<&Version> = self.versions_of(key).filter(|v| v.is_live()).collect();
         live.sort_by(|a, b| b.birth.as_ref().map(|b| &b.order).cmp(&a.birth.as_ref().map(|b| &b.order)));
         live
     }
-    /// All keys.
+    /// Returns all object keys in the bucket.
     pub fn keys(&self) -> impl Iterator<Item = &String> {
         self.keys.keys()
     }
-    /// At most `limit` versions that S3 lists after `after`, by key, newest first.
+    /// Lists up to `limit` versions that are visible to S3 clients after `after`, ordered by key and then newest first.
     pub fn page(&self, after: Option<(String, VersionId)>, limit: usize) -> Vec<Version> {
         let all = self.keys.keys().flat_map(|key| self.list(key)).cloned();
         let Some((key, id)) = after else { return all.take(limit).collect() };
@@ -249,11 +249,11 @@ impl MemoryStore {
     pub fn register(&mut self, consumer: &str) -> Option<Cursor> {
         self.consumers.entry(consumer.to_string()).or_default().1.clone()
     }
-    /// Commits how far a consumer has read, and up to where everything is durable at its destination.
+    /// Commits a consumer's read position, and the position up to which all changes are durable at its destination.
     pub fn commit(&mut self, consumer: &str, cursor: Option<Cursor>, floor: Option<Cursor>) {
         self.consumers.insert(consumer.to_string(), (cursor, floor));
     }
-    /// The end of the feed.
+    /// Returns the cursor at the end of the change feed.
     pub fn head(&self) -> Cursor {
         self.cursor(self.last_lsn)
     }

@@ -25,19 +25,19 @@ impl Kind {
     }
 }
 
-/// Metrics that are described together.
+/// A catalogue entry for one metric, or for several related metrics that share a description.
 #[derive(Clone, Copy, Debug)]
 pub struct Metric {
-    /// Names without `isthmus_`, a counter's without `_total`.
+    /// The metric names, without the prefix `isthmus_` and, for counters, without the suffix `_total`.
     pub names: &'static [&'static str],
     pub kind: Kind,
-    /// Labels besides `site` and those of its section.
+    /// The metric's labels, other than `site` and the labels common to its section.
     pub labels: &'static [&'static str],
     /// The description for the reference page, in Markdown.
     pub meaning: &'static str,
 }
 
-/// Metrics with labels in common.
+/// A section of the metrics reference, whose metrics share a set of labels.
 #[derive(Clone, Copy, Debug)]
 pub struct Section {
     pub title: &'static str,
@@ -66,7 +66,7 @@ pub struct Described {
     /// The name without the prefix `isthmus_` and, for a counter, without the suffix `_total`.
     pub name: &'static str,
     pub kind: Kind,
-    /// All its labels except `site`.
+    /// All of the metric's labels except `site`.
     pub labels: Vec<&'static str>,
 }
 

@@ -38,21 +38,21 @@ pub(super) struct Drills {
 
 impl Drills {
     pub(super) fn register(&self, r: &mut Registry) {
-        r.register("drill_rpo_seconds", "Age of the oldest version at risk in the last drill", self.rpo.clone());
-        r.register("drill_rto_seconds", "Time without service in the last drill", self.rto.clone());
+        r.register("drill_rpo_seconds", "Data loss window (RPO) measured by the last drill", self.rpo.clone());
+        r.register("drill_rto_seconds", "Downtime (RTO) measured by the last drill", self.rto.clone());
         r.register("drill_rpo_objective_seconds", "RPO objective of the last drill", self.rpo_objective.clone());
         r.register("drill_rto_objective_seconds", "RTO objective of the last drill", self.rto_objective.clone());
         r.register("drill_last_timestamp_seconds", "When the last drill with each result ended", self.last.clone());
         r.register("drill_step", "Current step of the running drill; 0 when finished", self.step.clone());
     }
 
-    /// Shows the current step; `None`: the drill is over.
+    /// Sets the gauge of the drill's current step. `None` means that the drill has finished.
     pub(super) fn at(&self, plan: &Plan, step: Option<Step>) {
         let labels = Labels { peer: plan.peer.clone(), r#type: plan.kind.name().into() };
         self.step.get_or_create(&labels).set(step.map_or(0, |step| step.number().into()));
     }
 
-    /// Shows the figures of a finished drill. Those that were not measured are removed.
+    /// Sets the gauges for a finished drill's results, and removes those for values that were not measured.
     pub(super) fn show(&self, report: &Report) {
         let (peer, kind) = (&report.plan.peer, report.plan.kind.name());
         let labels = Labels { peer: peer.clone(), r#type: kind.into() };

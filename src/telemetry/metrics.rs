@@ -1,7 +1,7 @@
-//! The metrics of the replicator, updated by `replicator.rs` and its parts, and encoded when they are scraped.
+//! The replicator's metrics, updated by `replicator.rs` and its submodules and encoded at each scrape.
 //!
-//! Times are timestamps, not ages, so that they stay right when scraping stops. No label ever contains a key. What is
-//! computed from the status report at each scrape is in `telemetry/report_gauges.rs`.
+//! Times are exported as timestamps instead of ages, so that they stay correct when scraping stops. No label contains an
+//! object key. Gauges computed from the status report at each scrape are in `telemetry/report_gauges.rs`.
 use super::report_gauges;
 use crate::drill::Plan;
 use crate::drill::machine::Step;
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::AtomicU64;
 
-/// Labels of versions that reached a peer: what kind of change, and what the peer did with it.
+/// The labels of the counter of replicated versions: the kind of change, and the result at the peer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct ResultLabels {
     pub bucket: String,
@@ -33,7 +33,7 @@ pub struct ResultLabels {
     pub result: &'static str,
 }
 
-/// Labels of failed pushes.
+/// The labels of the counter of failed replication attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct FailedLabels {
     pub bucket: String,
@@ -81,7 +81,7 @@ pub struct ConflictLabels {
     pub kind: &'static str,
 }
 
-/// Label of an exemplar, which leads from a measured time to its trace.
+/// The label of an exemplar, which links a latency sample to its trace.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct TraceLabels {
     pub trace_id: String,
@@ -337,7 +337,7 @@ impl Metrics {
         }
     }
 
-    /// Counts a version that is durable at the peer; `trace` is the id of its trace, where it is sampled.
+    /// Counts a version that is durable at the peer. `trace` is its trace ID, if it was sampled.
     pub fn done(&self, link: &LinkLabels, what: (Op, Outcome), seconds: f64, bytes: u64, trace: Option<String>) {
         self.versions.get_or_create(&result_labels(link, what)).inc();
         self.bytes.get_or_create(link).inc_by(bytes);
@@ -355,12 +355,12 @@ impl Metrics {
         }
     }
 
-    /// Counts versions that were not at the peer in time.
+    /// Counts versions that missed the replication SLO.
     pub fn late(&self, link: &LinkLabels, versions: u64) {
         self.slo.get_or_create(&outcome_labels(link, LATE)).inc_by(versions);
     }
 
-    /// Counts a push that did not succeed.
+    /// Counts a failed replication attempt.
     pub fn failed(&self, link: &LinkLabels, reason: Reason) {
         self.attempts_failed.get_or_create(&failed_labels(link, reason)).inc();
     }

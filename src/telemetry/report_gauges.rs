@@ -14,7 +14,7 @@ use std::sync::atomic::AtomicU64;
 
 type Seconds = Gauge<f64, AtomicU64>;
 
-/// Every state of a link. The gauge of the present one is 1, the others are 0.
+/// All link states. The gauge of a link's current state is 1, and the others are 0.
 pub const LINK_STATES: [&str; 8] =
     ["live", "catching_up", "peer_down", "suspended", "braked", "stopped", "blocked", "standby"];
 

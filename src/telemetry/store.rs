@@ -52,7 +52,7 @@ pub struct StoreMetrics {
 }
 
 impl StoreMetrics {
-    /// Metrics of `node`, whose requests are timed from here on.
+    /// Creates the metrics of `node`, and starts timing its requests.
     pub fn of(node: &StoreNode) -> Self {
         let (metrics, seconds) = (node.metrics(), Seconds::default());
         metrics.time_with(Box::new(seconds.clone()));
@@ -142,13 +142,13 @@ impl StoreMetrics {
         let set = |mut gauge: MetricEncoder<'_>, value: &AtomicU64| gauge.encode_gauge(&read(value).cast_signed());
         let help = "Memory budget of the S3 listener";
         set(to.encode_descriptor("store_memory_budget_bytes", help, None, MetricType::Gauge)?, &memory.budget_bytes)?;
-        let help = "Part of the budget that transfers can reserve";
+        let help = "Part of the memory budget that transfers can reserve";
         let reservable = to.encode_descriptor("store_memory_reservable_bytes", help, None, MetricType::Gauge)?;
         set(reservable, &memory.reservable_bytes)?;
         let help = "Memory that transfers have reserved";
         let reserved = to.encode_descriptor("store_memory_reserved_bytes", help, None, MetricType::Gauge)?;
         set(reserved, &memory.reserved_bytes)?;
-        let help = "S3 requests that wait for memory";
+        let help = "S3 requests currently waiting for memory";
         let waiting = to.encode_descriptor("store_memory_waiting_requests", help, None, MetricType::Gauge)?;
         set(waiting, &memory.waiting_requests)?;
         let help = "S3 requests that got 503 SlowDown for lack of memory";

@@ -68,7 +68,7 @@ pub(super) fn start() -> Result<bool, Error> {
     Ok(true)
 }
 
-/// The layer that passes our spans to the exporter.
+/// Returns the `tracing` layer that passes isthmus spans to the exporter.
 pub(super) fn layer<S>() -> Option<impl Layer<S>>
 where
     S: tracing::Subscriber + for<'span> LookupSpan<'span>,
@@ -89,14 +89,14 @@ where
     layer.with_filter(ours)
 }
 
-/// Warns of variables that were ignored, once there is a log.
+/// Logs a warning for each ignored OpenTelemetry variable. Call it after logging has started.
 pub(super) fn say_ignored() {
     for what in traces().iter().flat_map(|traces| &traces.ignored) {
         tracing::warn!(what, "Ignoring an unsupported OpenTelemetry setting.");
     }
 }
 
-/// Adds the name of this site to every span from here on.
+/// Adds this site's name to all spans created from now on.
 pub fn at_site(name: &str) {
     if let Some(traces) = traces() {
         // A process has one site.
@@ -104,7 +104,7 @@ pub fn at_site(name: &str) {
     }
 }
 
-/// Numbers of exported and dropped spans; `None`: traces are not exported.
+/// Returns the counters of exported and dropped spans, or `None` if trace export is off.
 pub fn counts() -> Option<Arc<SpanCounts>> {
     traces().map(|t| t.counts.clone())
 }

@@ -20,33 +20,33 @@ impl Drilling {
     pub const LIVE: &str = "live drills";
 }
 
-/// The abilities of one peer.
+/// The optional protocol features that one peer supports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Abilities {
-    /// It answers questions about ranges of keys.
+    /// Whether the peer supports key range comparisons.
     pub(super) reconciles: bool,
-    /// It answers questions about its buckets.
+    /// Whether the peer reports the settings of its buckets.
     pub(super) tells_of_buckets: bool,
-    /// It accepts large versions in pieces.
+    /// Whether the peer supports chunked transfer of large versions.
     pub(super) takes_pieces: bool,
-    /// It answers reads of versions that are not here yet.
+    /// Whether the peer serves proxied reads of versions that have not been replicated to this site yet.
     pub(super) lends: bool,
-    /// The drills it takes part in.
+    /// The optional kinds of drill that the peer supports.
     pub(super) drills: Drilling,
-    /// It returns versions to the site that wrote them.
+    /// Whether the peer can return versions to their origin site, for a resync after data loss.
     pub(super) returns: bool,
-    /// It returns hashes of the bytes it reads.
+    /// Whether the peer returns hashes of object data, for content comparisons.
     pub(super) tells_of_contents: bool,
-    /// It keeps no version plain that must be encrypted.
+    /// Whether the peer encrypts or rejects versions that must be encrypted, instead of storing them as plaintext.
     pub(super) encrypts: bool,
-    /// It accepts the removal of a delete marker wherever it accepts delete markers.
+    /// Whether the peer's grants for delete markers also allow removing delete markers.
     pub(super) undeletes: bool,
-    /// It keeps both of two null versions, and applies its bucket defaults to replicas.
+    /// Whether the peer keeps both of two conflicting null versions, and applies its bucket defaults to replicas.
     pub(super) protects: bool,
 }
 
 impl Abilities {
-    /// The abilities of current builds that it lacks.
+    /// Lists the features of this release that the peer does not support.
     pub(super) fn lacks(&self) -> Vec<&'static str> {
         let all = [
             (self.reconciles, "comparisons"),
@@ -62,7 +62,7 @@ impl Abilities {
         all.into_iter().filter(|(has, _)| !has).map(|(_, what)| what).collect()
     }
 
-    /// Takes the abilities named in a Hello; unknown ones are ignored.
+    /// Parses the feature names from a peer's Hello frame. Unknown names are ignored.
     pub(super) fn of(features: &[String]) -> Self {
         let says = |ability: &str| features.iter().any(|f| f == ability);
         Abilities {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 impl Connection {
-    /// The last measured round trip; `None` before the first answer to a ping.
+    /// The last measured round-trip time, or `None` before the first ping response.
     pub fn rtt(&self) -> Option<Duration> {
         self.shared.pulse.rtt()
     }
@@ -17,7 +17,7 @@ impl Connection {
     }
 }
 
-/// The measurements so far.
+/// Tracks the pings of one connection, and the round-trip time and clock offset measured from them.
 pub(super) struct Pulse(Mutex<Measurements>);
 
 struct Measurements {
@@ -33,14 +33,14 @@ impl Pulse {
         Pulse(Mutex::new(Measurements { last: (0, Instant::now()), rtt: None, clock: None }))
     }
 
-    /// Starts a new ping; returns its number.
+    /// Records that a ping is being sent, and returns its sequence number.
     pub(super) fn ping(&self) -> u64 {
         let mut measurements = self.measurements();
         measurements.last = (measurements.last.0 + 1, Instant::now());
         measurements.last.0
     }
 
-    /// Takes the answer to a ping; ignored if a newer ping was sent since.
+    /// Records the response to a ping. The response is ignored if a newer ping has been sent since.
     pub(super) fn pong(&self, number: u64, clock_millis: Option<u64>) {
         let mut measurements = self.measurements();
         let (last, sent) = measurements.last;
@@ -56,7 +56,7 @@ impl Pulse {
         self.measurements().rtt
     }
 
-    /// How far the peer's clock is ahead of a clock that shows `now_millis`, milliseconds.
+    /// How far the peer's clock is ahead of the local time `now_millis`, in milliseconds.
     pub(super) fn clock_offset_millis(&self, now_millis: u64) -> Option<i64> {
         let (said, at) = self.measurements().clock?;
         let theirs = said.saturating_add(at.elapsed().as_millis() as u64);

@@ -10,7 +10,7 @@ use crate::peer::frame::{FRAME_BYTES_MAX, Frame, Message, on_stream};
 use tokio::sync::oneshot;
 
 impl Connection {
-    /// The highest epoch the peer has seen of a link of this site.
+    /// Asks the peer for the highest epoch (fencing token) that it has seen for one of this site's links.
     ///
     /// # Errors
     /// [`Error::PeerGone`].
@@ -87,7 +87,7 @@ impl Connection {
         Ok((answer, question_bytes + answer_bytes))
     }
 
-    /// Whether the peer returns versions that this site wrote, deleted ones too ([`ReadRequest::returns`]).
+    /// Whether the peer can return the versions that this site wrote, including deleted ones ([`ReadRequest::returns`]).
     pub fn returns_versions(&self) -> bool {
         self.shared.abilities.returns
     }

@@ -40,7 +40,7 @@ pub enum Content {
     Hash([u8; 32]),
     /// The version does not exist, or the requester is not allowed to see it.
     Absent,
-    /// The version exists, but its bytes cannot be read: the store's error.
+    /// The version exists, but its data cannot be read. Contains the store's error message.
     Unreadable(String),
 }
 
@@ -75,7 +75,7 @@ impl ContentAsk {
     }
 }
 
-/// A [`Content`] on the wire: kind, hash, error.
+/// The wire format of a [`Content`]: result type, hash and error message.
 pub(super) type ContentFields = (u8, ByteVec, String);
 
 impl Content {

@@ -19,7 +19,7 @@ pub struct DrillAsk {
 /// A drill step for the responding site. It affects only the drill's canary bucket or the links of a live drill.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Check whether a drill could begin.
+    /// Run the preflight checks, which determine whether a drill can start.
     Check,
     /// Create the canary bucket, which is removed after `ttl_millis` at the latest.
     Prepare { ttl_millis: u64 },
@@ -43,7 +43,7 @@ pub enum Act {
 /// A link used by a live drill, as described by its source site.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LiveLink {
-    /// The link's name in frames.
+    /// The link's name in the peer protocol.
     pub link: String,
     /// The link's source bucket.
     pub from: String,
@@ -80,13 +80,13 @@ pub struct DrillState {
     pub lag_millis: Option<u64>,
     /// The backlog of the reverse link, measured after the request arrived. `None` if unknown.
     pub backlog_versions: Option<u64>,
-    /// The verdict of the comparison, or `None` if none was started.
+    /// The result of the drill's comparison of the two sites, or `None` if no comparison was started.
     pub verdict: Option<String>,
     pub differences: u64,
     pub versions: u64,
     /// Whether the canary bucket or the test objects have been removed.
     pub is_gone: bool,
-    /// The reverse links of a live drill.
+    /// The links that replicate in the opposite direction during a live drill, from the responder to the drill's initiator.
     pub links: Vec<LiveLink>,
     /// The combined SLO counters of the reverse links. `None` if unknown or if the peer is too old to report them.
     pub judged: Option<Judged>,

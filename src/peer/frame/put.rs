@@ -10,7 +10,7 @@ use storage_engine::wire::{self, Fields};
 pub enum PutBody {
     /// The frame has no object data.
     None,
-    /// All bytes are in this frame.
+    /// The object data is contained in the Put frame itself.
     Inline(Bytes),
     /// The data follows in Data frames on the same stream, up to an End frame.
     Streamed,
@@ -33,7 +33,7 @@ pub struct Put {
 }
 
 impl Put {
-    /// Encodes the frame of this Put on `stream`; the same bytes as [`Frame::encode`](super::Frame::encode) returns.
+    /// Encodes this Put as a frame on `stream`. The result is identical to that of [`Frame::encode`](super::Frame::encode).
     ///
     /// # Errors
     /// [`Error::Oversized`]: it would be larger than [`FRAME_BYTES_MAX`](super::FRAME_BYTES_MAX).

@@ -9,7 +9,7 @@ use storage_engine::wire::{self, Fields};
 /// The maximum number of object bytes in one read response.
 pub const READ_BYTES_MAX: u32 = 512 << 10;
 
-/// Asks for a version and some of its bytes.
+/// A proxied read, which requests a version's metadata and a byte range of its data from a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadRequest {
     /// The bucket name at the responding site.
@@ -20,8 +20,8 @@ pub struct ReadRequest {
     pub offset: u64,
     /// The number of bytes to read from the offset, at most [`READ_BYTES_MAX`].
     pub bytes: u32,
-    /// Requests the parts of the version that the requesting site wrote, including delete markers and tombstones, for a
-    /// resync.
+    /// Whether this read is part of a resync after data loss. The peer then returns the parts of the version that the
+    /// requesting site wrote, including delete markers and tombstones.
     pub returns: bool,
     /// Unknown fields from a newer release.
     pub unknown: Fields,
@@ -30,7 +30,7 @@ pub struct ReadRequest {
 /// The answer to a [`ReadRequest`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReadAnswer {
-    /// The version, and the bytes asked for.
+    /// The version's metadata and the requested byte range.
     Version { version: Box<Version>, bytes: Bytes },
     /// The version does not exist, is a delete marker or was permanently deleted.
     Nothing,

@@ -16,8 +16,8 @@ use storage_engine::wire::{self, Fields};
 
 /// The maximum number of key ranges in one request. Comparing a page never needs more.
 pub const RANGES_MAX: usize = 4096;
-/// The maximum number of items in one response. This covers a leaf range unless the responder has far more versions in
-/// it.
+/// The maximum number of versions listed in one comparison response. This is enough for the smallest key range that a
+/// comparison requests, unless the responder has far more versions in it.
 pub const ITEMS_MAX: usize = 1000;
 /// The most rules of higher priority in one question.
 const YIELDS_TO_MAX: usize = 1000;
@@ -33,7 +33,7 @@ pub struct Question {
     pub unknown: Fields,
 }
 
-/// The answer to a [`Question`], and to questions about buckets, contents and drills.
+/// The response to a comparison request ([`Question`]), or to a bucket, content or drill request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// One digest for each range, in the same order.
@@ -44,7 +44,7 @@ pub enum Answer {
     Refused(String),
     /// The responding site is temporarily unable to answer.
     Unavailable(String),
-    /// A bucket's settings; `None`: the bucket does not exist. Answers a question about a bucket.
+    /// The response to a bucket request: the bucket's settings, or `None` if the bucket does not exist.
     Bucket(Option<Box<BucketState>>),
     /// The response to a content request, with one result per byte range in the same order.
     Contents(Vec<Content>),
@@ -58,7 +58,8 @@ mod flag {
     pub const DELETE_MARKERS: u8 = 2;
     pub const VERSION_DELETES: u8 = 4;
     pub const OBJECT_LOCK: u8 = 8;
-    /// The flag for not comparing tags. It is inverted because earlier releases always compare them.
+    /// The flag in a comparison request that excludes object tags. It is an opt-out because earlier releases always compare
+    /// tags.
     pub const WITHOUT_TAGS: u8 = 16;
 }
 

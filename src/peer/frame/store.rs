@@ -23,11 +23,11 @@ pub struct StoreMark {
 /// The high-water marks sent with a bucket request or response. Older releases send none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreNews {
-    /// The present mark of the sender's store.
+    /// The current change feed high-water mark of the sender's store.
     pub own: Option<StoreMark>,
-    /// The last mark of the receiver's store that the sender remembers.
+    /// The last change feed high-water mark that the sender recorded for the receiver's store.
     pub remembered: Option<StoreMark>,
-    /// In a request, the receiver's most recent data loss after which this link has completed a full comparison.
+    /// In a request, identifies the receiver's most recent data loss for which this link has completed a full comparison.
     pub compared_after: Option<u64>,
     /// In a response, whether the store has lost data and is being resynced.
     pub is_refilled: bool,
@@ -36,7 +36,7 @@ pub struct StoreNews {
 type MarkFields = (u64, u64, ByteVec);
 
 impl StoreNews {
-    /// Puts the news into a field of their own, unless there are none.
+    /// Encodes the high-water marks as field `number` of `f`. Nothing is written if all values are unset.
     pub(super) fn put(&self, f: &mut Fields, number: u32) {
         if *self == StoreNews::default() {
             return;

@@ -46,7 +46,7 @@ const FAREWELL_MAX: Duration = Duration::from_secs(1);
 /// When to retry a version that came after Goodbye: by then the sender has connected again.
 const RETRY_AFTER_GOODBYE_MS: u64 = 500;
 
-/// One connection after Hello.
+/// The server side of an authenticated peer connection that has completed the Hello handshake.
 pub(super) struct Session {
     server: Arc<Server>,
     pub(super) known: KnownPeer,
@@ -113,7 +113,7 @@ impl Session {
         })
     }
 
-    /// Writes frames until the connection ends; then sends what is waiting and closes TLS.
+    /// Writes frames until the connection ends, then flushes the queued frames and closes the TLS session.
     pub(super) async fn write(self: Arc<Self>, mut outgoing: Outgoing, mut line: impl AsyncWrite + Unpin) {
         let written = self.server.counters.bytes_out.clone();
         if self.over.run_until_cancelled(outgoing.write_to(&mut line, &written)).await.is_some() {

@@ -79,7 +79,7 @@ impl Replicator {
     /// suspension survives restarts.
     ///
     /// # Errors
-    /// [`Refused`]; nothing is suspended then.
+    /// Returns [`Refused`], in which case nothing was suspended.
     pub async fn suspend(&self, rule: Option<&str>, peer: Option<&str>) -> Result<Vec<LinkReport>, Refused> {
         let (subject, named) = self.subject(rule, peer)?;
         let mut suspensions = self.suspensions.lock().await;
@@ -89,8 +89,8 @@ impl Replicator {
         Ok(self.reports(&named))
     }
 
-    /// Resumes what [`Replicator::suspend`] stopped. A link that a resource suspends stays suspended, and the answer
-    /// says so.
+    /// Resumes links paused by [`Replicator::suspend`]. A link that is suspended in a resource's spec stays suspended, and
+    /// the response says so.
     ///
     /// # Errors
     /// [`Refused`]; calling again is safe.
@@ -202,7 +202,7 @@ impl Replicator {
         all
     }
 
-    /// The newest conflicts this site has seen, as they were recorded.
+    /// Lists this site's most recent write conflicts, as recorded in the journal.
     ///
     /// # Errors
     /// [`Refused::Unavailable`] when the journal cannot be read.
@@ -210,7 +210,7 @@ impl Replicator {
         Ok(self.shared.journal.conflicts(limit).await?)
     }
 
-    /// The newest conflicts this site has seen, each with the present state of its two versions.
+    /// Lists this site's most recent write conflicts, each with the current state of its two versions.
     ///
     /// # Errors
     /// [`Refused::Unavailable`] when the journal cannot be read.
@@ -243,9 +243,8 @@ impl Replicator {
         }
     }
 
-    /// Reads suspensions, jobs and losses of data from the journal again, since another replicator of the site may have
-    /// changed them.
-    /// Returns whether the suspensions changed.
+    /// Reloads suspensions, jobs and data loss state from the journal, because another replicator of the site may have
+    /// changed them. Returns whether the suspensions changed.
     pub(crate) async fn read_suspensions(&self) -> Result<bool, journal::Error> {
         let mut suspensions = self.suspensions.lock().await;
         let states = self.shared.journal.verb_states().await?;
@@ -286,7 +285,7 @@ impl Replicator {
         self.rules.borrow().rules.clone()
     }
 
-    /// The links of the documents in force, by the names people know; `None` means every rule or every peer.
+    /// Finds the active links that match a rule name and a peer name. `None` matches every rule or every peer.
     pub(crate) fn named(&self, rule: Option<&str>, peer: Option<&str>) -> Result<Vec<NamedLink>, Refused> {
         let set = self.documents();
         let existing = |names: Vec<&String>| match names.len() {
@@ -322,7 +321,8 @@ impl Replicator {
         self.report().links.into_iter().filter(is_named).collect()
     }
 
-    /// Asks a running link. `None` if this process does not push it, or if it did not answer in time.
+    /// Sends an admin request to a running link. Returns `None` if this process does not own the link or the request timed
+    /// out.
     pub(crate) async fn ask<T>(
         &self,
         name: &LinkName,

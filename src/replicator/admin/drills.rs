@@ -37,7 +37,7 @@ struct ReportQuery {
     id: Option<String>,
 }
 
-/// Routes of drills.
+/// Returns the admin socket routes that start, show and abort drills.
 pub(super) fn routes() -> Router<Arc<Replicator>> {
     Router::new().route("/drill", get(show).post(run)).route("/drills", get(list)).route("/drill/abort", post(abort))
 }

@@ -160,7 +160,7 @@ fn state(
             return (
                 "not_in_scope",
                 format!(
-                    "the version was already in the bucket when the bucket was found to be recreated; to replicate \
+                    "the bucket was recreated, and this version was written before that was detected; to replicate \
                      it, run {verb}"
                 ),
             );

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// Time between two points.
 const POINT_EVERY: Duration = Duration::from_secs(30);
-/// Points of a link: an hour of them, about a kilobyte.
+/// The number of lag samples kept per link. They cover one hour and take about a kilobyte.
 pub(super) const POINTS: usize = 120;
 
 /// Points from which the speed of a backlog is taken: one minute.
@@ -18,7 +18,7 @@ const ETA_MAX: u64 = 30 * 86_400_000;
 
 /// Rule, bucket, peer.
 type LinkKey = (String, String, String);
-/// Lags in seconds, oldest first; `None` where the lag was not known.
+/// A link's lag samples in seconds, oldest first. A sample is `None` if the lag was unknown.
 pub(super) type Lags = VecDeque<Option<f64>>;
 
 /// What is remembered of one link.
@@ -43,7 +43,7 @@ impl History {
         }
     }
 
-    /// Adds one point for each link and forgets links that no longer exist.
+    /// Adds one lag sample for each link, and drops the history of links that no longer exist.
     pub(super) fn add_points(&self, report: &SiteReport) {
         let mut all = self.lock();
         let mut current = BTreeMap::new();
@@ -62,13 +62,13 @@ impl History {
         *all = current;
     }
 
-    /// The points of a link.
+    /// Returns the recent lag samples of a link.
     pub(super) fn of(&self, link: &LinkReport) -> Lags {
         self.lock().get(&key(link)).map(|past| past.lags.clone()).unwrap_or_default()
     }
 
-    /// Seconds until the backlog is drained at the speed of the last minute. `None` if it does not shrink or is not
-    /// known.
+    /// Estimates the seconds until a link's backlog is drained, at the rate of the last minute. Returns `None` if the backlog
+    /// is unknown or not shrinking.
     pub(super) fn eta_seconds(&self, link: &LinkReport) -> Option<f64> {
         let (began, before) = *self.lock().get(&key(link))?.backlogs.front()?;
         let left = link.backlog_versions?;

@@ -31,7 +31,7 @@ struct CommandQuery {
     confirm: Option<String>,
 }
 
-/// Routes of the commands.
+/// Returns the admin socket routes for the CLI commands that control or inspect links.
 pub(crate) fn routes() -> Router<Arc<Replicator>> {
     Router::new()
         .route("/suspend", post(suspend))

@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-/// What an operator can suspend.
+/// The target of `isthmus suspend`: a rule, a peer or a single link.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// All links of the rule with this UID.
     Rule(String),
     /// All links to the Peer with this name.
     Peer(String),
-    /// One link: uid of the rule and name of the Peer.
+    /// One link, identified by the rule's UID and the Peer's name.
     Link(String, String),
 }
 
@@ -72,7 +72,7 @@ impl Subject {
 pub struct Suspensions(BTreeMap<Subject, u64>);
 
 impl Suspensions {
-    /// Picks the suspensions out of the command states in the journal; all other entries are skipped.
+    /// Extracts the suspensions from the journal's saved command states, ignoring all other entries.
     pub fn of(states: &[(String, String)]) -> Self {
         let suspended = states.iter().filter_map(|(subject, state)| {
             let subject = Subject::parse(subject)?;
@@ -82,7 +82,7 @@ impl Suspensions {
         Suspensions(suspended.collect())
     }
 
-    /// Suspends a subject. One that is suspended already keeps its time.
+    /// Suspends a rule, peer or link. If it is already suspended, the original start time is kept.
     ///
     /// # Errors
     /// Returns the journal's errors; nothing is suspended then.
@@ -96,7 +96,7 @@ impl Suspensions {
         Ok(())
     }
 
-    /// Resumes a subject and everything that is part of it.
+    /// Resumes a rule, peer or link, including any separately suspended links that belong to it.
     ///
     /// # Errors
     /// Returns the journal's errors; some parts may still be suspended, and calling again is safe.
@@ -118,8 +118,8 @@ impl Suspensions {
         }
     }
 
-    /// Returns what suspends a link, or `None` if it is not suspended. `set` must hold the resources as written,
-    /// without these suspensions applied.
+    /// Returns the command or resource field that suspends a link, or `None` if the link is not suspended. `set` must hold
+    /// the resources as written, without these suspensions applied.
     pub fn why(&self, set: &RuleSet, rule: &Rule, destination: &Destination) -> Option<Suspended> {
         let command = self.0.iter().find(|(subject, _)| subject.covers(&rule.uid, &destination.peer));
         if let Some((subject, since)) = command {

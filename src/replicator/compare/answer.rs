@@ -43,7 +43,7 @@ fn allowed(own_site: &str, peer: Option<PeerDoc>, question: &Question) -> Result
     };
     let projection = question.projection.clone();
     if projection.source.as_str() != peer.site_id || projection.target.as_str() != own_site {
-        return refuse(format!("site {} may only compare its own replication to this site", peer.site_id));
+        return refuse(format!("site {} may only request comparisons from itself to this site", peer.site_id));
     }
     if peer.suspend {
         return Err(Answer::Unavailable(Refusal::Suspended.to_string()));

@@ -29,12 +29,12 @@ struct LinkProgress {
     link: LinkVerify,
 }
 
-/// The jobs in the journal, as last read or written.
+/// A cache of the ReplicationJob entries in the journal, as last read or written by this process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Jobs(BTreeMap<String, String>);
 
 impl Jobs {
-    /// Picks the jobs out of the command states.
+    /// Extracts the job entries from the journal's saved command states.
     pub(crate) fn of(states: &[(String, String)]) -> Self {
         Jobs(states.iter().filter(|(subject, _)| subject.starts_with(ROOT)).cloned().collect())
     }
@@ -95,12 +95,12 @@ impl Jobs {
 }
 
 impl Replicator {
-    /// The request of a job, if it is known.
+    /// Returns the request submitted for a job, or `None` if the job is unknown.
     pub fn job_request(&self, job: &str) -> Option<JobRequest> {
         self.jobs.borrow().request(job)
     }
 
-    /// Number of other jobs that are requested and not suspended.
+    /// Counts the submitted jobs, other than `job`, that are not suspended.
     pub fn other_jobs(&self, job: &str) -> usize {
         self.jobs.borrow().all().into_iter().filter(|(uid, request)| uid != job && !request.is_suspended).count()
     }
@@ -150,10 +150,10 @@ impl Replicator {
         Ok(())
     }
 
-    /// The links a job is about under the documents in force, each narrowed to the prefix asked for.
+    /// Returns the active links that a job covers, each narrowed to the job's key prefix.
     ///
     /// # Errors
-    /// A sentence for people that says why there is none.
+    /// Returns a message that says why no link matches.
     pub(crate) fn job_links(&self, request: &JobRequest) -> Result<Vec<(LinkName, LinkView)>, String> {
         let state = self.state();
         let is_meant = |peer: &str| request.peer.as_ref().is_none_or(|wanted| wanted == peer);

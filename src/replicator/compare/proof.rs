@@ -17,9 +17,9 @@ use tokio::time::Instant;
 /// The rate limits of background verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
-    /// Versions per page, approximately.
+    /// The approximate number of versions compared per page.
     pub page_items: usize,
-    /// Shortest pause between two passes, and before a page that could not be compared is tried again.
+    /// The minimum pause between two verification passes, and before retrying a page whose comparison failed.
     pub pause: Duration,
     /// The minimum time between the end of one pass and the next, if it is longer than `pause`.
     pub after_pass: Duration,
@@ -35,7 +35,7 @@ const REST_MAX: Duration = Duration::from_secs(60);
 const PAID_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Pace {
-    /// Returns slower limits for a target that charges per request.
+    /// Returns slower verification rates, for an external S3 target that charges per request.
     pub fn paid_by_request(self) -> Pace {
         Pace { after_pass: PAID_PAUSE, ..self }
     }
@@ -176,7 +176,7 @@ impl Proof {
             Fate::Stands(difference, reason) => (
                 difference,
                 Some(reason.unwrap_or_else(|| {
-                    "the version is missing at this site, which fetches from peers only after it detects data loss"
+                    "the version exists only at the peer; this site fetches versions back only after it detects data loss"
                         .into()
                 })),
             ),

@@ -101,7 +101,7 @@ struct Reading {
 }
 
 impl Sides {
-    /// All pages of this site in order; together they cover every possible key.
+    /// Streams the local bucket's versions in pages, in key order. Together the pages cover the entire key space.
     pub fn pages(&self) -> impl Stream<Item = Result<Page, Error>> + '_ {
         let reading = self.reading(None, PAGE_ITEMS);
         futures::stream::try_unfold(reading, |mut reading| async move {
@@ -162,7 +162,7 @@ impl Sides {
                     }
                     descent.items(items, is_last)?;
                 }
-                _ => return Err(Error::NoAnswer("unexpected response type".into())),
+                _ => return Err(Error::NoAnswer("the response type does not match the request".into())),
             }
         }
         Ok(descent.differences())
@@ -216,11 +216,10 @@ impl Sides {
         }
     }
 
-    /// Asks what the peer reads from these spans of versions; returns one answer per span. Repeats like
-    /// [`Sides::ask`].
+    /// Asks the peer to hash byte ranges of versions, and returns one result per range. Retries like [`Sides::ask`].
     ///
     /// # Errors
-    /// Any [`Error`]; nothing is known about them then.
+    /// Any [`Error`]; no results are available then.
     pub(crate) async fn ask_contents(&self, ask: &ContentAsk) -> Result<Vec<Content>, Error> {
         let once = || async {
             let Some(FarEnd::Site(line)) = self.line.borrow().clone() else { return Err(Error::PeerDown) };
@@ -228,7 +227,7 @@ impl Sides {
         };
         match self.ask_repeatedly(once).await? {
             Answer::Contents(contents) if contents.len() == ask.spans.len() => Ok(contents),
-            _ => Err(Error::NoAnswer("unexpected response type".into())),
+            _ => Err(Error::NoAnswer("the response type does not match the request".into())),
         }
     }
 

@@ -66,14 +66,14 @@ pub struct Comparison {
     pub refill: Arc<Refill>,
 }
 
-/// The report of a comparison that has just begun.
+/// Returns the initial report of a comparison that has just started.
 pub(crate) fn begun(rule: &str, repair: bool, links: &[Comparison]) -> VerifyReport {
     let existing = links.iter().any(|link| link.existing);
     let links = links.iter().map(|link| LinkVerify::begun(&link.peer, &link.bucket)).collect();
     VerifyReport { rule: rule.into(), repair, existing, links }
 }
 
-/// Result for one difference.
+/// The outcome for one version that differed between this site and the peer.
 pub(crate) enum Fate {
     /// The difference remains, with the error if a repair failed.
     Stands(Difference, Option<String>),
@@ -115,7 +115,7 @@ pub async fn run(links: Vec<Comparison>, show: watch::Sender<VerifyReport>) {
         let ended = ended.and_then(|()| peer_loss.map_or(Ok(()), |why| Err(Error::PeerLostData(why))));
         let excluded = match ended {
             Ok(()) => link.count_excluded(&sides).await.unwrap_or_else(|error| {
-                tracing::warn!(peer = link.peer, bucket = link.bucket, %error, "Excluded versions could not be counted.");
+                tracing::warn!(peer = link.peer, bucket = link.bucket, %error, "Cannot count versions excluded by the rule.");
                 None
             }),
             Err(_) => None,
@@ -155,7 +155,7 @@ fn count(report: &mut LinkVerify, sides: &Sides, millis: u64) {
 }
 
 impl Comparison {
-    /// The two sides as the link sees them at the moment.
+    /// Returns the local and remote sides of the comparison, using the link's current state.
     pub(crate) fn sides(&self) -> Sides {
         let since = if self.existing { None } else { self.watch.report.borrow().copies_since };
         Sides {
@@ -177,8 +177,8 @@ impl Comparison {
         }
     }
 
-    /// Whether this process pushes the link, the peer is connected, the link has caught up, and neither store is being
-    /// filled again after a loss.
+    /// Whether the link is ready for a comparison: this process owns it, the peer is connected, the link has caught up, and
+    /// neither store is resyncing after data loss.
     pub(crate) fn is_settled(&self) -> bool {
         let (report, is_up) = (self.watch.report.borrow(), self.watch.far_end.borrow().is_some());
         let is_refilled = self.refill.open_loss().is_some() || self.peer_loss().is_some();
@@ -236,7 +236,8 @@ impl Comparison {
         Ok(())
     }
 
-    /// Compares a page, a second time if it differs, and repairs the differences that remain.
+    /// Compares one page of keys with the peer. If there are differences, it compares the page again and repairs those that
+    /// remain.
     pub(crate) async fn compare_and_repair(&self, sides: &Sides, page: Page) -> Result<Vec<Fate>, Error> {
         let range = page.range.clone();
         let first: BTreeSet<_> = sides.compare(page).await?.into_iter().collect();
@@ -273,7 +274,7 @@ impl Comparison {
         matches!(tokio::time::timeout(SETTLE_MAX, shown.wait_for(has_caught_up)).await, Ok(Ok(_)))
     }
 
-    /// Whether the version of a difference was permanently deleted here.
+    /// Whether the differing version was permanently deleted at this site.
     pub(crate) async fn is_purged(&self, difference: &Difference) -> Result<bool, Error> {
         let (key, id) = difference.place();
         Ok(self.store.stat(&self.bucket, key, id).await?.is_some_and(|version| version.purged().is_some()))

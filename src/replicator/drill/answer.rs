@@ -18,7 +18,7 @@ const MEASURED: Duration = Duration::from_secs(3);
 /// Content of the object that a probe writes.
 const PROBE: &[u8] = b"written, read back, listed and deleted by a drill";
 
-/// Carries out one step for `peer`, whose certificate has been verified.
+/// Performs one drill step requested by the authenticated `peer`.
 pub(in super::super) async fn answer(receive: &SiteReceiver, peer: &str, ask: DrillAsk) -> Answer {
     let refused = |why: String| {
         let labels = RefusedLabels { peer: peer.into(), reason: "drill".into() };
@@ -35,7 +35,9 @@ pub(in super::super) async fn answer(receive: &SiteReceiver, peer: &str, ask: Dr
         }
         None => return refused(format!("Peer {peer} no longer exists at the remote site")),
     };
-    let Some(host) = receive.drills.host() else { return refused("this process does not run drills".into()) };
+    let Some(host) = receive.drills.host() else {
+        return refused("drills are not enabled in the remote replicator process".into());
+    };
     if !is_id(&ask.id) {
         return refused(format!("invalid drill ID {:?}", ask.id));
     }
@@ -61,7 +63,7 @@ pub(in super::super) async fn answer(receive: &SiteReceiver, peer: &str, ask: Dr
 }
 
 impl Replicator {
-    /// Whether this site could take part in a drill at the moment.
+    /// Checks whether this site can take part in a drill now.
     pub(super) fn drill_check(&self) -> Result<DrillState, String> {
         if let Some(id) = self.any_part() {
             return Err(super::canary::Error::Busy(id).to_string());
@@ -105,10 +107,11 @@ impl Replicator {
         }
     }
 
-    /// Writes, reads, lists and deletes a key in each place of the drill, as a client of this site's store.
+    /// Tests that this site can serve clients, by writing, reading, listing and deleting an object under each of the drill's
+    /// prefixes.
     pub(super) async fn probe(&self, id: &str, key: &str) -> Result<(), String> {
         if self.drills.fault(id).is_none_or(|fault| fault.is_fenced) {
-            return Err("the drill is blocking writes at the probed site".into());
+            return Err("cannot write the probe object: the drill blocks writes at that site, or has ended".into());
         }
         let store = &self.shared.store;
         let client = store.client().ok_or_else(|| super::canary::Error::NoClient.to_string())?;
@@ -129,7 +132,7 @@ impl Replicator {
         Ok(())
     }
 
-    /// Starts comparing what the drill's outgoing links have sent.
+    /// Starts comparing the data replicated by the drill's outgoing links with the peer.
     pub(super) fn compare_drilled(&self, id: &str) -> Result<(), String> {
         for DrilledLink { name, rule } in self.drills.drilled_links(id) {
             self.verify_to(&rule, Some(&name.peer), false, false)
@@ -138,7 +141,8 @@ impl Replicator {
         Ok(())
     }
 
-    /// State of the drill's outgoing links and of their comparison, from measurements made after this call.
+    /// Returns the state of the drill's outgoing links and of their comparison, using only measurements taken after the call
+    /// starts.
     pub(super) async fn look(&self, id: &str) -> DrillState {
         let drilled = self.drills.drilled_links(id);
         let (backlog, lag) = self.measure_drilled(&drilled).await;
@@ -185,8 +189,8 @@ impl Replicator {
         drilled.iter().map(of).try_fold(Judged::default(), |sum, judged| Some(add(sum, judged?)))
     }
 
-    /// Records how long versions of the drills' links have waited. Links whose lag is not known are left for the next
-    /// call.
+    /// Records the current replication delay on each drill's links. A drill is skipped until the lag of all its links is
+    /// known.
     pub(super) fn note_waits(&self) {
         let ids: Vec<_> = self.drills.parts().keys().cloned().collect();
         for id in ids {

@@ -42,7 +42,7 @@ struct DrillRecord {
     places: Option<Vec<DrillPrefix>>,
 }
 
-/// Why this site could not take part in a drill, or cannot end its part yet.
+/// Why this site cannot join a drill, or cannot clean up after one yet.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error("drill {0} is still running or has not been cleaned up yet; see isthmus drill list")]
@@ -68,8 +68,7 @@ fn subject(id: &str) -> String {
 }
 
 impl Replicator {
-    /// Watches the deadlines until the process stops, and takes up drills from before a restart that the journal
-    /// still lists.
+    /// Enforces the deadlines of drills until the process stops, and adopts drills left in the journal from before a restart.
     pub(super) async fn keep_parts(&self, stop: CancellationToken) {
         let faults = async {
             loop {
@@ -92,7 +91,7 @@ impl Replicator {
         stop.run_until_cancelled(async { tokio::join!(faults, parts) }).await;
     }
 
-    /// Ends this site's part in a drill. If something is left, it is logged and tried again later.
+    /// Cleans up after a drill at this site. A failure is logged, and the cleanup is retried later.
     pub(super) async fn remove_or_say(&self, id: &str) {
         if let Err(e) = self.remove_part(id).await {
             tracing::warn!(drill = id, error = %e, "Cannot clean up after a drill; will retry.");
@@ -160,7 +159,7 @@ impl Replicator {
         Ok(())
     }
 
-    /// Makes the canary of a drill with a peer. It is removed after `ttl`, whatever happens.
+    /// Creates the canary bucket for a drill with a peer. The bucket is removed after `ttl` at the latest.
     pub(super) async fn make_canary(
         &self,
         id: &str,
@@ -182,8 +181,8 @@ impl Replicator {
         Ok(())
     }
 
-    /// Registers this site's part in a drill for the time `ttl`, unless it takes part in one already, and records
-    /// what must be removed afterwards.
+    /// Registers this site as a participant in a drill for `ttl`, unless it is already in a drill, and records in the journal
+    /// what must be cleaned up afterwards.
     pub(super) async fn keep_part(
         &self,
         id: &str,
@@ -222,8 +221,8 @@ impl Replicator {
         Ok(())
     }
 
-    /// Ends this site's part in a drill: first the fault, then the objects, then the record of them. Calling it again
-    /// is safe, and [`Replicator::keep_parts`] does so after a failure.
+    /// Cleans up after a drill at this site: removes the injected fault, then the test objects, then the journal record. It
+    /// is idempotent, and [`Replicator::keep_parts`] retries it after a failure.
     pub(super) async fn remove_part(&self, id: &str) -> Result<(), Error> {
         let (peer, places) = {
             let mut parts = self.drills.parts();
@@ -250,8 +249,8 @@ impl Replicator {
         Ok(())
     }
 
-    /// Removes what a live drill wrote, until a pass leaves as many versions as the one before: those are guarded and
-    /// stay.
+    /// Deletes a live drill's test objects, repeating until the number of remaining versions stops changing. Those that
+    /// remain are protected by Object Lock.
     pub(super) async fn clear_places(&self, places: &[DrillPrefix]) -> Result<(), Error> {
         let client = self.shared.store.client().ok_or(Error::NoClient)?;
         let mut before = None;
@@ -294,7 +293,7 @@ impl Replicator {
         Ok(())
     }
 
-    /// The id of a drill that this site takes part in, if there is one.
+    /// Returns the ID of a drill in which this site takes part, if there is one.
     pub(super) fn any_part(&self) -> Option<String> {
         self.drills.parts().keys().next().cloned()
     }

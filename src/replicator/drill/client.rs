@@ -17,7 +17,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the answers to writes that were begun before the fence.
 const QUIET: Duration = Duration::from_secs(6);
 
-/// A running client; dropping it stops it.
+/// A drill's running test client. Dropping it stops the client.
 pub(super) struct Client {
     ledger: Arc<Mutex<Ledger>>,
     turns: Arc<Semaphore>,
@@ -25,7 +25,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Starts writing where the drill writes at this site.
+    /// Starts the test client, which writes to the drill's buckets and prefixes at this site.
     pub(super) fn start(host: Arc<Replicator>, plan: &Plan) -> Client {
         let client =
             Client { ledger: Arc::default(), turns: Arc::new(Semaphore::new(AT_ONCE)), stop: CancellationToken::new() };
@@ -50,17 +50,17 @@ impl Client {
         client
     }
 
-    /// The answers so far.
+    /// Returns the results of the test client's writes so far.
     pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {
         locked(&self.ledger)
     }
 
-    /// Starts no further writes.
+    /// Stops the test client from starting new writes.
     pub(super) fn stop(&self) {
         self.stop.cancel();
     }
 
-    /// Waits until every write begun before this call was answered.
+    /// Waits until every write started before this call has completed.
     pub(super) async fn quiet(&self) {
         let all = u32::try_from(AT_ONCE).expect("few");
         // Writes begun in the meantime are refused at once, or answered within their own time limit.

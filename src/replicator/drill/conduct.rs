@@ -53,7 +53,8 @@ impl<'a> DrillPeer<'a> {
         DrillPeer { host, plan }
     }
 
-    /// Asks for one step, repeatedly while the connection is broken. Every step may be repeated.
+    /// Asks the peer to perform one drill step, retrying for up to `patience` while it is disconnected. Every step is
+    /// idempotent.
     pub(super) async fn ask(&self, act: Act, patience: Duration) -> Result<DrillState, String> {
         let by = Instant::now() + patience;
         loop {
@@ -154,7 +155,7 @@ impl Replicator {
         Ok(shown.borrow().clone())
     }
 
-    /// The report of the drill with this id; without one, of the drill that runs or ran last.
+    /// Returns the report of the drill with this ID or, with `None`, of the running or most recent drill.
     pub async fn drill_report(&self, id: Option<&str>) -> Option<Report> {
         let is_it = |report: &Report| id.is_none_or(|id| report.plan.id == id);
         match self.driven_report().filter(is_it) {
@@ -208,7 +209,7 @@ impl Replicator {
     }
 }
 
-/// A drill under way.
+/// The driver of a running drill at the site that initiated it.
 pub(super) struct Conductor {
     pub(super) host: Arc<Replicator>,
     pub(super) plan: Plan,

@@ -11,36 +11,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// This site's part in a live drill.
+/// The links and key prefixes that a live drill affects at this site.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LivePart {
-    /// The links from here to the peer.
+    /// The drill's outgoing links, from this site to the peer.
     pub(super) links: Vec<DrilledLink>,
-    /// The names that the peer's links use in their frames.
+    /// The names of the peer's links to this site, as used in the peer protocol.
     pub(super) incoming: Vec<String>,
-    /// Where the drill writes at this site.
+    /// The buckets and key prefixes in which the drill writes test objects at this site.
     pub(super) places: Vec<DrillPrefix>,
 }
 
 /// A link of this site in a live drill.
 pub(super) struct OwnLink {
     pub(super) drilled: DrilledLink,
-    /// How it is described to the peer.
+    /// The description of the link that is sent to the peer.
     pub(super) live_link: LiveLink,
 }
 
 impl LivePart {
-    /// Whether the drill acts on this link.
+    /// Whether the drill affects this link.
     pub(super) fn acts_on(&self, name: &LinkName) -> bool {
         self.links.iter().any(|drilled| drilled.name == *name)
     }
 }
 
 impl Replicator {
-    /// The links of the rules that a plan names, unless one of them cannot be drilled at the moment.
+    /// Returns the links of the rules named in a drill plan, after checking that each is ready for a live drill.
     ///
     /// # Errors
-    /// A sentence for people that names the rule.
+    /// Returns a message that names the rule that is not ready.
     pub(super) fn named_links(&self, plan: &Plan) -> Result<Vec<OwnLink>, String> {
         let views = self.views();
         let mut all = Vec::new();
@@ -56,10 +56,10 @@ impl Replicator {
         Ok(all)
     }
 
-    /// The links from here to `peer` that lead back between the buckets of the peer's own links.
+    /// Returns the reverse links of `peer_links`: this site's links to `peer` between the same pairs of buckets.
     ///
     /// # Errors
-    /// A sentence for people that names the rule.
+    /// Returns a message that names the rule that is not ready for the drill.
     pub(super) fn links_back(&self, peer: &str, peer_links: &[LiveLink]) -> Result<Vec<OwnLink>, String> {
         let leads_back = |view: &&LinkView| {
             view.peer.name() == peer
@@ -138,8 +138,8 @@ impl Replicator {
         Ok(OwnLink { drilled: DrilledLink { name, rule: rule.clone() }, live_link })
     }
 
-    /// Checks that this site accepts what the drill sends over this link of the peer. Versions refused by a grant
-    /// would be parked at the peer until a person looks.
+    /// Checks that this site's inbound grants allow the drill's writes on one of the peer's links. Otherwise the rejected
+    /// versions would be parked at the peer until an operator retries them.
     pub(super) async fn accepts(&self, peer: &PeerDoc, id: &str, link: &LiveLink) -> Result<(), String> {
         let (site, bucket) = (&self.site_id, &link.to);
         let grant = peer.inbound.iter().find(|grant| grant.bucket == *bucket);
@@ -166,10 +166,10 @@ impl Replicator {
         Ok(())
     }
 
-    /// Takes part in a live drill that another site drives.
+    /// Joins a live drill that another site initiated.
     ///
     /// # Errors
-    /// A sentence for people; nothing was begun.
+    /// Returns a message that says why this site cannot join. Nothing was started.
     pub(super) async fn join_live(
         &self,
         id: &str,
@@ -190,10 +190,10 @@ impl Replicator {
         Ok(back)
     }
 
-    /// Begins this site's part in a live drill. It ends after `ttl`, whatever happens. Calling it again is safe.
+    /// Starts a live drill at this site. It ends after `ttl` at the latest. Idempotent.
     ///
     /// # Errors
-    /// A sentence for people; nothing was begun.
+    /// Returns a message that says why the drill cannot start. Nothing was started.
     pub(super) async fn stage(
         &self,
         id: &str,
@@ -218,11 +218,11 @@ impl Replicator {
         Ok(())
     }
 
-    /// Sets the fault of this site's part in a drill and, for a live drill, the fences of its buckets. Both end by
-    /// themselves.
+    /// Injects a drill's fault at this site and, for a live drill, fences its buckets against clients. Both expire after
+    /// `ttl`.
     ///
     /// # Errors
-    /// A sentence for people: the drill is ending, or the store cannot set the fence.
+    /// Returns a message if the drill is being stopped or the store cannot set the fence.
     pub(super) async fn inject(&self, id: &str, cut: Cut, fence: Fence, ttl: Duration) -> Result<(), String> {
         if !self.drills.set_fault(id, cut, fence, ttl) {
             return Err("the drill is being stopped".into());
@@ -230,7 +230,7 @@ impl Replicator {
         self.fence(id, fence, ttl).await
     }
 
-    /// Sets or lifts the fences of a live drill's buckets, which make this site's store refuse its clients.
+    /// Sets or removes the fences on a live drill's buckets. A fence makes the local store reject client requests.
     pub(super) async fn fence(&self, id: &str, fence: Fence, ttl: Duration) -> Result<(), String> {
         let (buckets, left) = {
             let mut parts = self.drills.parts();
@@ -253,7 +253,7 @@ impl Replicator {
         Ok(())
     }
 
-    /// Number of versions of a drill that are left here, counted up to one page per place.
+    /// Counts a drill's test versions that remain at this site, reading at most one page per prefix.
     pub(super) async fn left_in(&self, places: &[DrillPrefix]) -> Result<u64, crate::store::Error> {
         /// More than any live drill writes.
         const PAGE: usize = 1_000;

@@ -21,9 +21,11 @@ const CONFLICTS_READ: usize = 1_000;
 const READ_AT_ONCE: usize = 16;
 
 impl Conductor {
-    /// What would have been lost if this site had disappeared at the fault.
+    /// Measures the data that would have been lost if this site had failed permanently when the fault was injected.
     pub(super) async fn measure(&self) -> Result<Found, String> {
-        let Some(fault_at) = self.machine.figures.fault_at else { return Err("no fault was injected".into()) };
+        let Some(fault_at) = self.machine.figures.fault_at else {
+            return Err("cannot measure data loss: no fault was injected".into());
+        };
         let until = fault_at.max(self.acked_until());
         if self.plan.is_live() {
             // Only while the fault lasts does nothing of what is missing arrive.
@@ -72,7 +74,7 @@ impl Conductor {
         Ok(at_risk)
     }
 
-    /// Conflicts in the drill's buckets that this site has recorded since the fault, at most [`CONFLICTS_READ`].
+    /// Counts the write conflicts recorded in the drill's buckets since the fault was injected, up to [`CONFLICTS_READ`].
     pub(super) async fn conflicts(&self) -> Result<u64, String> {
         let since = self.machine.figures.fault_at.unwrap_or(u64::MAX);
         let places = self.host.drills.places(&self.plan.id);

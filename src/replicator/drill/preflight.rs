@@ -20,7 +20,7 @@ const CERTIFICATE_SPARE_MILLIS: u64 = 3_600_000;
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Replicator {
-    /// Whether the drill may begin. `Ok(Err(_))` is the reason why not, for its report.
+    /// Runs a drill's preflight checks. If one fails, `Ok(Err(_))` holds the reason for the drill's report.
     ///
     /// # Errors
     /// [`Refused`]: there is no such peer.

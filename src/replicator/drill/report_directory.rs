@@ -11,7 +11,7 @@ const REPORTS_MAX: usize = 50;
 /// A report takes a few kilobytes; a larger file is not one of ours.
 const REPORT_BYTES_MAX: u64 = 1 << 20;
 
-/// The folder of reports.
+/// The directory in which drill reports are stored.
 #[derive(Clone, Debug)]
 pub(super) struct ReportDirectory(PathBuf);
 
@@ -20,7 +20,7 @@ impl ReportDirectory {
         ReportDirectory(folder)
     }
 
-    /// Stores a report and removes the oldest beyond [`KEPT_MAX`].
+    /// Saves a drill report, and deletes the oldest reports if there are more than [`KEPT_MAX`].
     pub(super) async fn keep(&self, report: &Report) -> io::Result<()> {
         let (folder, report) = (self.0.clone(), report.clone());
         run_blocking(move || keep(&folder, &report)).await

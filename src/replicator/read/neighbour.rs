@@ -22,7 +22,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Ranges of one body requested at once; each reader takes up to 2 MiB of memory for them.
 const READS_AT_ONCE: usize = 4;
 
-/// A peer that can be asked for versions of a bucket.
+/// A peer to which reads of a bucket can be proxied.
 pub(crate) struct Lender {
     /// The peer's siteID.
     pub site: String,
@@ -48,7 +48,7 @@ impl Neighbours {
         self.replicator.borrow().as_ref()?.upgrade()
     }
 
-    /// Buckets that may be read from a peer.
+    /// Lists the buckets whose reads can be proxied to a peer.
     pub(crate) fn buckets(&self) -> Vec<String> {
         self.replicator().map(|replicator| replicator.readable_buckets()).unwrap_or_default()
     }
@@ -90,7 +90,7 @@ impl Neighbour for Neighbours {
     }
 }
 
-/// The bytes of a range in order, requested a little ahead of the reader.
+/// Streams a byte range of a version from the peer, with a small read-ahead.
 pub(crate) fn body(line: &Arc<Connection>, read: &ReadRequest, range: Range<u64>) -> Body {
     let (line, read) = (line.clone(), read.clone());
     let starts = (range.start..range.end).step_by(READ_BYTES_MAX as usize);

@@ -11,7 +11,7 @@ use crate::store::Error;
 use storage_engine::clock::DATE_AHEAD_MAX_MILLIS;
 use storage_engine::s3::check_document;
 
-/// Describes a bucket to `peer`, after joining the documents it sent.
+/// Merges any bucket configuration that `peer` sent, and returns the bucket's settings.
 pub(super) async fn answer(receive: &SiteReceiver, site: &str, peer: &str, ask: BucketAsk) -> Answer {
     let Some(doc) = receive.rules.borrow().rules.peers.get(peer).cloned() else {
         return Answer::Refused(format!("Peer {peer} no longer exists at the receiving site"));

@@ -47,7 +47,7 @@ impl LinkLosses {
         LinkLosses { heard, compared, is_new: is_new.into(), last_here }
     }
 
-    /// When the local store last lost data, in Unix milliseconds; 0: never.
+    /// When the local store last lost data, in Unix milliseconds, or 0 if never.
     pub fn last_here(&self) -> u64 {
         self.last_here.load(Ordering::Relaxed)
     }

@@ -2,7 +2,7 @@
 use crate::peer::frame::store::StoreMark;
 use storage_engine::feed::Cursor;
 
-/// What a site knows of its own store.
+/// The local store's last change feed high-water mark and its resync state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OwnStore {
     pub mark: StoreMark,
@@ -10,7 +10,7 @@ pub(super) struct OwnStore {
     pub is_refilled: bool,
 }
 
-/// Two places at which the own store ended.
+/// The end of the local change feed at startup and now, for comparison with earlier high-water marks.
 #[derive(Clone, Debug)]
 pub(super) struct StoreEnds {
     /// When this process first saw the store, Unix milliseconds.
@@ -28,8 +28,8 @@ impl StoreEnds {
     }
 }
 
-/// The state of the own store, from what this site (`known`) and a peer (`told`) remember of it. After a new loss, the
-/// number of the loss is greater than in both.
+/// Determines whether the local store has lost data, from the high-water marks recorded by this site (`known`) and by a peer
+/// (`told`). A newly detected loss gets a higher number than any loss in those marks.
 pub(super) fn judge(known: Option<&OwnStore>, told: Option<&StoreMark>, ends: &StoreEnds, now: u64) -> OwnStore {
     let marks = || known.map(|known| &known.mark).into_iter().chain(told);
     let last_loss = marks().map(|mark| mark.loss).max().unwrap_or_default();
@@ -44,8 +44,8 @@ pub(super) fn judge(known: Option<&OwnStore>, told: Option<&StoreMark>, ends: &S
     OwnStore { mark: StoreMark { loss, at: now, end: ends.now.clone() }, is_refilled }
 }
 
-/// Whether a mark that a peer sends of its store replaces the one that is remembered. After a loss that the peer does
-/// not know of, the old mark stays: it is the evidence.
+/// Whether the high-water mark that a peer reports for its store should replace the recorded one. If the peer has lost data
+/// without noticing, the old mark is kept as evidence of the loss.
 pub(super) fn is_newer(known: &StoreMark, told: &StoreMark) -> bool {
     told.loss > known.loss || told.loss == known.loss && told.end != known.end && told.end.has_passed(&known.end)
 }

@@ -58,7 +58,7 @@ struct Fetcher<'a> {
 }
 
 impl Replicator {
-    /// Fetches own versions whenever the store has lost data. Runs until it is dropped.
+    /// Fetches the versions written at this site from the peers after each local data loss. Runs until the future is dropped.
     pub(in crate::replicator) async fn fetch_own_versions(&self) {
         let mut failed: BTreeMap<LinkName, (Instant, String)> = BTreeMap::new();
         let mut done_since: Option<Instant> = None;

@@ -16,10 +16,10 @@ use tokio::time::Instant;
 const COMPARE_PAUSE: Duration = Duration::from_secs(5);
 
 impl RunningLink<'_> {
-    /// Passes an input on to the state machine.
+    /// Passes an input to the link's state machine.
     ///
     /// # Errors
-    /// The link ends at once, in this way.
+    /// Returns the reason why the link must stop immediately.
     pub(super) fn apply(&mut self, input: LinkInput) -> Result<(), Ended> {
         let event = match input {
             LinkInput::ClaimLost => {

@@ -9,7 +9,7 @@ use crate::replicator::resources::SiteResources;
 use crate::rule::plan::LinkView;
 use crate::store::Cursor;
 
-/// Where a link begins or continues.
+/// The position from which a link starts or resumes.
 pub(super) struct Loaded {
     /// The checkpoint to start from, or `None` for the beginning of the change feed.
     pub checkpoint: Option<Checkpoint>,
@@ -18,7 +18,8 @@ pub(super) struct Loaded {
     pub is_new: bool,
 }
 
-/// Loads the position and the retry rows of a link. From then on its store keeps the changes the link needs.
+/// Loads a link's position and failed versions from the journal. From then on, the store retains the changes that the link
+/// needs.
 pub(super) async fn load(
     shared: &SiteResources,
     view: &LinkView,

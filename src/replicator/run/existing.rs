@@ -16,12 +16,12 @@ const PAGE_ITEMS: usize = 2048;
 /// One batch read by a backfill.
 pub struct Surveyed {
     pub changes: Vec<Change>,
-    /// Where the next read continues: a position in the feed or a key, depending on the pass.
+    /// Where the next read continues: a change feed position or an object key, depending on the kind of backfill.
     pub cursor: Cursor,
     pub is_last: bool,
 }
 
-/// Why a read failed.
+/// Why a backfill read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot read the local store: {0}")]

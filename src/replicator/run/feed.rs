@@ -11,10 +11,10 @@ use std::time::Duration;
 
 /// The maximum number of changes per read of the change feed.
 pub const BATCH: usize = 256;
-/// Pause after an error of the own store.
+/// The delay before retrying after an error from the local store.
 pub(super) const PAUSE: Duration = Duration::from_millis(250);
 
-/// A batch, or why there is none.
+/// The result of one read of the change feed.
 pub(super) type FeedRead = Result<FeedBatch, FeedTrouble>;
 
 /// Why the feed returned no batch.
@@ -28,7 +28,7 @@ pub(super) enum FeedTrouble {
     Error(store::Error),
 }
 
-/// Why a read of the pass over existing versions failed.
+/// Why a backfill read failed.
 #[derive(Debug)]
 pub(super) enum SurveyError {
     Feed(FeedTrouble),
@@ -51,7 +51,7 @@ impl FeedTrouble {
 }
 
 impl RunningLink<'_> {
-    /// Starts the next reads, if they are wanted and none is under way.
+    /// Starts the next change feed and backfill reads, if the link needs them and they are not already in progress.
     pub(super) fn start_reads(&mut self) {
         if self.place.is_intake_open && self.under_way.reading.is_none() {
             let after = std::mem::take(&mut self.place.pause);
@@ -69,7 +69,7 @@ impl RunningLink<'_> {
         }
     }
 
-    /// Starts the next read of the pass over existing versions, after a pause.
+    /// Starts the next backfill read after a delay.
     pub(super) fn survey(
         &self,
         survey: BackfillScan,
@@ -88,7 +88,7 @@ impl RunningLink<'_> {
     }
 }
 
-/// The events of a batch as changes for the link.
+/// Converts a batch of change feed events into changes for the link's state machine.
 pub(super) fn changes(events: Vec<storage_engine::feed::FeedEvent>) -> Vec<Change> {
     let change = |e: storage_engine::feed::FeedEvent| Change {
         version: Arc::new(e.version),

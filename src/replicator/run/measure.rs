@@ -24,7 +24,7 @@ const COUNT_EXISTING_EVERY: u32 = 20;
 /// The own store's feed counts as working again when no read has failed for this long and its backlog can be counted.
 const FEED_WORKS_AFTER: Duration = Duration::from_secs(1);
 
-/// When to measure, and what is counted between measurements.
+/// The schedule of a link's backlog measurements, and the counters kept between them.
 pub(super) struct Measures {
     pub next_at: Instant,
     /// Versions done since the link started, and how many of those that arrived were late.
@@ -56,7 +56,7 @@ impl Measures {
     }
 }
 
-/// What the own store reported about a link's backlog at one moment.
+/// One measurement of a link's backlog, as reported by the local store.
 pub(super) struct Measurement {
     began: Instant,
     /// Unix milliseconds.
@@ -69,7 +69,7 @@ pub(super) struct Measurement {
     behind_pass: Option<Option<Backlog>>,
 }
 
-/// What a measurement asks the own store.
+/// A query to the local store for a link's backlog.
 pub(super) struct BacklogQuestion {
     at: u64,
     route: Arc<Route>,
@@ -106,7 +106,7 @@ impl BacklogQuestion {
 }
 
 impl RunningLink<'_> {
-    /// What to ask the store this time.
+    /// Builds the backlog query for the link's current position.
     pub(super) fn backlog_question(&self) -> BacklogQuestion {
         let pass = self.link.survey().filter(|pass| !pass.compares && self.measures.until_counted == 0);
         BacklogQuestion {
@@ -120,7 +120,7 @@ impl RunningLink<'_> {
         }
     }
 
-    /// Shows one consistent snapshot of what the link knows and what waits behind its cursor.
+    /// Publishes a consistent status snapshot that combines the link's own state with the measured backlog after its cursor.
     pub(super) fn measured(&mut self, measurement: Measurement) {
         let Measurement { began, at, is_bucket_gone, behind, behind_pass } = measurement;
         self.place.is_bucket_gone |= is_bucket_gone;

@@ -13,7 +13,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use std::time::Duration;
 use storage_engine::clock::Clock;
 
-/// What can happen to a running link.
+/// An input to the event loop of a running link.
 pub(super) enum LinkInput {
     /// The link's lease was lost, so nothing more may be sent or recorded.
     ClaimLost,
@@ -28,7 +28,7 @@ pub(super) enum LinkInput {
     },
     /// The store answered a report of the link's progress.
     Reported,
-    /// A read of the feed ended.
+    /// A read of the change feed finished.
     Read(FeedRead),
     /// A backfill read finished.
     Surveyed(Result<Surveyed, SurveyError>),
@@ -57,24 +57,24 @@ pub(super) enum LinkInput {
     Measured(Measurement),
 }
 
-/// What is under way between two steps.
+/// The asynchronous operations that a running link has in progress: reads, transfers and journal writes.
 #[derive(Default)]
 pub(super) struct UnderWay {
     pub reading: Option<BoxFuture<'static, FeedRead>>,
     pub flights: FuturesUnordered<Flight>,
     pub recording: Option<Recording>,
-    /// Reports the link's progress to the store without a commit.
+    /// The request in progress that reports the link's progress to the store without committing a cursor.
     pub reporting: Option<BoxFuture<'static, ()>>,
     pub surveying: Option<BoxFuture<'static, Result<Surveyed, SurveyError>>>,
-    /// Counts the versions of the bucket, for the brake.
+    /// The request in progress that counts the bucket's versions for the mass-delete brake.
     pub counting: Option<BoxFuture<'static, u64>>,
-    /// When the link wants to be woken, in Unix milliseconds.
+    /// When the link's timer fires next, in Unix milliseconds.
     pub wake_at: Option<u64>,
 }
 
 impl RunningLink<'_> {
-    /// Waits for the next input. Measuring is part of the wait, so that all figures belong to one moment in
-    /// which nothing else changes.
+    /// Waits for the link's next input. The backlog is measured during this wait, when the link's state cannot change, so
+    /// that all reported values are consistent.
     pub(super) async fn next(&mut self) -> LinkInput {
         let route = self.route.clone();
         let UnderWay { reading, flights, recording, reporting, surveying, counting, wake_at } = &mut self.under_way;

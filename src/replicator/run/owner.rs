@@ -42,7 +42,7 @@ pub struct LinkPath {
     pub refill: Arc<Refill>,
 }
 
-/// Why a link could not start. It is tried again until it starts or its rule changes.
+/// Why a link could not start. Starting is retried until it succeeds or the rule changes.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Blocked {
     #[error("bucket {0} does not exist at this site; create it with versioning enabled")]
@@ -82,8 +82,8 @@ enum Start<'a> {
     Elsewhere(Option<String>),
 }
 
-/// Runs a link whenever this process can own it, until the link is drained or its rule no longer has it. Dropping the
-/// future is safe: what was not recorded is sent again.
+/// Runs a link whenever this process can acquire its lease, until the link has drained or is removed from its rule.
+/// Cancel-safe: versions sent after the last checkpoint are resent.
 pub async fn own(
     shared: SiteResources,
     mut view: LinkView,

@@ -14,14 +14,14 @@ use storage_engine::version::VersionId;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-/// A push that has ended.
+/// A finished transfer and its result.
 pub(super) struct Landed {
     pub id: PushId,
     pub pushed: Pushed,
     pub brought: Brought,
 }
 
-/// What a successful push sent: its newest change, and its trace if it is sampled.
+/// The details of a successful transfer: the newest change that it sent, and its trace if it is sampled.
 #[derive(Debug, Default)]
 pub(super) struct Brought {
     op: Option<Op>,

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 /// The shortest time from one report to a report without a commit.
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
 
-/// What a running link remembers of its reports.
+/// The state that a running link keeps about its progress reports to the store.
 pub(super) struct ProgressReports {
     refill: Arc<Refill>,
     /// Where the link stood when it was first seen to leave out older versions.
@@ -65,12 +65,13 @@ impl LastReport {
 }
 
 impl RunningLink<'_> {
-    /// Prepares the commit that follows a checkpoint. `place` is the cursor and the floor, if the link has both.
+    /// Prepares the commit to the store that follows a checkpoint. `place` is the link's read cursor and its low-water mark
+    /// (floor), if it has both.
     pub(super) fn commit(&self, place: Option<(Cursor, Cursor)>) -> BoxFuture<'static, ()> {
         Box::pin(send(self.route.clone(), self.reports.last.clone(), place, self.progress()))
     }
 
-    /// Starts a report without a commit, if one is due.
+    /// Starts reporting the link's progress to the store without committing a cursor, if a report is due.
     pub(super) fn report_progress(&mut self) {
         if self.under_way.recording.is_some() || self.under_way.reporting.is_some() || !self.route.claim.is_held() {
             return;

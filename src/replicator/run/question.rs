@@ -10,15 +10,15 @@ use tokio::sync::oneshot::Sender;
 pub enum LinkQuestion {
     /// Retries failed versions immediately and responds with their number.
     Retry(RetryRequest, Sender<usize>),
-    /// Failed versions, parked ones first, up to this number.
+    /// Lists up to the given number of failed versions, parked ones first.
     Rows(usize, Sender<Vec<Row>>),
-    /// Parked versions, the newest first, up to this number.
+    /// Lists up to the given number of parked versions, newest first.
     Parked(usize, Sender<Vec<Row>>),
-    /// Releases the deletes that the brake holds back. The answer is their number.
+    /// Releases the deletes held by the mass-delete brake and responds with their number.
     Release(Sender<u64>),
     /// Requests the link's position in the change feed. Deletes held by the brake come after it.
     Place(Sender<Option<Cursor>>),
-    /// The state of each of these versions, in the same order.
+    /// Requests the replication state of each given version, in the same order.
     Standing(Vec<Version>, Sender<Vec<VersionStatus>>),
 }
 

@@ -16,26 +16,27 @@ use crate::rule::plan::LinkView;
 use crate::store::{self, Cursor, Interest};
 use crate::words::utc;
 
-/// Links of the same rule to the same far end whose buckets are gone.
+/// Finds earlier links of the same rule and destination whose source buckets have been deleted.
 pub(crate) fn former(known: &[(LinkId, Checkpoint)], id: &LinkId) -> Vec<LinkId> {
     let is_former = |other: &&LinkId| other.rule == id.rule && other.peer == id.peer && other.bucket != id.bucket;
     known.iter().map(|(other, _)| other).filter(is_former).cloned().collect()
 }
 
-/// Whether the rule still leaves out what the bucket held. That ends when the rule changes: `remade` is the rule's
-/// generation at the time the new bucket was noticed.
+/// Whether the rule still skips the objects found in a recreated bucket. It does so until the rule changes; `remade` is the
+/// rule's generation when the new bucket was detected.
 pub(crate) fn is_withheld(rule: &Rule, remade: Option<u64>) -> bool {
     remade == Some(rule.generation)
 }
 
-/// The settings of a link whose bucket may have been made again.
+/// Returns a link's settings, with the backfill disabled while the objects found in a recreated bucket are skipped.
 pub(crate) fn settings(view: &LinkView, remade: Option<u64>) -> Settings {
     let mut settings = view.settings();
     settings.existing_objects &= !is_withheld(&view.rule, remade);
     settings
 }
 
-/// The condition shown for a link that leaves out what its bucket held at `at`, in Unix milliseconds.
+/// Returns the `BucketRecreated` condition if the link skips the objects that its recreated bucket held at time `at`, in Unix
+/// milliseconds.
 pub(crate) fn condition(rule: &Rule, remade: Option<u64>, at: Option<u64>) -> Option<ConditionReport> {
     if !is_withheld(rule, remade) || !rule.replicate.existing_objects {
         return None;
@@ -49,17 +50,17 @@ pub(crate) fn condition(rule: &Rule, remade: Option<u64>, at: Option<u64>) -> Op
     Some(ConditionReport { reason: BUCKET_RECREATED.into(), message, holds: false })
 }
 
-/// The same for a link that another process pushes.
+/// Returns the `BucketRecreated` condition, if any, for a link that another process owns, based on its checkpoint.
 pub(crate) fn condition_of(rule: &Rule, checkpoint: &Checkpoint) -> Option<ConditionReport> {
     let since = checkpoint.reach.as_ref()?.since.as_ref()?;
     condition(rule, since.remade, Some(since.at))
 }
 
-/// Decides where a link begins whose bucket was made again, and makes that durable before anything is read. `floor`
-/// is what the store knows of the link if an earlier start was interrupted.
+/// Chooses the starting position of a link whose bucket was recreated, and saves it durably before the first read. `floor` is
+/// the link's position in the store, if an earlier start was interrupted.
 ///
 /// # Errors
-/// Those of the store and the journal; calling again is safe.
+/// Returns the errors of the store and the journal. The call can be retried.
 pub(crate) async fn begin(
     shared: &SiteResources,
     view: &LinkView,
@@ -92,7 +93,7 @@ pub(crate) async fn begin(
     Ok(checkpoint)
 }
 
-/// Why a link could not begin.
+/// Why the link of a recreated bucket could not start.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Begin {
     #[error(transparent)]
@@ -101,8 +102,8 @@ pub(crate) enum Begin {
     Journal(#[from] journal::Error),
 }
 
-/// Removes the links of buckets that are gone from the journal; the store forgot them together with their buckets. A
-/// link that another process still owns is removed at a later start.
+/// Removes the links of deleted buckets from the journal; the store removed their consumers along with the buckets. A link
+/// that another process still owns is removed at a later start.
 pub(super) async fn retire(shared: &SiteResources, bucket: &str, gone: Vec<LinkId>) {
     for id in gone {
         if let Err(e) = claim_and_forget(shared, bucket, &id).await {

@@ -9,7 +9,7 @@ use crate::replicator::send::foreign;
 use crate::rule::plan::LinkView;
 use crate::store;
 
-/// Why something could not be removed. Calling again is safe.
+/// Why the cleanup of a removed link failed. The cleanup can be retried.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("journal: {0}")]
@@ -18,7 +18,7 @@ pub(crate) enum Error {
     Store(#[from] store::Error),
 }
 
-/// Aborts the uploads that a link has begun at an S3 endpoint, since nobody will finish them.
+/// Aborts a removed link's incomplete multipart uploads at an external S3 target.
 pub(super) async fn give_up_uploads(far_end: &Far, epoch: u64) {
     let far = far_end.borrow().clone();
     if let Some(FarEnd::S3(end)) = far
@@ -28,10 +28,10 @@ pub(super) async fn give_up_uploads(far_end: &Far, epoch: u64) {
     }
 }
 
-/// Removes the position and the consumer of a link that this process owns under `epoch`.
+/// Deletes the checkpoint and change feed consumer of a link that this process owns under `epoch`.
 ///
 /// # Errors
-/// Any [`Error`]; what was not removed yet stays.
+/// Any [`Error`]; the cleanup may then be incomplete.
 pub(super) async fn forget(shared: &SiteResources, bucket: &str, id: &LinkId, epoch: u64) -> Result<(), Error> {
     shared.journal.release(id, epoch).await?;
     match shared.store.deregister(bucket, &consumer_name(id)).await {
@@ -41,11 +41,11 @@ pub(super) async fn forget(shared: &SiteResources, bucket: &str, id: &LinkId, ep
     }
 }
 
-/// The same for a link that does not run here. If another process owns the link, nothing is removed, and the answer is
-/// `false`.
+/// Acquires the lease of a link that is not running here, then deletes its checkpoint and change feed consumer. Returns
+/// `false`, and deletes nothing, if another process owns the link.
 ///
 /// # Errors
-/// Any [`Error`]; what was not removed yet stays.
+/// Any [`Error`]; the cleanup may then be incomplete.
 pub(crate) async fn claim_and_forget(shared: &SiteResources, bucket: &str, id: &LinkId) -> Result<bool, Error> {
     let Claimed::Owned(claim) = shared.claims.claim(id, 0).await? else { return Ok(false) };
     let forgotten = forget(shared, bucket, id, claim.epoch).await;
@@ -53,7 +53,7 @@ pub(crate) async fn claim_and_forget(shared: &SiteResources, bucket: &str, id: &
     forgotten.map(|()| true)
 }
 
-/// Forgets a link that was removed while it could not start.
+/// Deletes the saved state of a link that was removed from its rule while it was unable to start.
 pub(super) async fn forget_stopped(shared: &SiteResources, view: &LinkView) {
     let far_end = view.far_end();
     let forgotten = async {

@@ -15,7 +15,7 @@ const REMEMBERED_MAX: usize = 1024;
 /// Key and id of a version in the link's bucket.
 type VersionKey = (String, VersionId);
 
-/// Earlier attempts of versions that have not been pushed successfully yet.
+/// Remembers the earlier traced attempts of versions that have not replicated yet, so that retries can refer to them.
 #[derive(Debug, Default)]
 pub(crate) struct Attempts(Mutex<BTreeMap<VersionKey, EarlierAttempts>>);
 
@@ -29,7 +29,7 @@ struct EarlierAttempts {
     attempts: u32,
 }
 
-/// An attempt under way. Dropping it means that it was cut off.
+/// The trace span of a transfer attempt in progress. Dropping it records the attempt as interrupted.
 #[derive(Debug)]
 pub(crate) struct Attempt {
     of: Arc<Attempts>,
@@ -39,7 +39,7 @@ pub(crate) struct Attempt {
 }
 
 impl Attempts {
-    /// Begins the trace of pushing a change. `now` is in Unix milliseconds.
+    /// Starts tracing an attempt to replicate a change. `now` is in Unix milliseconds.
     pub(crate) fn push(self: &Arc<Self>, labels: &LinkLabels, change: &Change, now: u64) -> Option<Attempt> {
         let cause = change.traceparent.as_deref()?;
         let version = &change.version;
@@ -54,9 +54,9 @@ impl Attempts {
         self.begin(&way, under, bytes, tried)
     }
 
-    /// Begins the trace of pushing a failed version again. `now` is in Unix milliseconds. For a version that failed
-    /// before the process started, the journal has only the trace of its request and the time since which it waits:
-    /// that is `cause`.
+    /// Starts tracing a retry of a failed version. `now` is in Unix milliseconds. For a version that failed before the
+    /// process started, `cause` gives the trace of its original request and the time since which it has been pending, from
+    /// the journal.
     pub(crate) fn again(
         self: &Arc<Self>,
         labels: &LinkLabels,
@@ -97,7 +97,7 @@ impl Attempts {
 }
 
 impl Attempt {
-    /// The traceparent that the peer continues.
+    /// Returns the W3C `traceparent` with which the peer continues this trace.
     pub(crate) fn traceparent(&self) -> String {
         self.work.as_ref().expect("the attempt has not ended yet").traceparent()
     }
@@ -107,7 +107,7 @@ impl Attempt {
         self.work.as_ref().expect("the attempt has not ended yet").in_log()
     }
 
-    /// Ends the attempt with its result. Returns the id of its trace if it succeeded.
+    /// Ends the attempt's span with its result. Returns the trace ID if the attempt succeeded.
     pub(crate) fn ended(mut self, pushed: &Pushed) -> Option<String> {
         let work = self.work.take().expect("the attempt has not ended yet");
         let (outcome, failure) = match pushed {

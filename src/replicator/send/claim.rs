@@ -19,8 +19,8 @@ pub struct Terms {
     pub lease: Duration,
     /// Time between renewals: a third of the lease, so that two of them may fail.
     pub renew: Duration,
-    /// How long a process that already has its share of links leaves a free link to others. It must exceed their retry
-    /// interval.
+    /// How long a process that already owns its fair share of links waits before it takes an unowned link. This must exceed
+    /// the retry interval of the other processes.
     pub patience: Duration,
 }
 
@@ -77,7 +77,8 @@ fn millis(duration: Duration) -> u64 {
 /// The result of claiming a link.
 pub enum Claimed {
     Owned(Arc<LinkClaim>),
-    /// The named process owns the link, or (`None`) other processes are being given time to take it.
+    /// This process did not get the lease. The value names the owner, or is `None` while other processes get time to take the
+    /// link.
     Elsewhere(Option<String>),
 }
 
@@ -113,7 +114,8 @@ impl Claims {
         Claims { journal, holder, terms, began: Instant::now(), state: Mutex::default() }
     }
 
-    /// Counts one more link that this process could run, until the guard is dropped.
+    /// Registers a link that this process could run, for balancing links across processes, until the returned guard is
+    /// dropped.
     pub fn want(self: &Arc<Self>) -> WantedLink {
         self.state().wanted += 1;
         WantedLink(self.clone())
@@ -163,7 +165,7 @@ impl Claims {
         }
     }
 
-    /// Stops renewing a link that was lost.
+    /// Stops renewing the lease of a link that this process no longer owns.
     pub fn forget(&self, link: &LinkId, epoch: u64) {
         let mut state = self.state();
         if state.leases.get(link).is_some_and(|l| l.epoch == epoch) {

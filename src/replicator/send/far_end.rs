@@ -19,7 +19,7 @@ pub enum FarEnd {
 pub type Far = watch::Receiver<Option<FarEnd>>;
 
 impl FarEnd {
-    /// Sends a version with its bytes.
+    /// Sends a version and its object data to the destination.
     pub async fn push(
         &self,
         route: &Route,

@@ -33,7 +33,7 @@ use tokio::sync::Notify;
 /// What the head of a version counts in bandwidth limits, in bytes: deletes are not free.
 const HEAD_BYTES: u64 = 256;
 
-/// A bucket at an external S3 target that has passed one link's health checks.
+/// A bucket at an external S3 target that has passed a link's health checks and is ready to receive versions.
 pub struct End {
     pub target: Target,
     pub link: LinkId,

@@ -105,7 +105,7 @@ struct RuleLimits {
     is_bulk: AtomicBool,
 }
 
-/// All limits of a site.
+/// All bandwidth and concurrency limits of a site.
 #[derive(Default)]
 pub struct SiteLimits {
     rules: Mutex<BTreeMap<String, Arc<RuleLimits>>>,
@@ -117,7 +117,7 @@ pub struct SiteLimits {
 /// Index of the limit on versions in flight among [`LIMITS`].
 const TRANSFERS: usize = 3;
 
-/// The limits that apply to one link.
+/// The bandwidth and concurrency limits that apply to one link.
 #[derive(Clone)]
 pub struct LinkLimits {
     rule: Arc<RuleLimits>,
@@ -167,18 +167,18 @@ impl SiteLimits {
 pub struct JobLimit(Limit);
 
 impl JobLimit {
-    /// Sets the bytes per second; `None` removes the limit.
+    /// Sets the job's bandwidth limit in bytes per second, or removes it with `None`.
     pub fn set(&self, bytes_per_second: Option<u64>) {
         self.0.bucket().set(bytes_per_second);
     }
 
-    /// Whether there is a limit now.
+    /// Whether the job currently has a bandwidth limit.
     pub fn is_limited(&self) -> bool {
         self.0.bucket().is_limited()
     }
 
-    /// Waits until a version of this size may be sent. It is charged before it is read, so that nothing is kept in
-    /// memory meanwhile.
+    /// Waits until the job's bandwidth limit allows a version of this size. Call it before reading the version, so that no
+    /// data is held in memory while waiting.
     pub async fn pass(&self, bytes: u64) {
         charge([&self.0], bytes, || Class::Interactive).await;
     }
@@ -209,7 +209,7 @@ impl LinkLimits {
         permit
     }
 
-    /// Waits until this many bytes may be sent.
+    /// Waits until the link's bandwidth limits allow sending this many bytes.
     pub async fn pass(&self, bytes: u64) {
         let times = charge([&self.rule.limit, &self.peer, &self.site], bytes, || self.class()).await;
         for (limit, time) in times.into_iter().enumerate() {

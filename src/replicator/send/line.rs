@@ -18,7 +18,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Longest pause. Short enough that a returning peer is noticed well within 10 s.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
-/// Publishes the connection while there is one.
+/// The sending end of a watch channel that holds the connection to a peer, or `None` while it is disconnected.
 pub type ConnectionState = watch::Sender<Option<FarEnd>>;
 /// The former name of [`ConnectionState`].
 #[deprecated(note = "use `ConnectionState`")]
@@ -34,7 +34,7 @@ pub struct Line {
     /// Tracks the tasks of the connection.
     pub tasks: TaskTracker,
     pub standing: Arc<ConnectionState>,
-    /// Why there is no connection.
+    /// Publishes the error that explains why the peer is not connected.
     pub trouble: watch::Sender<Option<String>>,
     /// When the last connection ended.
     pub ended: watch::Sender<Option<Instant>>,

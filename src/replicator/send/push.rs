@@ -92,7 +92,8 @@ pub enum Pushed {
 }
 
 impl Route {
-    /// The present state of a version in the own store; `Err` is the result of the push if there is none.
+    /// Reads a version's current record from the local store. If that fails, `Err` holds the result to report for the
+    /// transfer.
     pub(crate) async fn current(&self, key: &str, id: VersionId) -> Result<Version, Pushed> {
         match self.store.stat(&self.bucket, key, id).await {
             Ok(Some(version)) => Ok(version),
@@ -101,8 +102,8 @@ impl Route {
         }
     }
 
-    /// Sends a version to a peer site, with its object data if it has any. Delete markers, permanently deleted versions
-    /// and records without a creation part have none.
+    /// Sends a version to a peer site. Object data is included, except for delete markers, permanently deleted versions and
+    /// records that hold only later changes, such as tags.
     pub async fn push(
         &self,
         line: &Connection,
@@ -182,7 +183,7 @@ impl Route {
     }
 }
 
-/// Whether this is the removal of a delete marker that the peer would refuse, because it runs an older version.
+/// Whether the change removes a delete marker and the peer's release is too old to accept that.
 pub(crate) fn is_too_old_for(line: &Connection, settings: &Settings, version: &Version) -> bool {
     version.purged().is_some() && !settings.version_deletes && !line.undeletes()
 }
@@ -201,7 +202,7 @@ fn push_error(e: Error) -> Pushed {
     }
 }
 
-/// The name of a link on the wire. The receiver keeps the link's epochs under it.
+/// Returns a link's name in the peer protocol. The receiver tracks the link's epoch under this name.
 pub fn link_name(id: &LinkId) -> String {
     format!("{}/{}", id.rule, id.bucket)
 }

@@ -12,7 +12,7 @@ use crate::rule::{Rule, RuleSet, SiteDoc};
 use std::net::IpAddr;
 use storage_engine::access::user_policy_warnings;
 
-/// Reason code of these warnings.
+/// The reason code of warnings about fields that have no effect.
 pub const REASON: &str = "NoEffect";
 
 /// The path of a field, and a message that says why it has no effect and what to do.
@@ -24,7 +24,8 @@ fn select<const N: usize>(rows: [(bool, &'static str, &str); N]) -> Vec<Warning>
     holding.map(|(_, field, why)| (field, format!("has no effect: {why}"))).collect()
 }
 
-/// Checks a Site, Peer, ReplicationRule or StoreUser. `node` is the resource as it was written.
+/// Returns warnings for the fields of a Site, Peer, ReplicationRule or StoreUser that have no effect. `node` is the resource
+/// as it was written.
 pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet) -> Vec<Warning> {
     match value {
         Doc::Site(_) => select([(
@@ -84,8 +85,9 @@ fn has_default_brake(rule: &Rule) -> bool {
         && i64::try_from(rule.brake.versions_min) == Ok(min_versions)
 }
 
-/// Checks the Site of a process that contains its store. The schema requires both fields, so the placeholders that
-/// `isthmus site` writes are not reported: a loopback address, and the Secret of the peer listener.
+/// Returns warnings for the Site of a process that runs its own store. The schema requires `apiEndpoint` and
+/// `apiTlsSecretRef`, so the placeholders that `isthmus site` writes (a loopback address and the peer listener's Secret) are
+/// not reported.
 pub(super) fn in_one_process_site(site: &SiteDoc) -> Vec<Warning> {
     let host = &site.api_server_name;
     let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
@@ -93,23 +95,23 @@ pub(super) fn in_one_process_site(site: &SiteDoc) -> Vec<Warning> {
         (
             !is_loopback,
             "spec.store.apiEndpoint",
-            "role site uses the store in its own process; run role replicator to use this store, or write https://127.0.0.1:9001",
+            "`isthmus site` runs its own store; run `isthmus replicator` to use this endpoint, or set https://127.0.0.1:9001",
         ),
         (
             site.api_secret != site.tls_secret,
             "spec.store.apiTlsSecretRef",
-            "role site uses the store in its own process, without TLS; name the Secret of spec.listener.tlsSecretRef here",
+            "`isthmus site` calls its own store without TLS; set this to the same Secret as spec.listener.tlsSecretRef",
         ),
     ])
 }
 
-/// Checks a ReplicationJob.
+/// Returns warnings for the fields of a ReplicationJob that have no effect.
 pub(super) fn in_job(job: &ReplicationJobSpec) -> Vec<Warning> {
     select([
         (
             job.compare == Compare::Metadata,
             "spec.compare",
-            "Metadata compares the same as the default, Checksum; remove the field, or use Content to read the data too",
+            "Metadata is a synonym for the default, Checksum; remove the field, or use Content to compare the object data too",
         ),
         (
             job.bandwidth_limit.is_some() && job.type_ == JobType::Verify && job.compare != Compare::Content,
@@ -119,7 +121,7 @@ pub(super) fn in_job(job: &ReplicationJobSpec) -> Vec<Warning> {
     ])
 }
 
-/// Checks a FailoverDrill and the plan that was made from it.
+/// Returns warnings for the fields of a FailoverDrill that have no effect, given the plan built from it.
 pub(super) fn in_drill(drill: &FailoverDrillSpec, plan: &Plan) -> Vec<Warning> {
     // A workload must state a rate, so the lowest one is never reported.
     let rate_max = (1_000_000 / plan.write_every_micros()).max(1);

@@ -22,7 +22,7 @@ fn refusal(spec: &ReplicationJobSpec, s3: &[String]) -> Option<Obstacle> {
     })
 }
 
-/// Why a job cannot start under these rules; `None`: they allow it.
+/// Returns the reason why a job cannot start under these rules, or `None` if it can.
 pub fn find_obstacle(spec: &ReplicationJobSpec, rules: &RuleSet) -> Option<Obstacle> {
     if let Err(e) = accept::parse_rate("spec.bandwidthLimit", &spec.bandwidth_limit) {
         return Some(Obstacle::Waiting("BandwidthLimitUnusable", format!("{}: {}", e.field, e.message)));
@@ -59,7 +59,7 @@ pub fn narrow_prefix(own: &str, wanted: &str) -> Result<String, String> {
     }
 }
 
-/// The request to the replicators of the job's site, without its bandwidth limit and suspension.
+/// Builds a job's request to the site's replicators. The bandwidth limit and the suspension are left unset.
 pub fn build_request(spec: &ReplicationJobSpec) -> JobRequest {
     JobRequest {
         rule: spec.rule_ref.name.clone(),

@@ -33,7 +33,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The defaults, with the server named in this kubeconfig.
+    /// Returns the default settings, using the given kubeconfig file.
     pub fn of(kubeconfig: PathBuf) -> Settings {
         Settings {
             namespace: None,
@@ -59,7 +59,7 @@ const ASK: Duration = Duration::from_secs(1);
 /// Longest silence on a connection. Every watch ends after 30 s, so a connection silent for longer is dead.
 const SILENCE: Duration = Duration::from_secs(45);
 
-/// Why a controller does not start.
+/// Why the Kubernetes controller cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The Kubernetes settings are invalid.
@@ -85,7 +85,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster reached through this client.
+    /// Wraps an existing Kubernetes client for the given namespace.
     pub fn new(client: Client, namespace: &str) -> Cluster {
         Cluster {
             client,
@@ -95,10 +95,10 @@ impl Cluster {
         }
     }
 
-    /// Reads a kubeconfig or the service account of the pod.
+    /// Creates a Kubernetes client from a kubeconfig or the pod's service account, without contacting the API server.
     ///
     /// # Errors
-    /// [`Error::Unusable`]. The server itself is not asked yet.
+    /// [`Error::Unusable`]: the settings are invalid.
     pub async fn connect(settings: &Settings) -> Result<Cluster, Error> {
         let unusable = |what: String| move |e: &dyn StdError| Error::Unusable(format!("{what}: {}", chain(e)));
         let mut config = match &settings.kubeconfig {
@@ -134,7 +134,7 @@ impl Cluster {
         Api::namespaced_with(self.client.clone(), &self.namespace, &resource)
     }
 
-    /// The kinds to watch.
+    /// Returns the resource kinds to watch.
     pub fn kinds(&self) -> Vec<&'static str> {
         self.kinds.lock().expect("the lock is not poisoned").clone()
     }
@@ -159,7 +159,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Notes whether the watch of a kind works: `failed` is its last error, or `None` after an event.
+    /// Records the health of the watch on one resource kind. `failed` is its last error, or `None` after it delivered an
+    /// event.
     pub fn heard(&self, kind: &'static str, failed: Option<&dyn StdError>) {
         let mut failing = self.failing.lock().expect("the lock is not poisoned");
         let was_up = failing.is_empty();
@@ -180,8 +181,8 @@ impl Cluster {
         }
     }
 
-    /// Lists the kinds whose watch failed, to find out whether the server is back. The watch itself would not tell:
-    /// once resumed it is silent until an object changes.
+    /// Sends a list request for each kind whose watch failed, to detect that the API server has recovered. The watch cannot
+    /// show this, because a resumed watch is silent until an object changes.
     pub async fn ask_again(&self) {
         let failing: Vec<&'static str> =
             self.failing.lock().expect("the lock is not poisoned").keys().copied().collect();
@@ -194,7 +195,7 @@ impl Cluster {
         futures::future::join_all(failing.into_iter().map(ask)).await;
     }
 
-    /// Whether every kind is watched.
+    /// Whether the watches on all resource kinds are working.
     pub fn is_up(&self) -> bool {
         self.failing.lock().expect("the lock is not poisoned").is_empty()
     }
@@ -202,7 +203,7 @@ impl Cluster {
     /// Checks that the CRDs are installed and that this process has the given RBAC permissions.
     ///
     /// # Errors
-    /// [`Error::Lacking`]: everything that is missing, with what to do. [`Error::Away`]: the server did not answer.
+    /// [`Error::Lacking`] lists each missing CRD or permission with its fix. [`Error::Away`]: the API server did not respond.
     pub async fn check(&self, rights: &[Right]) -> Result<(), Error> {
         let mut lacking = Vec::new();
         for kind in KINDS {
@@ -232,7 +233,7 @@ impl Cluster {
         self.look_for_users().await
     }
 
-    /// Asks the server for one right; if it is missing, returns what to do.
+    /// Checks one RBAC permission with the API server. If it is missing, returns a message that says how to add it.
     pub(super) async fn lacks(&self, right: &Right) -> Result<Option<String>, Error> {
         let Right { group, resource, verb, name } = right;
         let (resource, subresource) = resource.split_once('/').map_or((*resource, None), |(r, s)| (r, Some(s)));

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// A server; clones are the same one.
+/// An in-memory Kubernetes API server. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct Mock {
     state: Arc<Mutex<Contents>>,
@@ -40,7 +40,7 @@ struct Contents {
 }
 
 impl Mock {
-    /// A connection to this server.
+    /// Returns a client connected to this mock server.
     pub fn cluster(&self) -> Cluster {
         let mock = self.clone();
         let service = tower::service_fn(move |request: Request<Body>| {
@@ -50,7 +50,7 @@ impl Mock {
         Cluster::new(Client::new(service, "default"), "default")
     }
 
-    /// Applies an object as a person would; its generation rises.
+    /// Creates or updates an object as `kubectl apply` would, and increments its generation.
     pub fn put(&self, kind: &str, name: &str, spec: Json) {
         let collection = collection(kind);
         let mut state = self.state.lock().unwrap();
@@ -70,13 +70,13 @@ impl Mock {
         self.changed.notify_waiters();
     }
 
-    /// Deletes an object as a person would; it stays as long as it has finalizers.
+    /// Deletes an object as `kubectl delete` would. The object remains as long as it has finalizers.
     pub fn delete(&self, kind: &str, name: &str) {
         self.state.lock().unwrap().delete((collection(kind), name.to_string()));
         self.changed.notify_waiters();
     }
 
-    /// Makes requests for a kind fail with this code; `None`: they succeed again.
+    /// Makes requests for a kind fail with this HTTP status, or succeed again with `None`.
     pub fn fail(&self, kind: &str, code: Option<u16>) {
         let mut state = self.state.lock().unwrap();
         match code {
@@ -87,17 +87,17 @@ impl Mock {
         self.changed.notify_waiters();
     }
 
-    /// Delays every answer from here on.
+    /// Delays all later responses by `pause`.
     pub fn slow(&self, pause: Duration) {
         self.state.lock().unwrap().pause = pause;
     }
 
-    /// Denies a verb on a resource.
+    /// Denies an RBAC verb on a resource.
     pub fn deny(&self, verb: &str, resource: &str) {
         self.state.lock().unwrap().denied.push((verb.into(), resource.into()));
     }
 
-    /// An object; null if it does not exist.
+    /// Returns an object, or JSON null if it does not exist.
     pub fn get(&self, kind: &str, name: &str) -> Json {
         self.state.lock().unwrap().objects.get(&(collection(kind), name.into())).cloned().unwrap_or_default()
     }
@@ -283,7 +283,7 @@ fn status(code: u16, message: &str) -> Response<Body> {
     response
 }
 
-/// Valid specs.
+/// Valid resource specs for tests.
 pub mod specs {
     use serde_json::{Value as Json, json};
 

@@ -120,9 +120,9 @@ fn stream(cluster: &Cluster, id: RefId) -> BoxStream<'static, (RefId, Data)> {
     all.boxed()
 }
 
-/// Replaces the folder of a Secret by one with this data; `false`: it had the same data already.
+/// Atomically replaces a Secret's directory with one that holds `data`. Returns `false` if the data is unchanged.
 ///
-/// The folder is a symbolic link that is renamed into place, so a reader never sees a new certificate with an old key.
+/// The directory is a symbolic link that is renamed into place, so a reader never sees a new certificate with an old key.
 pub(super) fn write(folder: &Path, data: &BTreeMap<String, Vec<u8>>) -> std::io::Result<bool> {
     let data: BTreeMap<&String, &Vec<u8>> =
         data.iter().filter(|(key, _)| !key.contains('/') && !key.starts_with('.')).collect();

@@ -57,7 +57,7 @@ impl Cluster {
     /// Edits the list at `path` of a resource.
     ///
     /// # Errors
-    /// As [`Cluster::push`].
+    /// The same errors as [`Cluster::push`].
     pub async fn edit_list(
         &self,
         kind: &str,

@@ -16,9 +16,9 @@ pub struct Endpoint {
     pub region: String,
     /// Whether the bucket name goes into the path instead of the host name.
     pub path_style: bool,
-    /// `None`: the SDK's default chain (environment, web identity, instance profile).
+    /// The static credentials, or `None` to use the SDK's default chain (environment, web identity, instance profile).
     pub keys: Option<Keys>,
-    /// CA bundle, PEM; `None`: the system's roots.
+    /// The CA bundle as PEM, or `None` to use the system's CAs.
     pub ca: Option<Vec<u8>>,
 }
 
@@ -33,7 +33,7 @@ pub struct Keys {
 /// Builds a client for the endpoint.
 ///
 /// # Errors
-/// Which setting cannot be used.
+/// Returns a message that names the invalid setting.
 pub async fn client(endpoint: &Endpoint) -> Result<Client, String> {
     let http = http::client(endpoint.ca.as_deref())?;
     let region = Region::new(endpoint.region.clone());

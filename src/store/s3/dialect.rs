@@ -1,5 +1,5 @@
-//! The private headers and query pairs of other S3 servers, which make a target keep what plain S3 cannot set. Pure;
-//! `store/s3.rs` and the files beside it add them to requests.
+//! The vendor-specific headers and query parameters that make an S3 target preserve version IDs and timestamps, which plain
+//! S3 cannot set. This module performs no I/O; `store/s3.rs` and its submodules add them to requests.
 //!
 //! Plain S3 (`Aws`) assigns its own ids and times. MinIO and RustFS accept a version's id and time from a client that
 //! may replicate; Ceph's gateway accepts the id from a system user. Only this file knows these headers.
@@ -18,7 +18,7 @@ pub enum Dialect {
     Ceph,
 }
 
-/// What to add to a request.
+/// The vendor-specific headers and query parameters to add to a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extra {
     pub query: Vec<(&'static str, String)>,
@@ -28,22 +28,22 @@ pub struct Extra {
 /// The kind of request to a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ask {
-    /// A whole object in one request.
+    /// A PutObject request, which uploads an object in one piece.
     Put,
-    /// The start, a part and the end of a multipart upload.
+    /// A CreateMultipartUpload request, which starts a multipart upload.
     Initiate,
     Part,
     Complete,
-    /// A delete marker.
+    /// A DeleteObject request that creates a delete marker.
     Marker,
     /// A permanent delete of one version.
     Purge,
-    /// A question for an object's head.
+    /// A HeadObject request.
     Head,
 }
 
 impl Dialect {
-    /// The name for people.
+    /// Returns the dialect's display name.
     pub fn name(self) -> &'static str {
         match self {
             Dialect::Aws => "AWS",
@@ -53,7 +53,7 @@ impl Dialect {
         }
     }
 
-    /// Whether the target keeps our version ids.
+    /// Whether the target preserves the source's version IDs instead of assigning its own.
     pub fn keeps_ids(self) -> bool {
         self != Dialect::Aws
     }
@@ -63,23 +63,24 @@ impl Dialect {
         matches!(self, Dialect::MinIO | Dialect::RustFs)
     }
 
-    /// Whether the target keeps keys as folders of a file system, so that one key can hide others from its lists.
+    /// Whether the target stores keys as file system directories, so that one key can hide others from its listings.
     pub fn has_folders(self) -> bool {
         matches!(self, Dialect::MinIO | Dialect::RustFs)
     }
 
-    /// Which of our versions has this id at the target; `None`: none, or the target gives ids of its own.
+    /// Converts a version ID at the target to the local version ID. Returns `None` if it is not a valid local ID, or if the
+    /// target assigns its own IDs.
     pub fn own_id(self, remote_id: &str) -> Option<VersionId> {
         let id = self.keeps_ids().then(|| remote_id.replace('-', "").parse().ok())??;
         (self.remote_id(id) == remote_id).then_some(id)
     }
 
-    /// The id that a version of ours has at the target.
+    /// Converts a local version ID to its form at a target that preserves version IDs.
     pub fn remote_id(self, id: VersionId) -> String {
         if self.keeps_ids() { uuid(id) } else { id.to_string() }
     }
 
-    /// What to add to this request for this version.
+    /// Returns the vendor-specific headers and query parameters for this kind of request and version.
     pub fn extra(self, ask: Ask, version: &Version) -> Extra {
         let mut extra = Extra::default();
         match self {
@@ -141,7 +142,7 @@ fn minio(ask: Ask, version: &Version, prefixes: &[&str], extra: &mut Extra) {
     }
 }
 
-/// The id in the form that these targets use.
+/// Formats a version ID as a UUID, the form that MinIO and RustFS use.
 pub(super) fn uuid(id: VersionId) -> String {
     let text = id.to_string();
     if id.is_null() {

@@ -3,31 +3,31 @@
 use aws_sdk_s3::error::{DisplayErrorContext, ProvideErrorMetadata, SdkError};
 use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
 
-/// Why a request failed; one variant for each reaction of the sender.
+/// Why a request to an external S3 target failed. The sender handles each variant differently.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The endpoint could not be reached, or the connection broke. Whether the request was carried out is unknown.
+    /// The endpoint could not be reached, or the connection broke. The request may or may not have taken effect.
     #[error("the S3 endpoint cannot be reached: {0}")]
     Unreachable(String),
-    /// The request was sent and not answered in time. Whether it was carried out is unknown.
+    /// The request timed out after it was sent. It may or may not have taken effect.
     #[error("the S3 endpoint did not answer in time: {0}")]
     Silent(String),
-    /// The endpoint throttles, or fails for now: the same request may succeed later.
+    /// The endpoint is throttling requests or failing temporarily. The same request may succeed later.
     #[error("the S3 endpoint is busy or failing: {0}")]
     Busy(String),
-    /// The request was carried out, but the answer is not valid S3.
+    /// The request took effect, but the response is not valid S3.
     #[error("the S3 endpoint's response is invalid: {0}")]
     Unreadable(String),
-    /// Nothing can be sent to the bucket until a person fixes it: the condition, and what to do.
+    /// Nothing can be sent to the bucket until an operator fixes a problem. Contains the reason code and how to fix it.
     #[error("{reason}: {message}")]
     Unfit { reason: &'static str, message: String },
     /// The key, version or upload does not exist.
     #[error("not found")]
     NotFound,
-    /// The credentials may not do this, or not yet: rights take minutes to spread.
+    /// Access was denied. This may be temporary, because new permissions can take minutes to propagate.
     #[error("the S3 endpoint denied access: {0}")]
     Denied(String),
-    /// This request is refused, for a reason that will not go away.
+    /// The endpoint rejected the request permanently, so retrying will not help.
     #[error("the S3 endpoint rejected the request: {0}")]
     Refused(String),
     /// The bytes to send could not be read from this site's store.
@@ -36,7 +36,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the whole target is affected: the link stops until a probe succeeds.
+    /// Whether the error affects the entire target rather than one version. The link then pauses until a health check
+    /// succeeds.
     pub fn is_of_target(&self) -> bool {
         matches!(self, Error::Unreachable(_) | Error::Silent(_) | Error::Unfit { .. })
     }
@@ -105,7 +106,7 @@ pub(super) fn judge(status: u16, code: &str, message: &str) -> Error {
             unfit("CredentialsExpired", "the credentials have expired; renew them")
         }
         (_, "RequestTimeTooSkewed") => {
-            unfit("ClockSkewed", "the clocks of this machine and the endpoint differ too much")
+            unfit("ClockSkewed", "the clocks of this machine and the endpoint differ too much; check time synchronization (NTP)")
         }
         (_, "NoSuchBucket") => {
             unfit("TargetBucketNotFound", "the bucket does not exist at the endpoint; create it with versioning enabled")

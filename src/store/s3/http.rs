@@ -25,7 +25,7 @@ struct Sender {
 /// Builds a client that trusts the CAs in `ca` (PEM), or the system's without it.
 ///
 /// # Errors
-/// Why the CAs cannot be used.
+/// Returns a message that says why the CAs are unusable.
 pub fn client(ca: Option<&[u8]>) -> Result<SharedHttpClient, String> {
     Ok(SharedHttpClient::new(Hyper(Transport::new(ca)?)))
 }

@@ -17,30 +17,31 @@ const SHORT: &str = "isthmus";
 /// Most bytes of user metadata that S3 takes, names and values.
 const BYTES_MAX: usize = 2048;
 
-/// Which of our versions an object is a copy of.
+/// Identifies the source version of which an object at an external S3 target is a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub version_id: VersionId,
-    /// The site that created the source version; empty in the short form.
+    /// The site that created the source version. Empty if the identity was read from its compact, single-entry form.
     pub site: String,
     /// The source version's creation time, as the bits of its hybrid logical clock timestamp.
     pub born: u64,
-    /// Its ETag at that site; empty in the short form.
+    /// The source version's ETag. Empty if the identity was read from its compact, single-entry form.
     pub etag: String,
 }
 
 impl Identity {
-    /// The names of user metadata of which every copy with an identity has one.
+    /// The user metadata names that mark an object as a replica. A replica with identity metadata has one of them.
     pub const MARKS: [&str; 2] = [VERSION_ID, SHORT];
 
-    /// The identity of one of our versions.
+    /// Returns the identity to record on the replicas of a local version.
     pub fn of(birth: &Birth) -> Self {
         let order = &birth.order;
         let (site, born) = (order.origin.as_str().to_string(), order.hlc.bits());
         Identity { version_id: order.version_id, site, born, etag: birth.etag.clone() }
     }
 
-    /// As user metadata beside that of the object, names without `x-amz-meta-`; empty if there is no room.
+    /// Encodes the identity as user metadata, without the `x-amz-meta-` prefix. The result is empty if the object's `own`
+    /// metadata leaves no space for it.
     pub fn to_metadata(&self, own: &[(String, String)], keeps_ids: bool) -> Vec<(&'static str, String)> {
         let long = vec![
             (VERSION_ID, self.version_id.to_string()),
@@ -62,18 +63,18 @@ impl Identity {
         if taken + size > BYTES_MAX { Vec::new() } else { vec![short] }
     }
 
-    /// Name and value of the short form, which also fits a tag.
+    /// Encodes the identity in its compact form: a single name and value, small enough for an object tag.
     pub fn short(&self) -> (&'static str, String) {
         (SHORT, URL_SAFE_NO_PAD.encode([self.version_id.as_bytes().as_slice(), &self.born.to_be_bytes()].concat()))
     }
 
-    /// Whether an object with so many bytes of user metadata may carry its identity in a tag. A target may show values decoded,
-    /// and so shorter than they were sent.
+    /// Whether an object's user metadata is large enough that its identity may have been stored in a tag instead. The
+    /// threshold is low because a target may return values decoded, and therefore shorter than they were sent.
     pub fn may_be_in_tag(metadata_bytes: usize) -> bool {
         metadata_bytes > BYTES_MAX / 4
     }
 
-    /// Reads it from user metadata; `None`: no isthmus wrote the object.
+    /// Parses the identity from user metadata. Returns `None` if the object was not written by isthmus replication.
     pub fn from_metadata(mut get: impl FnMut(&str) -> Option<String>) -> Option<Self> {
         let Some(version_id) = get(VERSION_ID) else {
             let bytes = URL_SAFE_NO_PAD.decode(get(SHORT)?).ok()?;
@@ -89,12 +90,12 @@ impl Identity {
         })
     }
 
-    /// Reads it from a version in our own store that another isthmus put there through S3.
+    /// Parses the identity of a local version that another isthmus site replicated here through the S3 API.
     pub fn of_version(version: &Version) -> Option<Self> {
         Identity::of_copy(&version.birth.as_ref()?.metadata).or_else(|| Identity::of_copy(&version.tags.as_ref()?.set))
     }
 
-    /// Reads it from the user metadata or the tags of a copy.
+    /// Parses the identity from a replica's user metadata or tags.
     pub fn of_copy(metadata: &BTreeMap<String, String>) -> Option<Self> {
         Identity::from_metadata(|name| metadata.get(name).cloned())
     }

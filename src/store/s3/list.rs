@@ -13,7 +13,7 @@ use storage_engine::version::{Version, VersionId, VersionKind};
 /// Entries per page: the most that S3 returns.
 const PAGE: i32 = 1000;
 
-/// One version at a target.
+/// One object version or delete marker in the listing of an external S3 target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteVersion {
     pub key: String,
@@ -23,10 +23,10 @@ pub struct RemoteVersion {
     pub size_bytes: u64,
 }
 
-/// An object's head.
+/// The result of a HeadObject request to an external S3 target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// Which version of ours it is; `None`: no isthmus put it there.
+    /// The source version of this object, or `None` if the object was not written by isthmus replication.
     pub identity: Option<Identity>,
     pub etag: String,
     pub size_bytes: u64,
@@ -36,10 +36,10 @@ pub struct Head {
 type PageMarker = (Option<String>, Option<String>);
 
 impl Target {
-    /// Every version of one key, newest first.
+    /// Lists all versions of one key at the target, newest first.
     ///
     /// # Errors
-    /// Any [`Error`]: then nothing is known. A failed list is never reported as an empty one.
+    /// Any [`Error`]. A failed listing is never reported as an empty one.
     pub async fn versions_of(&self, key: &str) -> Result<Vec<RemoteVersion>, Error> {
         let mut all = Vec::new();
         let mut marker: PageMarker = (None, None);
@@ -55,11 +55,11 @@ impl Target {
         }
     }
 
-    /// Every version of the keys after `after` up to and including `upto`, keys ascending, newest first within a key;
-    /// `None`: there are more than `most`.
+    /// Lists the versions of all keys after `after`, up to and including `upto`, ordered by key and then newest first.
+    /// Returns `None` if there are more than `most` versions.
     ///
     /// # Errors
-    /// As [`Target::versions_of`].
+    /// The same errors as [`Target::versions_of`].
     pub async fn versions_in(
         &self,
         after: Option<&str>,
@@ -120,7 +120,7 @@ impl Target {
         Ok((all, (page.is_truncated() == Some(true)).then_some(next)))
     }
 
-    /// Whether this is another object than our version was when it was sent.
+    /// Whether the target's copy differs from the local version in type, in size or, where ETags are comparable, in ETag.
     pub fn differs(&self, held: &RemoteVersion, version: &Version) -> bool {
         let Some(birth) = &version.birth else { return false };
         match birth.kind {
@@ -134,7 +134,7 @@ impl Target {
         }
     }
 
-    /// The head of one version; `None`: there is no such version, or it is a delete marker.
+    /// Sends a HeadObject request for one version. Returns `None` if the version does not exist or is a delete marker.
     ///
     /// # Errors
     /// Any [`Error`] but [`Error::NotFound`].
@@ -159,7 +159,8 @@ impl Target {
         }))
     }
 
-    /// Whether a version that lists leave out is there all the same. MinIO lists no key `a/b` while it has a key `a`.
+    /// Whether a version exists at the target although listings omit it. For example, MinIO does not list the key `a/b` while
+    /// it has a key `a`.
     ///
     /// # Errors
     /// Any [`Error`].

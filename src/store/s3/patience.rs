@@ -9,20 +9,19 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
-/// Longest pause of a request without a body.
+/// The inactivity timeout for a request without a body.
 pub const ANSWER_MAX: Duration = Duration::from_secs(30);
-/// Longest pause of one with a body. What was handed to the system last may still be on its way over a slow line that many
-/// requests share.
+/// The inactivity timeout for a request with a body. It is longer because data already passed to the operating system may
+/// still be in transit on a slow, shared network link.
 pub const BODY_MAX: Duration = Duration::from_secs(120);
-/// Longest time for putting the parts of an upload together: it may take minutes (Amazon S3 API Reference,
-/// CompleteMultipartUpload).
+/// The timeout for CompleteMultipartUpload, which can take several minutes according to the Amazon S3 API Reference.
 pub const ASSEMBLY_MAX: Duration = Duration::from_secs(15 * 60);
 /// The connection takes pieces of this size, and each is progress.
 const PIECE_BYTES: usize = 64 << 10;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// When a request moved last.
+/// Tracks when a request last made progress, for its inactivity timeout.
 #[derive(Debug)]
 pub struct Progress(Mutex<Moved>);
 
@@ -48,7 +47,7 @@ impl Progress {
         if moved.waits_for_us { Instant::now() + patience } else { moved.at + patience }
     }
 
-    /// The answer to a request; `None`: it stood still for too long.
+    /// Awaits a request's response. Returns `None` if the request makes no progress within the inactivity timeout.
     pub async fn watch<T>(&self, patience: Duration, request: impl Future<Output = T>) -> Option<T> {
         tokio::pin!(request);
         loop {
@@ -61,7 +60,7 @@ impl Progress {
     }
 }
 
-/// The body of a request, which notes its progress.
+/// A request body that records its progress for the inactivity timeout.
 pub struct Outgoing {
     body: Pin<Box<SdkBody>>,
     /// What is left of the last piece of the body.
@@ -104,7 +103,7 @@ impl Body for Outgoing {
     }
 }
 
-/// The body of an answer; it fails when it stands still for too long.
+/// A response body that fails if no data arrives within the inactivity timeout.
 pub struct Answer {
     body: Incoming,
     patience: Duration,

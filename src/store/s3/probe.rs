@@ -15,17 +15,17 @@ use std::sync::{Arc, Mutex};
 use storage_engine::version::guard::{Retention, RetentionMode};
 use storage_engine::version::{Birth, Guards, Hlc, Order, Origin, Stamp, Version, VersionId, VersionKind};
 
-/// Part of every canary's key, after the rule's prefix.
+/// The reserved key prefix of probe (canary) objects, which is appended to the rule's prefix.
 pub const CANARY: &str = ".isthmus/canary/";
 /// How long a canary is kept where the bucket has object lock and the credentials may not bypass it. The clocks may differ a little.
 const RETENTION_MILLIS: u64 = 60_000;
-/// After this time nobody needs a canary, and no retention of ours holds it.
+/// The age in milliseconds after which a leftover probe (canary) object can be deleted. Its retention has expired by then.
 pub const CANARY_MILLIS: u64 = 90_000;
 /// Most canaries looked through, and removed, at once.
 const LEFT_MAX: usize = 10_000;
 const SWEPT_MAX: usize = 100;
 
-/// The canary's key prefix, id and time.
+/// The key prefix, version ID and timestamp of a probe (canary) object.
 #[derive(Clone, Debug)]
 pub struct Canary {
     pub prefix: String,
@@ -33,10 +33,11 @@ pub struct Canary {
     pub now_millis: u64,
 }
 
-/// Checks the bucket and finds its dialect: the one wanted, or (`None`) the first in which it keeps our version ids.
+/// Checks the target bucket and selects its S3 dialect: `want` if given, or else the first dialect in which the target
+/// preserves version IDs.
 ///
 /// # Errors
-/// Any [`Error`]; [`Error::Unfit`] says what a person must do.
+/// Any [`Error`]; [`Error::Unfit`] says what an operator must fix.
 pub async fn open(endpoint: &Endpoint, bucket: &str, want: Option<Dialect>, canary: &Canary) -> Result<Target, Error> {
     let client = connect::client(endpoint).await;
     let client = client.map_err(|message| Error::Unfit { reason: "EndpointInvalid", message })?;
@@ -120,7 +121,7 @@ impl Target {
         Error::Unfit { reason: "TargetNotVersioned", message }
     }
 
-    /// Writes another canary, in the dialect that was found.
+    /// Probes the target again by writing and deleting a canary object, using the dialect already selected.
     ///
     /// # Errors
     /// Any [`Error`]; [`Error::Unfit`]: nothing can be sent to this bucket.
@@ -171,7 +172,7 @@ impl Target {
         Ok(ids_kept)
     }
 
-    /// Removes canaries that a lock or a kill left behind.
+    /// Deletes old probe (canary) objects that were left behind because of Object Lock or a crash.
     pub async fn sweep(&self, prefix: &str, now_millis: u64) {
         let Ok(Some(left)) = self.versions_in(None, None, &format!("{prefix}{CANARY}"), LEFT_MAX).await else { return };
         for one in left.into_iter().take(SWEPT_MAX) {
@@ -223,14 +224,15 @@ impl Target {
 /// Names the right that is missing, if that is why.
 fn may_not(e: Error, what: &str, right: &str) -> Error {
     let Error::Denied(said) = e else { return e };
-    let message =
-        format!("the credentials may not {what} there; allow {right} (this can take minutes to apply) ({said})");
+    let message = format!(
+        "the credentials lack permission to {what} at the target ({said}); allow {right} (may take minutes to apply)"
+    );
     Error::Unfit { reason: "AccessDenied", message }
 }
 
 fn denied(bucket: &str, said: &str) -> Error {
     let message = format!(
-        "the credentials may not read the versioning of bucket {bucket}; allow s3:GetBucketVersioning ({said})"
+        "the credentials lack permission to read the versioning state of bucket {bucket} ({said}); allow s3:GetBucketVersioning"
     );
     Error::Unfit { reason: "AccessDenied", message }
 }

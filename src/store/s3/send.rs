@@ -21,7 +21,7 @@ use storage_engine::object::Body;
 use storage_engine::version::guard::RetentionMode;
 use storage_engine::version::{Birth, Guards, Version};
 
-/// What S3 calls a version that a bucket without versioning keeps, and the next write replaces.
+/// The S3 null version ID, which an object has in an unversioned bucket. The next write to the key replaces that version.
 pub const NULL: &str = "null";
 /// Bodies up to this size are sent from memory, signed and with their MD5; larger ones are streamed.
 const BUFFER_MAX: u64 = 8 << 20;
@@ -37,7 +37,7 @@ pub struct BodyReader {
 }
 
 impl BodyReader {
-    /// Starts at the first byte.
+    /// Creates a reader at the start of `body`.
     pub fn new(body: Body) -> Self {
         BodyReader { body, rest: Bytes::new() }
     }
@@ -72,7 +72,7 @@ impl BodyReader {
         Ok(all.freeze())
     }
 
-    /// Passes the next `bytes` to `send`, from memory or as a stream.
+    /// Passes the next `bytes` bytes of the body to `send`, buffered in memory if they are few and streamed otherwise.
     pub(super) async fn feed<T>(
         &mut self,
         bytes: u64,
@@ -113,7 +113,7 @@ impl Target {
     /// Puts an object in one request; returns the id that the target gave it.
     ///
     /// # Errors
-    /// Any [`Error`]; after [`Error::Unreachable`] and [`Error::Busy`] the object may exist all the same.
+    /// Any [`Error`]; after [`Error::Unreachable`] or [`Error::Busy`], the object may still have been created.
     pub async fn put(
         &self,
         version: &Version,
@@ -147,7 +147,7 @@ impl Target {
     /// Creates a delete marker; returns the id that the target gave it.
     ///
     /// # Errors
-    /// As [`Target::put`].
+    /// The same errors as [`Target::put`].
     pub async fn put_marker(&self, version: &Version) -> Result<String, Error> {
         let extra = self.extra(Ask::Marker, version);
         let request = self.client.delete_object().bucket(&self.bucket).key(&version.key).customize().with(extra);
@@ -155,8 +155,8 @@ impl Target {
         self.given_id(version, made.version_id()).await
     }
 
-    /// The id that the target gave a version, by its answer. None or `null` means that the bucket keeps no versions at this moment:
-    /// the next write of the key would replace this one.
+    /// Returns the version ID that the target assigned, from its response. A missing or `null` ID means that versioning is
+    /// currently off in the bucket, so the next write to the key would replace this version.
     pub(super) async fn given_id(&self, version: &Version, answered: Option<&str>) -> Result<String, Error> {
         if let Some(id) = answered.filter(|id| *id != NULL) {
             return Ok(id.into());
@@ -171,7 +171,7 @@ impl Target {
     /// Permanently deletes one version by its id at the target; a missing version is no error.
     ///
     /// # Errors
-    /// As [`Target::put`].
+    /// The same errors as [`Target::put`].
     pub async fn purge(&self, version: &Version, remote_id: &str) -> Result<(), Error> {
         let purge = async |bypass: bool| {
             let extra = self.extra(Ask::Purge, version);
@@ -262,10 +262,11 @@ impl Target {
         Ok(())
     }
 
-    /// The tags that a version has at the target: its own, and its identity if neither its id nor its metadata can tell that.
+    /// Returns the tags to set on a replica: the version's own tags, plus its source identity if neither the version ID nor
+    /// the metadata can carry that.
     ///
     /// # Errors
-    /// [`Error::Refused`]: there is no room among the tags either.
+    /// [`Error::Refused`]: the object already has too many tags to add the identity.
     pub fn tags_to_send(&self, version: &Version) -> Result<BTreeMap<String, String>, Error> {
         let mut tags = version.tags.as_ref().map(|tags| tags.set.clone()).unwrap_or_default();
         let Some(birth) = version.birth.as_ref().filter(|_| !self.dialect.keeps_ids()) else { return Ok(tags) };
@@ -282,7 +283,8 @@ impl Target {
         Ok(tags)
     }
 
-    /// The headers that an object is created with: its own headers and metadata, its identity, tags and locks.
+    /// Builds the headers for creating a replica: the object's own headers and metadata, its source identity, tags and Object
+    /// Lock settings.
     pub(super) fn object_headers(
         &self,
         version: &Version,
@@ -370,8 +372,8 @@ fn word(value: &str) -> String {
     words.join(" ")
 }
 
-/// The MD5 of an object, for the target to check the bytes: the ETag of an object that was put in one piece is its
-/// MD5.
+/// Converts an ETag to a `Content-MD5` value, so that the target can verify the data. The ETag of a single-part object is its
+/// MD5; returns `None` for an ETag in another format.
 pub(super) fn content_md5(etag: &str) -> Option<String> {
     let byte = |at: usize| u8::from_str_radix(etag.get(at..at + 2)?, 16).ok();
     let digest: Option<Vec<u8>> = (0..etag.len()).step_by(2).map(byte).collect();

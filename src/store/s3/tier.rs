@@ -17,10 +17,10 @@ pub struct S3Tier {
 }
 
 impl S3Tier {
-    /// Makes its client; nothing is asked yet.
+    /// Creates the tier's S3 client without sending any request.
     ///
     /// # Errors
-    /// Which setting cannot be used.
+    /// Returns a message that names the invalid setting.
     pub async fn new(endpoint: &Endpoint, settings: &TierSettings) -> Result<S3Tier, String> {
         // Every request can be repeated, and a reader is waiting for it.
         let config = connect::client(endpoint).await?.config().to_builder().retry_config(RetryConfig::standard());

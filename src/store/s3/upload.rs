@@ -31,7 +31,7 @@ impl Target {
             .ok_or_else(|| Error::Refused("the CreateMultipartUpload response has no upload ID".into()))
     }
 
-    /// The parts of an upload that the target has; `None`: the upload no longer exists.
+    /// Lists the parts of a multipart upload that the target already has. Returns `None` if the upload no longer exists.
     ///
     /// # Errors
     /// Any [`Error`] but [`Error::NotFound`].
@@ -99,7 +99,7 @@ impl Target {
         self.given_id(version, done.version_id()).await
     }
 
-    /// Aborts an upload; a missing one is no error.
+    /// Aborts a multipart upload. Aborting one that does not exist succeeds.
     ///
     /// # Errors
     /// Any [`Error`] but [`Error::NotFound`].

@@ -105,14 +105,14 @@ pub(super) const STORE: Section = Section {
         gauge(
             &["store_memory_budget_bytes", "store_memory_reservable_bytes", "store_memory_reserved_bytes"],
             &[],
-            "the memory budget of the S3 listener, the part of it that transfers can reserve, and what they have reserved",
+            "Memory budget of the S3 listener, the part that transfers can reserve, and the part currently reserved",
         ),
-        gauge(&["store_memory_waiting_requests"], &[], "S3 requests that wait for memory"),
+        gauge(&["store_memory_waiting_requests"], &[], "S3 requests currently waiting for memory"),
         counter(&["store_memory_refusals"], &[], "S3 requests that got 503 `SlowDown` for lack of memory"),
         counter(
             &["store_stalled_connections_closed"],
             &[],
-            "stalled or idle S3 connections that were closed because another client needed their memory or their slot",
+            "Stalled or idle S3 connections that were closed to free memory or a connection slot for another client",
         ),
         counter(
             &["store_handshakes_failed"],

@@ -20,9 +20,9 @@ pub struct ExportSettings {
     /// The CA of the collector's certificate; `None` uses the system's trust store.
     pub ca: Option<PathBuf>,
     pub sampler: Sampler,
-    /// Name of the service; `None`: the SDK reads it from the environment.
+    /// The service name, or `None` if the SDK reads it from the environment.
     pub service: Option<&'static str>,
-    /// Variables whose values are not supported here, with what is done instead.
+    /// One message for each variable with an unsupported value, which says what is used instead.
     pub ignored: Vec<String>,
 }
 
@@ -39,7 +39,7 @@ pub struct Error {
     pub remedy: &'static str,
 }
 
-/// Reads the variables through `get`; `None`: nothing is exported.
+/// Parses the OpenTelemetry variables, which it reads through `get`. Returns `None` if trace export is not configured.
 ///
 /// # Errors
 /// The first variable with an invalid value.

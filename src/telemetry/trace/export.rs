@@ -27,7 +27,7 @@ const POST_MAX: Duration = Duration::from_secs(10);
 /// Maximum bytes read of an answer, which is normally a few bytes long.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// Numbers of spans since the start, by what happened to them.
+/// Counters of the spans exported and dropped since the process started.
 #[derive(Debug, Default)]
 pub struct SpanCounts {
     waiting: AtomicU64,
@@ -49,7 +49,7 @@ impl SpanCounts {
 /// A processor that sends ended spans to `endpoint` and trusts the CAs in `ca`. Must be called inside the runtime.
 ///
 /// # Errors
-/// Why the endpoint or the CA cannot be used.
+/// Returns a message that says why the endpoint or the CA is unusable.
 pub fn processor(endpoint: &str, ca: Option<&[u8]>, counts: Arc<SpanCounts>) -> Result<Bounded, String> {
     let client = Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
@@ -67,7 +67,8 @@ pub fn processor(endpoint: &str, ca: Option<&[u8]>, counts: Arc<SpanCounts>) -> 
     Ok(Bounded { inner, counts, overflows: AtomicBool::new(false) })
 }
 
-/// Drops and counts spans when too many wait. The queue of the SDK would drop them without counting.
+/// A span processor that drops and counts spans when the export queue is full. The SDK's own queue would drop them without
+/// counting.
 #[derive(Debug)]
 pub struct Bounded {
     inner: BatchSpanProcessor,

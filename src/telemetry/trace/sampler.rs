@@ -25,9 +25,9 @@ impl Sampler {
         Sampler { follows_parent: false, ratio }
     }
 
-    /// Whether this trace is sampled; `parent`: whether the parent was, if there is one.
+    /// Whether to sample a trace. `parent` is the parent span's sampling decision, if there is a parent.
     ///
-    /// The share is taken by the id of the trace, so that all processes with the same share sample the same traces.
+    /// The ratio is applied to the trace ID, so all processes with the same ratio sample the same traces.
     pub(super) fn takes(&self, trace: TraceId, parent: Option<bool>) -> bool {
         if let (true, Some(is_sampled)) = (self.follows_parent, parent) {
             return is_sampled;
@@ -38,7 +38,7 @@ impl Sampler {
     }
 }
 
-/// Reads a traceparent; `None`: it is invalid and must be ignored.
+/// Parses a W3C `traceparent` header. Returns `None` if it is invalid and must be ignored.
 pub(super) fn parse(traceparent: &str) -> Option<SpanContext> {
     let bytes = traceparent.as_bytes();
     let is_formed = bytes.len() == 55 && [2, 35, 52].iter().all(|at| bytes[*at] == b'-');
@@ -56,7 +56,7 @@ pub(super) fn parse(traceparent: &str) -> Option<SpanContext> {
     context.is_valid().then_some(context)
 }
 
-/// Writes a traceparent.
+/// Formats a span context as a W3C `traceparent` header.
 pub(super) fn format_traceparent(context: &SpanContext) -> String {
     format!("00-{}-{}-{:02x}", context.trace_id(), context.span_id(), context.trace_flags().to_u8())
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use storage_engine::version::VersionId;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-/// Target of our spans. The exporter selects them by it, and the log leaves them out.
+/// The `tracing` target of isthmus spans. The exporter selects spans by this target, and the log omits them.
 pub const TARGET: &str = "isthmus_trace";
 
 const LINK_WAIT: &str = "link.wait";
@@ -35,7 +35,7 @@ const OUTCOME: &str = "isthmus.outcome";
 const ACKS: &str = "isthmus.acks";
 const DRIVES: &str = "isthmus.drives";
 
-/// A traced piece of work; it ends when it is dropped.
+/// A trace span for one operation. The span ends when it is dropped.
 #[derive(Debug)]
 pub struct Work {
     span: tracing::Span,
@@ -69,23 +69,23 @@ impl Work {
         Work { span, context }
     }
 
-    /// W3C traceparent for the work that this one causes.
+    /// Returns the W3C `traceparent` for child spans of this span.
     pub fn traceparent(&self) -> String {
         format_traceparent(&self.context)
     }
 
-    /// Id of its trace, in hexadecimal.
+    /// Returns the span's trace ID, in hexadecimal.
     pub fn trace_id(&self) -> String {
         self.context.trace_id().to_string()
     }
 
-    /// A span for the log that adds the id of the trace to all lines within it. Its level is ERROR, so that no filter
-    /// which shows a line hides the id.
+    /// Returns a logging span that adds the trace ID to every log line within it. Its level is ERROR, so that the ID appears
+    /// under any log filter.
     pub fn in_log(&self) -> tracing::Span {
         tracing::error_span!("traced", trace_id = self.trace_id())
     }
 
-    /// Ends the work with an outcome, and with the reason if that is a failure.
+    /// Ends the span with an outcome and, for a failure, the reason.
     pub fn ended(self, outcome: &'static str, failure: Option<String>) {
         self.span.set_attribute(OUTCOME, outcome);
         if let Some(why) = failure {
@@ -93,7 +93,7 @@ impl Work {
         }
     }
 
-    /// Ends the work with the answer that this site gives to its peer.
+    /// Ends the span with the acknowledgement that this site sends to the peer.
     pub fn answered(self, ack: &Ack) {
         let (outcome, failure) = match ack {
             Ack::Applied => {
@@ -115,8 +115,8 @@ impl Work {
     }
 }
 
-/// Records how long a change has waited since its commit, from `since` to `now` in Unix milliseconds. Returns the
-/// traceparent for its push; `None`: not sampled.
+/// Records a span for the time that a change waited after its commit, from `since` to `now` in Unix milliseconds. Returns the
+/// `traceparent` for its transfer, or `None` if it is not sampled.
 pub fn wait(cause: &str, transfer: &Transfer<'_>, since: u64, now: u64) -> Option<String> {
     let traces = super::traces()?;
     let parent = traces.caused_by(cause)?;
@@ -130,7 +130,8 @@ pub fn wait(cause: &str, transfer: &Transfer<'_>, since: u64, now: u64) -> Optio
     Some(format_traceparent(span.span_context()))
 }
 
-/// Begins an attempt to push a version; `under` is the traceparent of its wait. Later attempts link to the first.
+/// Starts the span of one attempt to send a version. `under` is the `traceparent` of the preceding wait, and retries link to
+/// the `first` attempt.
 pub fn push(under: &str, transfer: &Transfer<'_>, bytes: u64, attempt: u32, first: Option<&str>) -> Option<Work> {
     let traces = super::traces()?;
     let mut attributes = of_transfer(transfer);
@@ -142,7 +143,7 @@ pub fn push(under: &str, transfer: &Transfer<'_>, bytes: u64, attempt: u32, firs
     Some(work)
 }
 
-/// Begins to apply a version from a peer; `cause` is the traceparent it came with.
+/// Starts the span for applying a version received from a peer. `cause` is the `traceparent` that the peer sent.
 pub fn apply(cause: &str, peer: &str, origin: &str, bucket: &str, key: &str, version: VersionId) -> Option<Work> {
     let traces = super::traces()?;
     let cause = traces.caused_by(cause)?;

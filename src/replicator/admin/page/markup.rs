@@ -1,25 +1,25 @@
 //! HTML helpers for the status page: sections, tables with row and byte limits, and escaping.
 use std::fmt::Write;
 
-/// Most rows of a table.
+/// The maximum number of rows in a table on the status page.
 pub(super) const ROWS_MAX: usize = 50;
 
-/// A table and its limits.
+/// An HTML table on the status page, with limits on its size.
 pub(super) struct Table<'a> {
     /// Caption for screen readers.
     pub caption: &'a str,
     pub head: &'a [&'a str],
-    /// Most bytes of its rows. The limits of all tables together keep the page below 100 kB.
+    /// The maximum total size of the table's rows, in bytes. The limits of all tables together keep the page below 100 kB.
     pub bytes_max: usize,
-    /// How many entries there are, shown or not.
+    /// The total number of entries, including those that the table does not show.
     pub all: u64,
-    /// The command that shows the rest.
+    /// The CLI command that lists the entries omitted from the table.
     pub verb: &'a str,
 }
 
 impl Table<'_> {
-    /// The table with as many of these rows as fit; their cells are HTML already. A table that is too wide scrolls,
-    /// by keyboard too.
+    /// Renders the table with as many of `rows` as its limits allow. The cells must already be HTML. A table that is too wide
+    /// can be scrolled, also with the keyboard.
     pub(super) fn with(&self, rows: impl IntoIterator<Item = Vec<String>>) -> String {
         let head: String = self.head.iter().map(|cell| format!("<th scope=\"col\">{cell}</th>")).collect();
         let (mut body, mut shown) = (String::new(), 0);
@@ -70,7 +70,7 @@ pub(super) fn cut(text: &str, chars_max: usize) -> String {
     }
 }
 
-/// A command to copy.
+/// Formats a CLI command as HTML for the reader to copy.
 pub(super) fn code(command: &str) -> String {
     format!("<code>{}</code>", escaped(command))
 }

@@ -17,7 +17,7 @@ const ROW_HEIGHT: f64 = 90.0;
 /// Height of the picture of an hour of lag.
 const HEIGHT: f64 = 20.0;
 
-/// State of a link, as a class of the style sheet.
+/// Returns the CSS class for a link's state: `ok`, `warn`, `bad` or `idle`.
 pub(super) fn class(link: &LinkReport) -> &'static str {
     let late = link.lag_seconds.is_none() || link.is_late();
     match link.state.as_str() {
@@ -28,7 +28,7 @@ pub(super) fn class(link: &LinkReport) -> &'static str {
     }
 }
 
-/// Draws this site, its peers around it, and on each line between them the worst lag.
+/// Draws this site and its peers as SVG, and labels each connection with the highest lag of its links.
 pub(super) fn mesh(report: &SiteReport) -> String {
     let peers = &report.peers[..report.peers.len().min(PEERS_MAX)];
     let height = if peers.len() > 2 { SIZE.1 } else { ROW_HEIGHT };
@@ -69,7 +69,7 @@ fn node(out: &mut String, at: (f64, f64), class: &str, name: &str) {
     let _ = write!(out, "<text x=\"{x:.0}\" y=\"{:.0}\">{name}</text>", y + 32.0);
 }
 
-/// Draws an hour of lag, the newest at the right, with a gap where it was not known.
+/// Draws a link's last hour of lag as an SVG sparkline, with gaps where the lag was unknown.
 pub(super) fn sparkline(lags: &Lags) -> String {
     let most = lags.iter().flatten().copied().fold(1.0, f64::max);
     let first = POINTS - lags.len().min(POINTS);

@@ -20,12 +20,12 @@ pub enum Door {
     Local,
 }
 
-/// What a reader may see.
+/// The access level of a reader of the status page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reader {
-    /// Neither keys nor reasons.
+    /// An unauthenticated reader, who sees neither object keys nor error messages.
     Anybody,
-    /// Everything.
+    /// An authenticated or local reader, who sees everything, including object keys and error messages.
     Trusted,
 }
 

@@ -16,20 +16,20 @@ use tokio::time::timeout;
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// Most bytes of either list.
 const BYTES_MAX: usize = 12_000;
-/// Most characters shown of a key or a reason.
+/// The maximum number of characters of an object key or error message shown on the status page.
 pub(super) const CHARS_MAX: usize = 120;
 
-/// What the links and the journal answered; `None` if they did not answer in time.
+/// The parked versions and conflicts shown on the status page. A list is `None` if the query for it timed out.
 #[derive(Default)]
 pub(super) struct Waiting {
-    /// The newest parked versions of links that this process pushes.
+    /// The newest parked versions on the links that this process owns.
     pub(super) parked: Option<Vec<RowReport>>,
     /// All recorded conflicts, the newest first.
     pub(super) conflicts: Option<Vec<Conflict>>,
 }
 
 impl Waiting {
-    /// Asks links and journal.
+    /// Fetches the parked versions from the links and the conflicts from the journal.
     pub(super) async fn look(replicator: &Replicator, report: &SiteReport) -> Self {
         let is_any = report.links.iter().any(|l| l.parked_versions > 0);
         let parked = async { if is_any { replicator.parked(ROWS_MAX).await } else { Vec::new() } };
@@ -38,7 +38,7 @@ impl Waiting {
         Waiting { parked: parked.ok(), conflicts: conflicts.ok().and_then(Result::ok) }
     }
 
-    /// The table of parked versions.
+    /// Renders the HTML table of parked versions.
     pub(super) fn parked(&self, report: &SiteReport, reader: Reader) -> String {
         let all: u64 = report.links.iter().map(|l| l.parked_versions).sum();
         let list = match &self.parked {
@@ -56,7 +56,7 @@ impl Waiting {
         list + &elsewhere(report)
     }
 
-    /// The table of conflicts.
+    /// Renders the HTML table of write conflicts.
     pub(super) fn conflicts(&self, report: &SiteReport, reader: Reader) -> String {
         let Some(pairs) = &self.conflicts else {
             return "<p>Unknown: the journal did not respond within 1 s.</p>".into();

@@ -53,7 +53,7 @@ impl LinkPart {
 type LinkParts = BTreeMap<(String, LinkName), LinkPart>;
 
 impl Replicator {
-    /// Works on jobs until it is dropped.
+    /// Runs ReplicationJobs on the links that this process owns, until the future is dropped.
     pub(crate) async fn carry_jobs(&self) {
         let mut jobs = self.jobs.subscribe();
         let (mut parts, mut has_failed) = (LinkParts::new(), false);

@@ -5,7 +5,7 @@ use crate::link::reconcile::{Difference, Digest, Item, RangeQuestion, between};
 use crate::peer::frame::reconcile::Answer;
 use storage_engine::version::VersionId;
 
-/// Key and id of a version.
+/// The object key and version ID that identify a version.
 pub type VersionPlace = (String, VersionId);
 
 /// A batch of versions that the peer has and this site lacks.
@@ -24,18 +24,18 @@ impl Sides {
     pub async fn is_alike(&self, page: &Page) -> Result<bool, Error> {
         match self.ask(&RangeQuestion::Digests(vec![page.range.clone()])).await? {
             Answer::Digests(digests) => Ok(digests == [Digest::of(&page.items)]),
-            _ => Err(Error::NoAnswer("unexpected response type".into())),
+            _ => Err(Error::NoAnswer("the response type does not match the request".into())),
         }
     }
 
     /// Lists the versions in a page's range, after `behind`, that the peer has and this site lacks fully or partly.
     ///
     /// # Errors
-    /// As [`Sides::is_alike`].
+    /// The same errors as [`Sides::is_alike`].
     pub async fn lacking(&self, page: &Page, behind: Option<VersionPlace>) -> Result<Lacking, Error> {
         let ask = RangeQuestion::Items { range: page.range.clone(), behind };
         let Answer::Items { items, is_last } = self.ask(&ask).await? else {
-            return Err(Error::NoAnswer("unexpected response type".into()));
+            return Err(Error::NoAnswer("the response type does not match the request".into()));
         };
         let place = |item: &Item| (item.key.clone(), item.version_id);
         let behind = items.last().map(place).filter(|_| !is_last);

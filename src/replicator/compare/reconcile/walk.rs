@@ -11,10 +11,11 @@ use storage_engine::version::{Version, VersionId};
 /// Keys read from the store at once: enough to make a request worth its cost, and few enough to hold in memory.
 const STRETCH_KEYS: usize = 1000;
 
-/// Turns a version into the item that is compared. `None` if it is not compared, or if the peer may not know of it.
+/// Converts a version to its comparison item. Returns `None` if the version is excluded or the peer is not allowed to see it.
 pub type Project = Arc<dyn Fn(&Version) -> Option<Item> + Send + Sync>;
 
-/// Reads items in ascending order. Ranges must ascend too; a range that was passed already yields nothing.
+/// An iterator over a local bucket's comparison items, in key order. Key ranges must be requested in ascending order; a range
+/// that has already been passed yields nothing.
 pub struct Walk {
     store: Arc<dyn Store>,
     bucket: String,
@@ -28,13 +29,13 @@ pub struct Walk {
 }
 
 impl Walk {
-    /// A walk that begins at the first key with `prefix`.
+    /// Creates an iterator that starts at the first key with `prefix`.
     pub fn new(store: Arc<dyn Store>, bucket: &str, prefix: &str, project: Project) -> Self {
         let (ready, through) = (VecDeque::new(), None);
         Walk { store, bucket: bucket.into(), prefix: prefix.into(), project, ready, through, is_over: false }
     }
 
-    /// Skips everything up to `after` without reading more.
+    /// Skips all keys up to and including `after`, without reading from the store.
     pub fn seek(&mut self, after: Option<&str>) {
         let Some(after) = after else { return };
         while self.ready.pop_front_if(|item| item.key.as_str() <= after).is_some() {}
@@ -46,7 +47,7 @@ impl Walk {
         }
     }
 
-    /// The next item of the range; `None` if there is none left.
+    /// Returns the next comparison item in the key range, or `None` at the end of the range.
     ///
     /// # Errors
     /// Returns the store's errors.

@@ -14,22 +14,21 @@ use storage_engine::wire::Fields;
 /// Key and id of a version.
 type VersionKey = (String, VersionId);
 
-/// Result of comparing the bytes of a page.
+/// The result of comparing the object data of one page of versions.
 #[derive(Default)]
 pub(crate) struct ContentResult {
-    /// Versions whose bytes were compared.
+    /// The number of versions whose object data was compared.
     pub(crate) versions: u64,
     pub(crate) bytes_read: u64,
-    /// Versions whose bytes differ, each with the reason.
+    /// The versions whose object data differs or is unreadable, each with the reason.
     pub(crate) unlike: Vec<(Difference, String)>,
 }
 
 impl Comparison {
-    /// Compares the bytes of these versions, except those `known` to differ by their records.
+    /// Compares the object data of versions with the peer, skipping those whose metadata is already `known` to differ.
     ///
     /// # Errors
-    /// Any [`Error`]; nothing is known about the page then. One of them is a peer whose older version cannot answer
-    /// this.
+    /// Any [`Error`], for example if the peer's release does not support content comparisons. The page has no result then.
     pub(crate) async fn bytes_of(
         &self,
         sides: &Sides,

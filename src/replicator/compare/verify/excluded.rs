@@ -16,8 +16,8 @@ use storage_engine::version::{Version, VersionId};
 const PAGE_ITEMS: usize = 2_048;
 
 impl Comparison {
-    /// How many versions differ at the peer only because the rule of `sides` excludes them or a change of them. `None` for an
-    /// external S3 target, which cannot compare by another rule.
+    /// Counts the versions that differ at the peer only because the rule excludes them or a change to them. Returns `None`
+    /// for an external S3 target, where this cannot be determined.
     ///
     /// # Errors
     /// Any [`Error`]; the number is unknown then.

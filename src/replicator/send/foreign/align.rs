@@ -11,7 +11,7 @@ pub struct Ours {
     pub remote_id: Option<String>,
 }
 
-/// One version of the key at the target.
+/// One version of a key at the external S3 target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Theirs {
     pub remote_id: String,

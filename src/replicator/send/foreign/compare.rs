@@ -35,7 +35,7 @@ impl From<Failed> for Error {
     }
 }
 
-/// This site's side of the comparison.
+/// The local side of a comparison with an external S3 target.
 pub struct Here<'a> {
     pub store: &'a Arc<dyn Store>,
     pub bucket: &'a str,

@@ -16,7 +16,7 @@ use storage_engine::version::{Version, VersionId, VersionKind};
 /// Most versions of one key read from the map at once. If a key has more, the rest are looked up at the target.
 const ROWS_MAX: usize = 100_000;
 
-/// The versions of one key at a target.
+/// The known versions of one key at an external S3 target.
 pub struct Known<'a> {
     end: &'a End,
     claim: Arc<LinkClaim>,
@@ -31,12 +31,12 @@ pub struct Known<'a> {
 }
 
 impl<'a> Known<'a> {
-    /// Reads the map of the journal.
+    /// Loads a key's entries from the journal's version ID map.
     pub(crate) async fn load(end: &'a End, route: &Route, key: &str) -> Result<Known<'a>, Failed> {
         Known::under(end, route.claim.clone(), route.store.clone(), &route.bucket, key).await
     }
 
-    /// Knows no more than the newest version at the target, which is enough to send the next one.
+    /// Creates the key's state from only its newest version at the target, which is enough to send the next version.
     pub(crate) fn after(end: &'a End, route: &Route, newest: Mapped) -> Known<'a> {
         Known {
             end,
@@ -50,7 +50,8 @@ impl<'a> Known<'a> {
         }
     }
 
-    /// The newest version at the target, if nothing of ours is there that the map lacks.
+    /// Returns the key's newest version at the target, if the target has been listed and holds no unmapped copies of local
+    /// versions.
     pub(crate) fn settled_newest(&self) -> Option<&Mapped> {
         self.rows.values().max_by_key(|row| row.born).filter(|_| self.has_looked && self.strays.is_empty())
     }
@@ -82,15 +83,15 @@ impl<'a> Known<'a> {
     pub(crate) fn rows(&self) -> impl Iterator<Item = &Mapped> {
         self.rows.values()
     }
-    /// Whether nothing at the target was born later.
+    /// Whether a version with the creation timestamp `born` is newer than all of the key's mapped versions at the target.
     pub(crate) fn is_newest(&self, born: u64) -> bool {
         self.rows.values().all(|row| row.born < born)
     }
-    /// The epoch of the link's claim, under which everything is written.
+    /// The epoch of the link's lease, which is used as the fencing token for journal writes.
     pub(crate) fn epoch(&self) -> u64 {
         self.claim.epoch
     }
-    /// Fails once the claim has ended, because nothing may be sent then.
+    /// Checks that this process still holds the link's lease. Nothing may be sent without it.
     pub(crate) fn allow(&self) -> Result<(), Failed> {
         if self.claim.is_held() { Ok(()) } else { Err(Failed::NotOwned) }
     }
@@ -106,8 +107,8 @@ impl<'a> Known<'a> {
         Ok(())
     }
 
-    /// Asks the target once: versions that are gone there are removed from the map, and versions of ours found there
-    /// are added.
+    /// Lists the key's versions at the target, at most once, and updates the version ID map: versions that no longer exist
+    /// there are removed, and replicas found there are added.
     pub(crate) async fn look(&mut self) -> Result<(), Failed> {
         if self.has_looked {
             return Ok(());
@@ -119,15 +120,16 @@ impl<'a> Known<'a> {
         Ok(())
     }
 
-    /// The id of a version at the target, if its lists leave it out although it is there. A delete needs this: a purge
-    /// would miss the version, and a marker that is sent twice is removed.
+    /// Returns a version's ID at the target if the version exists there but is missing from the target's listings. Deletes
+    /// need this check: without it a permanent delete would miss the version, and a delete marker that is sent twice would be
+    /// removed.
     pub(crate) async fn hidden_id(&self, id: VersionId) -> Result<Option<String>, Failed> {
         let remote_id = self.end.target.dialect().remote_id(id);
         Ok((!id.is_null() && self.end.target.hides(&self.key, &remote_id).await?).then_some(remote_id))
     }
 
-    /// Updates the map from a complete list of the key's versions, newest first. A version counts as gone only if it
-    /// was in the map `before` the list was requested: one that was sent since cannot be in the list yet.
+    /// Updates the version ID map from a complete listing of the key's versions, newest first. A version counts as deleted
+    /// only if it was mapped `before` the listing was requested, because one sent since then cannot be listed yet.
     pub(crate) async fn learn(&mut self, listed: &[RemoteVersion], before: &BTreeSet<VersionId>) -> Result<(), Failed> {
         let there: BTreeSet<&String> = listed.iter().map(|s| &s.remote_id).collect();
         let is_there = |row: &Mapped| !before.contains(&row.version_id) || there.contains(&row.remote_id);
@@ -179,7 +181,7 @@ impl<'a> Known<'a> {
         Ok(version.is_some_and(|version| version.is_live() && self.end.target.differs(object, &version)))
     }
 
-    /// Deletes the copies of a version that do not count, but not the one with this id.
+    /// Deletes the duplicate copies of a version at the target, except the one with the version ID `but`.
     pub(crate) async fn sweep(&mut self, version: &Version, but: &str) -> Result<(), Failed> {
         let (of_it, others) = std::mem::take(&mut self.strays).into_iter().partition(|(id, _)| *id == version.id);
         self.strays = others;

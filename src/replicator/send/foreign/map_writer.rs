@@ -19,7 +19,7 @@ struct WaitingRow {
 }
 
 impl MapWriter {
-    /// Writes a row under `epoch`; on return it is durable.
+    /// Writes one version ID mapping to the journal under `epoch`. The mapping is durable on return.
     ///
     /// # Errors
     /// Returns the errors of [`Journal::remap`].

@@ -13,8 +13,8 @@ use crate::store::s3::upload::Parts;
 use storage_engine::object::Body;
 use storage_engine::version::{Birth, Version, VersionKind};
 
-/// Sends a version and records its id at the target. If it was purged here in the meantime it is skipped, since its
-/// purge follows.
+/// Sends a version to the external S3 target and records its version ID there. A version that has since been permanently
+/// deleted here is skipped, because the delete is replicated next.
 pub(crate) async fn version(
     end: &End,
     route: &Route,
@@ -142,7 +142,7 @@ async fn upload_of(end: &End, version: &Version) -> Result<Option<String>, Faile
     Ok(uploads.into_iter().find(is_of_version).map(|u| u.upload_id))
 }
 
-/// Aborts the upload of a version that is gone.
+/// Aborts the incomplete multipart upload of a version that has been deleted.
 pub(crate) async fn forget_upload(end: &End, known: &Known<'_>, version: &Version) -> Result<(), Failed> {
     if let Some(id) = upload_of(end, version).await? {
         known.allow()?;
@@ -152,8 +152,8 @@ pub(crate) async fn forget_upload(end: &End, known: &Known<'_>, version: &Versio
     Ok(())
 }
 
-/// Aborts uploads from before the last start whose version is at the target already or gone here. The others continue
-/// when their turn comes. Only uploads recorded in the journal are ours.
+/// Aborts multipart uploads from before the last restart whose version is already at the target or was deleted here. Other
+/// uploads resume when their version is sent. Only uploads recorded in the journal are considered.
 pub(crate) async fn reap(end: &End, route: &Route) -> Result<(), Failed> {
     for Upload { key, version_id, upload_id } in end.journal.uploads(&end.link).await? {
         let version = route.store.stat(&route.bucket, &key, version_id).await?;

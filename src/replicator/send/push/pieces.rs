@@ -21,7 +21,7 @@ const WHOLE_BYTES_MAX: u64 = 2 * PIECE_BYTES;
 /// Pieces sent in parallel; the connection allows fewer if several versions are sent in pieces.
 const AT_ONCE: usize = 4;
 
-/// Sends one version in pieces.
+/// A chunked transfer of one large version.
 pub(crate) struct InPieces<'a> {
     route: &'a Route,
     line: &'a Connection,
@@ -30,7 +30,7 @@ pub(crate) struct InPieces<'a> {
 }
 
 impl Route {
-    /// The way to send this version in pieces; `None` if it is sent whole.
+    /// Returns a chunked transfer for this version, or `None` if the version is to be sent in a single transfer.
     pub(crate) fn in_pieces<'a>(&'a self, line: &'a Connection, version: &Version) -> Option<InPieces<'a>> {
         let size = version.birth.as_ref()?.sent_bytes();
         let pieces = self.store.pieces().filter(|_| line.takes_pieces())?;
@@ -43,7 +43,7 @@ impl Route {
 }
 
 impl InPieces<'_> {
-    /// Asks which pieces are there, sends the others, and asks again.
+    /// Asks the peer which chunks it has, sends the missing ones, and then asks it to assemble the version.
     pub(crate) async fn push(&self, version: &Version, traceparent: Option<String>, relayed: bool) -> Pushed {
         let _flight = self.route.limits.take_off().await;
         let piece_bytes = self.layout.piece_bytes();

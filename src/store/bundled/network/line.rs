@@ -57,7 +57,7 @@ pub struct Target {
 /// The state of the connection.
 #[derive(Clone)]
 pub enum Line {
-    /// Why there is no connection.
+    /// The store is not connected, for the given reason.
     Down(String),
     Up {
         /// A counter that increases with each new connection.
