@@ -77,7 +77,7 @@ impl ClusterSite {
     /// Renders the site's overlay as `kubectl kustomize` would, with the Namespace first.
     ///
     /// # Errors
-    /// As [`Self::documents`].
+    /// The manifests use a feature that [`kustomize`] does not support.
     pub fn rendered(&self) -> Result<Vec<Json>, String> {
         let mut all = kustomize::render(&self.files(), &self.folder())?;
         all.sort_by_key(|document| document["kind"] != "Namespace");

@@ -96,7 +96,7 @@ pub struct PeerDoc {
     pub inbound: Vec<Grant>,
     /// Whether the peer may run failover drills against this site.
     pub drills: bool,
-    /// Whether the peer may create buckets at this site and receive grants for them.
+    /// Whether the peer may create buckets at this site and be given permission to replicate into them.
     pub offers: bool,
     /// Whether the peer may fetch the users created with the CLI at this site.
     pub give_users: bool,

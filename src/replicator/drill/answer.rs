@@ -54,7 +54,7 @@ pub(in super::super) async fn answer(receive: &SiteReceiver, peer: &str, ask: Dr
         }
         (None, Act::End) => Ok(DrillState { is_gone: true, ..DrillState::default() }),
         (Some(true), act) => host.drill_step(&ask.id, act).await,
-        (None | Some(false), _) => Err(format!("drill {} of Peer {peer} is not running at the remote site", ask.id)),
+        (None | Some(false), _) => Err(format!("the remote site has no running drill {} started by {peer}", ask.id)),
     };
     match result {
         Ok(state) => Answer::Drill(Box::new(DrillState { now_millis: receive.clock.now_millis(), ..state })),

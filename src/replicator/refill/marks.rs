@@ -29,7 +29,7 @@ impl StoreEnds {
 }
 
 /// Determines whether the local store has lost data, from the high-water marks recorded by this site (`known`) and by a peer
-/// (`told`). A newly detected loss gets a higher number than any loss in those marks.
+/// (`told`). A new loss is recorded in `StoreMark::loss` with a timestamp later than any loss in those marks.
 pub(super) fn judge(known: Option<&OwnStore>, told: Option<&StoreMark>, ends: &StoreEnds, now: u64) -> OwnStore {
     let marks = || known.map(|known| &known.mark).into_iter().chain(told);
     let last_loss = marks().map(|mark| mark.loss).max().unwrap_or_default();

@@ -56,8 +56,8 @@ fn in_rule(rule: &Rule, rules: &RuleSet) -> Vec<Warning> {
         (
             rule.active_active && !is_writable_by_peer,
             "spec.mode",
-            "ActiveActive does not let peers write here; add the bucket to spec.replicator.inbound of their \
-             Peer resources, or use OneWay",
+            "mode is ActiveActive, but no peer has permission to write to this bucket; add the bucket to \
+             spec.replicator.inbound of the Peer resources, or use OneWay",
         ),
         (
             rule.read_from_peers && is_only_to_s3,

@@ -262,11 +262,11 @@ impl Inner {
         undecided.iter().filter(|u| all || u.begun.millis() + grace < now).cloned().collect()
     }
 
-    /// Resolves undecided changes with quorum reads.
+    /// Uses quorum reads to determine whether each undecided change was committed or aborted.
     ///
-    /// The drives that have a change must answer, because another read quorum may not have it yet and would consider it
-    /// aborted. A change that cannot be resolved stays undecided. If nothing else can be delivered either, the feed
-    /// stalls with an error.
+    /// Each read must include the drives that logged the change: a quorum of other drives may not have received it yet and
+    /// would treat it as aborted. A change whose read fails stays undecided. If the change feed has no other changes to
+    /// deliver, it stalls with an error.
     pub(super) async fn decide(
         &self,
         bucket: BucketId,

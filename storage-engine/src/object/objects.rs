@@ -186,7 +186,7 @@ impl Objects {
         &self.0.keys
     }
 
-    /// Returns the bucket fences that failover drills have set.
+    /// Returns the fences: temporary blocks on client access to a bucket, which failover drills set to simulate an outage.
     pub fn fences(&self) -> &Arc<Fences> {
         &self.0.fences
     }

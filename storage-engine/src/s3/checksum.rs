@@ -128,7 +128,7 @@ pub fn shown(birth: &Birth) -> Cow<'_, BTreeMap<String, String>> {
     }
 }
 
-/// Length of a body without its aws-chunked coding, and the trailers that must follow it.
+/// Returns the request body's declared length, excluding aws-chunked framing, and the trailers expected after the body.
 pub fn announced_length(
     headers: &HeaderMap,
     trailing: Option<TrailingHeaders>,

@@ -41,7 +41,7 @@ struct PolicyJson {
 }
 
 fn invalid(why: impl std::fmt::Display) -> S3Error {
-    s3_error!(InvalidPolicyDocument, "The policy of the form is not valid: {why}.")
+    s3_error!(InvalidPolicyDocument, "Invalid POST policy: {why}.")
 }
 
 fn denied(why: impl std::fmt::Display) -> S3Error {
