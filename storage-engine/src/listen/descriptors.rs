@@ -6,6 +6,8 @@ use rustix::process::{Resource, getrlimit};
 const SHARES_OF_LISTENERS: usize = 5;
 /// Left for outgoing connections, the journal and files that are open only briefly.
 const SHARES_SPARE: usize = 4;
+/// The S3 listener always gets this many. With many drives and few files, it takes them from the spare shares.
+const SHARES_OF_S3_MIN: usize = 4;
 const SHARES: usize = 32;
 
 /// The number of files that the process may have open.
@@ -36,7 +38,7 @@ impl OpenFileLimit {
     /// Lowers the connection limit of the S3 listener to what the other listeners and the drives leave.
     pub fn for_s3(self, wanted: usize, files_of_drives: usize) -> usize {
         let left = self.0.saturating_sub((SHARES_OF_LISTENERS + SHARES_SPARE) * self.share() + files_of_drives);
-        wanted.min(left.max(self.share()))
+        wanted.min(left.max(SHARES_OF_S3_MIN * self.share()))
     }
 }
 
@@ -53,5 +55,6 @@ mod tests {
             assert!(used <= limit - limit / 10, "{used} of {limit}");
         }
         assert_eq!(OpenFileLimit(4096).for_s3(1024, 1024), 1024);
+        assert_eq!(OpenFileLimit(1024).for_s3(1024, 768), 128, "sixteen drives");
     }
 }

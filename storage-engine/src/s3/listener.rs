@@ -27,6 +27,10 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a connection must have stalled before it is closed for another client. It allows for a few retransmissions.
 const STALL: Duration = Duration::from_secs(2);
+/// The most unsent data in a socket (`TCP_NOTSENT_LOWAT`). By default Linux wakes a writer only after a third of a send buffer
+/// of several MiB has drained, so a slow but steady reader would look stalled. Data in flight is not limited.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// What all connections of the listener share.
 pub struct S3Listener {
@@ -103,6 +107,8 @@ impl S3Listener {
 
 impl Session {
     async fn run(self, stream: TcpStream, slot: ConnectionSlot) {
+        #[cfg(target_os = "linux")]
+        let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX); // the connection works without it
         // Boxed, because each future that wraps another one would otherwise hold a copy of its state.
         if slot.run(self.account.clone().scope(Box::pin(self.serve(stream)))).await.is_none() {
             self.listener.metrics.memory.stalled_connections_closed.fetch_add(1, Relaxed);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use storage_engine::config::{Limits, MEMORY_BYTES_MIN};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 const MIB: usize = 1 << 20;
 
@@ -68,8 +68,11 @@ async fn stalled_uploads_are_closed_only_when_another_request_needs_their_memory
     store.put("/box/medium", &body[..MIB]).await;
     store.get("/box").await.expect(200);
     assert_eq!(memory.stalled_connections_closed.load(Relaxed), 0);
+    let begun = Instant::now();
     store.put("/box/large", &body).await;
-    until("one is closed", || memory.stalled_connections_closed.load(Relaxed) > 0).await;
+    assert!(begun.elapsed() >= Duration::from_secs(5), "a short wait closes nothing");
+    until("three keep their memory", || memory.reserved_bytes.load(Relaxed) == 18 * MIB as u64).await;
+    until("one is closed", || memory.stalled_connections_closed.load(Relaxed) == 1).await;
     store.get("/box/stalled").await.error(404, "NoSuchKey");
 }
 
@@ -85,4 +88,30 @@ async fn one_chunk_may_hold_a_whole_object_unless_it_is_signed_and_too_large_to_
     assert_eq!(put(&body[..3 * MIB], signed()).await.expect(200).header("etag"), etag(&body[..3 * MIB]));
     let refused = put(&body, signed()).await.error(400, "InvalidRequest");
     assert!(refused.text().contains("send smaller chunks"), "{}", refused.text());
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_but_steady_downloads_stay_open_while_a_request_waits() {
+    let store = small_store().await;
+    let memory = &store.metrics.memory;
+    store.put("/box/k", &vec![7; 12 * MIB]).await;
+    let read_slowly = async |_| {
+        let mut stream = TcpStream::connect(store.addr).await.unwrap();
+        stream.write_all(&Call::new("GET", "/box/k").sign(store.addr)).await.unwrap();
+        // About 250 kB/s.
+        let mut buffer = vec![0; 25_000];
+        while stream.read_exact(&mut buffer).await.is_ok() {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let waiting = async {
+        until("they hold the budget", || memory.reserved_bytes.load(Relaxed) == 24 * MIB as u64).await;
+        timeout(Duration::from_secs(8), store.get("/box/k")).await.is_err()
+    };
+    tokio::select! {
+        _ = join_all((0..8).map(read_slowly)) => panic!("the downloads ended"),
+        still_waits = waiting => assert!(still_waits),
+    }
+    assert_eq!(memory.stalled_connections_closed.load(Relaxed), 0);
 }

@@ -1,6 +1,8 @@
 //! The bookkeeping of the memory pool: who holds how much, and which waiting request is served next. Pure.
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
 /// Each class has its own queue and leaves an eighth of the pool to the other, so that neither can starve the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,8 +45,47 @@ impl<T> Ledger<T> {
         self.waiting.len()
     }
 
-    pub(super) fn holders(&self) -> impl Iterator<Item = &T> {
-        self.held.values().map(|claim| &claim.owner)
+    pub(super) fn queue(&self) -> impl Iterator<Item = (u64, &Claim<T>)> {
+        self.waiting.iter().map(|(id, claim)| (*id, claim))
+    }
+
+    /// Chooses the holders to close so that the `wanted` claims fit: the longest stalled first, and no more than needed.
+    /// `stalled_for` returns `None` for a holder that must stay open. The memory of one that `is_closing` counts as free.
+    pub(super) fn holders_to_close<'a>(
+        &'a self,
+        wanted: impl Iterator<Item = (u64, &'a Claim<T>)>,
+        is_closing: impl Fn(&T) -> bool,
+        stalled_for: impl Fn(&T) -> Option<Duration>,
+    ) -> Vec<&'a T> {
+        let mut claims: BTreeMap<u64, &Claim<T>> = self.held.iter().map(|(id, claim)| (*id, claim)).collect();
+        claims.extend(wanted);
+        claims.retain(|_, claim| !is_closing(&claim.owner));
+        let mut demand = [0; 2];
+        for claim in claims.values() {
+            demand[claim.class as usize] += claim.bytes;
+        }
+        let holders = claims.iter().filter(|(id, _)| self.held.contains_key(id));
+        let mut stalled: Vec<_> = holders.filter_map(|(_, claim)| Some((stalled_for(&claim.owner)?, *claim))).collect();
+        stalled.sort_by_key(|(duration, _)| Reverse(*duration));
+        let mut chosen = Vec::new();
+        let mut others = Vec::new();
+        // A class that is above its limit needs its own holders closed, which may also be enough for the total.
+        for (_, claim) in stalled {
+            if demand[claim.class as usize] > self.class_bytes_max() {
+                demand[claim.class as usize] -= claim.bytes;
+                chosen.push(&claim.owner);
+            } else {
+                others.push(claim);
+            }
+        }
+        let mut total: u64 = demand.iter().sum();
+        for claim in others {
+            if total > self.capacity_bytes {
+                total -= claim.bytes;
+                chosen.push(&claim.owner);
+            }
+        }
+        chosen
     }
 
     fn class_bytes_max(&self) -> u64 {
@@ -158,5 +199,20 @@ mod tests {
         assert!(ledger.cancel(2) && !ledger.cancel(1));
         ledger.release(1);
         assert!(ledger.used_bytes() == 0 && ledger.used_by_client.is_empty());
+    }
+
+    #[test]
+    fn only_the_longest_stalled_holders_whose_memory_is_needed_are_closed() {
+        let mut ledger = Ledger::new(80);
+        (0..7).for_each(|id| ask(&mut ledger, id, 1, Class::Bulk, 10));
+        granted(&mut ledger, Class::Bulk, false);
+        ask(&mut ledger, 9, 1, Class::Brief, 5);
+        granted(&mut ledger, Class::Brief, false);
+        ask(&mut ledger, 20, 1, Class::Bulk, 15);
+        // A higher ID has stalled for longer, but 6 is working. Closing 9 would not help a bulk transfer.
+        let stalled_for = |id: &u64| (*id != 6).then_some(Duration::from_secs(*id));
+        assert_eq!(ledger.holders_to_close(ledger.queue(), |_| false, stalled_for), [&5, &4]);
+        assert_eq!(ledger.holders_to_close(ledger.queue(), |id| *id == 0, stalled_for), [&5]);
+        assert!(ledger.holders_to_close(std::iter::empty(), |_| false, stalled_for).is_empty());
     }
 }

@@ -1,7 +1,7 @@
 //! [`MemoryPool`]: the part of the budget that transfers reserve from and wait for.
 //!
-//! While any request waits, connections that hold a reservation and have stalled are closed. A request that waits to enlarge
-//! its reservation counts as stalled too, so the pool cannot deadlock. After such a closure the queue probably holds more
+//! Once a request has waited for [`RECLAIM_AFTER`], as many stalled connections as it needs are closed. A request that waits to
+//! enlarge its reservation counts as stalled too, so the pool cannot deadlock. After such a closure the queue probably holds more
 //! stalled clients, so for a while the newest request is served first (adaptive LIFO) and does not wait behind them all.
 use super::ledger::{Claim, Class, Ledger};
 use super::{Account, Need, NoMemory};
@@ -16,6 +16,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The longest wait for memory. Clients usually time out after 60 s, and they retry a 503.
 const WAIT_MAX: Duration = Duration::from_secs(30);
+/// How long a request waits before connections are closed for it. Memory usually becomes free sooner, and a client may have
+/// paused a download only because its own upload is waiting.
+const RECLAIM_AFTER: Duration = Duration::from_secs(5);
 /// How often stalled connections are looked for while requests wait.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -38,6 +41,7 @@ struct State {
 
 struct Owner {
     activity: Arc<Activity>,
+    asked_at: Instant,
     /// Wakes the request when its claim is granted.
     granted: Option<oneshot::Sender<()>>,
 }
@@ -91,7 +95,7 @@ impl MemoryPool {
 
     pub(super) async fn reserve(&self, account: &Account, need: Need) -> Result<(), NoMemory> {
         let (granted, mut grant) = oneshot::channel();
-        let owner = Owner { activity: account.activity.clone(), granted: Some(granted) };
+        let owner = Owner { activity: account.activity.clone(), asked_at: Instant::now(), granted: Some(granted) };
         let claim = Claim { client: account.client, class: need.class, bytes: need.bytes, owner };
         account.activity.begin_wait();
         self.update(|ledger| ledger.enqueue(account.id, claim));
@@ -104,9 +108,12 @@ impl MemoryPool {
     }
 
     pub(super) fn resize(&self, account: &Account, bytes: u64, may_overdraw: bool) -> Result<(), NoMemory> {
-        let owner = Owner { activity: account.activity.clone(), granted: None };
-        let claim = Claim { client: account.client, class: Class::Brief, bytes, owner };
+        let claim = || {
+            let owner = Owner { activity: account.activity.clone(), asked_at: Instant::now(), granted: None };
+            Claim { client: account.client, class: Class::Brief, bytes, owner }
+        };
         let is_set = self.update(|ledger| {
+            let claim = claim();
             let is_allowed = may_overdraw || ledger.fits(account.id, &claim);
             if is_allowed {
                 ledger.set(account.id, claim);
@@ -116,8 +123,8 @@ impl MemoryPool {
         if is_set {
             return Ok(());
         }
-        // The client's retry should find room.
-        self.close_stalled();
+        // The client's retry should find room. This request cannot wait, so the holders must have stalled for that long.
+        close_stalled(&self.lock().ledger, std::iter::once((account.id, &claim())), RECLAIM_AFTER);
         Err(self.refuse())
     }
 
@@ -135,7 +142,7 @@ impl MemoryPool {
         loop {
             self.has_waiters.notified().await;
             while self.is_short() {
-                self.close_stalled();
+                self.make_room_for_overdue();
                 sleep(CHECK_INTERVAL).await;
             }
         }
@@ -145,15 +152,34 @@ impl MemoryPool {
         self.lock().ledger.waiting() > 0
     }
 
-    fn close_stalled(&self) {
+    fn make_room_for_overdue(&self) {
         let now = Instant::now();
         let mut state = self.lock();
-        let State { ledger, newest_first_until } = &mut *state;
-        for owner in ledger.holders().filter(|owner| owner.activity.stalled_for(now) >= self.stall) {
-            owner.activity.close();
-            *newest_first_until = Some(now + 2 * self.stall);
+        let overdue = state.ledger.queue().filter(|(_, claim)| claim.owner.asked_at + RECLAIM_AFTER <= now);
+        if close_stalled(&state.ledger, overdue, self.stall) {
+            state.newest_first_until = Some(now + 2 * self.stall);
         }
     }
+}
+
+/// Makes room for `wanted` by closing connections that have stalled for at least `stall`. Returns whether it closed any.
+fn close_stalled<'a>(
+    ledger: &'a Ledger<Owner>,
+    wanted: impl Iterator<Item = (u64, &'a Claim<Owner>)>,
+    stall: Duration,
+) -> bool {
+    let now = Instant::now();
+    let mut wanted = wanted.peekable();
+    // A pool that is overdrawn is no reason to close anything.
+    if wanted.peek().is_none() {
+        return false;
+    }
+    let stalled_for = |owner: &Owner| Some(owner.activity.stalled_for(now)).filter(|stalled| *stalled >= stall);
+    let chosen = ledger.holders_to_close(wanted, |owner| owner.activity.is_closing(), stalled_for);
+    for owner in &chosen {
+        owner.activity.close();
+    }
+    !chosen.is_empty()
 }
 
 #[cfg(test)]
