@@ -68,7 +68,7 @@ pub struct DriveHealth {
 impl Objects {
     /// Returns the store's health. The certificates are left empty, because only the listeners know them.
     pub async fn health(&self) -> StoreHealth {
-        let buckets = self.usage().await.unwrap_or_default();
+        let buckets = self.last_usage().await.unwrap_or_default();
         StoreHealth { buckets, ..self.store_health() }
     }
 

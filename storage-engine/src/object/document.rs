@@ -86,7 +86,17 @@ impl Inner {
         prefix: &str,
         after: Option<&str>,
     ) -> Result<(Vec<SystemDocument>, Option<String>), Error> {
-        let scan = self.scan(BucketId::SYSTEM, prefix, after, SCAN_KEYS, Depth::All).await?;
+        self.documents_page(prefix, after, SCAN_KEYS).await
+    }
+
+    /// Like [`Inner::documents_after`], with a page of at most `limit` keys.
+    pub(crate) async fn documents_page(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<(Vec<SystemDocument>, Option<String>), Error> {
+        let scan = self.scan(BucketId::SYSTEM, prefix, after, limit, Depth::All).await?;
         Ok((scan.keys.iter().filter_map(|key| SystemDocument::of(&key.records)).collect(), scan.through))
     }
 

@@ -37,9 +37,12 @@ use crate::wire::Fields;
 use assemble::AssembledObject;
 use state::{UploadDocument, UploadState};
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
 /// Part numbers S3 allows.
 const PARTS: std::ops::RangeInclusive<u16> = 1..=10_000;
+/// How many uploads are read at once. It is small, because a completed upload lists all of its parts.
+const PAGE_UPLOADS: usize = 32;
 
 /// An upload in progress.
 #[derive(Clone, Debug)]
@@ -166,6 +169,15 @@ impl Objects {
         let document = part_key(upload, number);
         let write = |size_bytes| QuotaWrite::Part { document: &document, size_bytes };
         self.0.check_quota(&bucket, write(expect.size_bytes.unwrap_or(0))).await?;
+        let body = match expect.size_bytes {
+            Some(_) => body,
+            None => self.within_quota(
+                &bucket,
+                &document,
+                |document, size_bytes| QuotaWrite::Part { document, size_bytes },
+                body,
+            ),
+        };
         if let Some(checksum) = &open.upload.checksum {
             expect.checksums.entry(checksum.algorithm.clone()).or_insert(None);
         }
@@ -313,18 +325,41 @@ impl Objects {
 
     /// Uploads in progress whose key begins with `prefix`, by key, then by age.
     pub async fn uploads(&self, bucket: &str, prefix: &str) -> Result<Vec<Upload>, Error> {
-        let bucket = self.0.bucket_by_name(bucket).await?;
-        let base = upload_prefix(bucket.id);
-        let documents = self.0.documents(&format!("{base}{prefix}")).await?;
         let mut uploads = Vec::new();
-        for document in &documents {
-            let found = UploadDocument::from_document(document)?;
-            // The prefix may have matched the upload id after the key.
-            let is_shown = found.is_in_progress() && found.upload.key.starts_with(prefix);
-            uploads.extend(is_shown.then_some(found.upload));
-        }
+        let keep = |upload| {
+            uploads.push(upload);
+            ControlFlow::Continue(())
+        };
+        self.visit_uploads(bucket, prefix, "", keep).await?;
         uploads.sort_by(|a, b| (&a.key, &a.id).cmp(&(&b.key, &b.id)));
         Ok(uploads)
+    }
+
+    /// Passes the uploads in progress whose key begins with `prefix` to `visit`, until it breaks. Keys before `from_key` may be
+    /// skipped. Uploads are sorted by the part of their key before the first NUL character.
+    pub(crate) async fn visit_uploads(
+        &self,
+        bucket: &str,
+        prefix: &str,
+        from_key: &str,
+        mut visit: impl FnMut(Upload) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
+        let base = upload_prefix(self.0.bucket_by_name(bucket).await?.id);
+        let scanned = format!("{base}{prefix}");
+        let mut after = (from_key > prefix && from_key.starts_with(prefix)).then(|| format!("{base}{from_key}"));
+        loop {
+            let (documents, through) = self.0.documents_page(&scanned, after.as_deref(), PAGE_UPLOADS).await?;
+            for document in &documents {
+                let found = UploadDocument::from_document(document)?;
+                // The prefix may have matched the upload id after the key.
+                let is_shown = found.is_in_progress() && found.upload.key.starts_with(prefix);
+                if is_shown && visit(found.upload).is_break() {
+                    return Ok(());
+                }
+            }
+            let Some(through) = through else { return Ok(()) };
+            after = Some(through);
+        }
     }
 }
 
@@ -345,6 +380,12 @@ impl Inner {
             number.map(|n| (n, d)).ok_or_else(|| Error::Corrupt(format!("a part of upload {upload}")))
         };
         self.documents(&prefix).await?.into_iter().map(numbered).collect()
+    }
+
+    /// Whether the upload is still `completing` although its object has been created.
+    async fn is_completed_unrecorded(&self, bucket: BucketId, document: &UploadDocument) -> Result<bool, Error> {
+        let UploadState::Completing(whole) = &document.state else { return Ok(false) };
+        Ok(is_made(&self.read_key(bucket, &document.upload.key).await?, &whole.order))
     }
 
     /// Decides what the object will be, and writes that into the document of the open upload.

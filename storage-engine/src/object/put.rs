@@ -83,7 +83,10 @@ impl Objects {
         };
         bucket.permits(&protection, inner.clock.now_millis())?;
         inner.check_quota(&bucket, QuotaWrite::Object { key, size_bytes: expect.size_bytes.unwrap_or(0) }).await?;
-        let body = if expect.size_bytes.is_some() { body } else { self.within_quota(&bucket, key, body) };
+        let body = match expect.size_bytes {
+            Some(_) => body,
+            None => self.within_quota(&bucket, key, |key, size_bytes| QuotaWrite::Object { key, size_bytes }, body),
+        };
         let StoredBody { data, size_bytes, etag, crc64nvme, checksums, seal } =
             inner.store_body(body, expect, sealing).await?;
         let _permit = inner.quota_permit(&bucket, QuotaWrite::Object { key, size_bytes }).await?;

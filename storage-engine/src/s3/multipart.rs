@@ -17,6 +17,7 @@ use s3s::dto::{
 };
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 /// Highest part number, as in S3.
 const PARTS_MAX: u16 = 10_000;
@@ -319,14 +320,19 @@ pub async fn uploads(
     let prefix = input.prefix.clone().unwrap_or_default();
     let delimiter = input.delimiter.clone().filter(|d| !d.is_empty());
     super::budget::reserve(super::budget::Need::LISTING).await?;
-    let all = handler.objects.uploads(&input.bucket, &prefix).await.map_err(|e| handler.unread(e))?;
+    let most_rows = usize::try_from(most).unwrap_or_default();
     let after = (
         input.key_marker.clone().unwrap_or_default(),
         input.upload_id_marker.clone().filter(|_| input.key_marker.is_some()),
     );
     // Rows in order: an upload by (key, id), or a common prefix for many uploads.
     let mut rows: BTreeMap<(String, String), Option<crate::object::Upload>> = BTreeMap::new();
-    for upload in all.into_iter().filter(|u| u.key.starts_with(&prefix)) {
+    let add_row = |upload: crate::object::Upload| {
+        // One row beyond the page shows that the listing is truncated. No later upload can sort before it.
+        let sorted_by = upload.key.split('\0').next().unwrap_or_default();
+        if rows.len() > most_rows && rows.last_key_value().is_some_and(|((last, _), _)| sorted_by > last.as_str()) {
+            return ControlFlow::Break(());
+        }
         let cut = delimiter
             .as_ref()
             .and_then(|d| Some(prefix.len() + upload.key[prefix.len()..].find(d.as_str())? + d.len()));
@@ -341,8 +347,12 @@ pub async fn uploads(
         if later {
             rows.insert(row, held);
         }
-    }
-    let most_rows = usize::try_from(most).unwrap_or_default();
+        if rows.len() > most_rows + 1 {
+            rows.pop_last();
+        }
+        ControlFlow::Continue(())
+    };
+    handler.objects.visit_uploads(&input.bucket, &prefix, &after.0, add_row).await.map_err(|e| handler.unread(e))?;
     let is_truncated = rows.len() > most_rows && most > 0;
     let shown: Vec<_> = rows.into_iter().take(most_rows).collect();
     let last = shown.last().map(|(row, _)| row.clone()).filter(|_| is_truncated);

@@ -6,7 +6,7 @@ use futures::{StreamExt, stream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use storage_engine::config::BucketSettings;
-use storage_engine::object::{Error, NewObject, Quota};
+use storage_engine::object::{BodyClaims, Error, NewObject, Quota};
 
 /// A store whose unversioned bucket `full` has a quota.
 async fn with_quota(quota_bytes: u64, quota_objects: Option<u64>) -> Store {
@@ -131,13 +131,20 @@ async fn a_body_of_unknown_size_is_cut_off_at_the_quota() {
     days.store.send(&form("up/b")).await.error(403, "QuotaExceeded");
 
     let read = Arc::new(AtomicU64::new(0));
-    let counted = read.clone();
-    let body = stream::iter(0..64).map(move |_| {
-        counted.fetch_add(1, Ordering::Relaxed);
-        Ok(vec![7; 1 << 20].into())
-    });
-    let refused = days.objects.put("box", "large", NewObject::default(), body.boxed()).await;
-    let Err(Error::Body(cause)) = refused else { panic!("{refused:?}") };
-    assert!(matches!(cause.downcast::<Error>(), Ok(Error::QuotaReached(_))));
-    assert_eq!(read.load(Ordering::Relaxed), 1);
+    let body = || {
+        let counted = read.clone();
+        let chunks = stream::iter(0..64).map(move |_| {
+            counted.fetch_add(1, Ordering::Relaxed);
+            Ok(vec![7; 1 << 20].into())
+        });
+        chunks.boxed()
+    };
+    let upload = begin(&days.store, "/box/large").await;
+    let object = days.objects.put("box", "large", NewObject::default(), body()).await.map(drop);
+    let part = days.objects.upload_part("box", "large", &upload, 1, BodyClaims::default(), body()).await.map(drop);
+    for refused in [object, part] {
+        let Err(Error::Body(cause)) = refused else { panic!("{refused:?}") };
+        assert!(matches!(cause.downcast::<Error>(), Ok(Error::QuotaReached(_))));
+    }
+    assert_eq!(read.load(Ordering::Relaxed), 2);
 }

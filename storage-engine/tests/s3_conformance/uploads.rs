@@ -90,3 +90,28 @@ async fn a_part_can_be_a_range_of_another_object() {
     complete(&store, "/box/k", &id, &[(1, etag)]).await.expect(200);
     assert_eq!(store.get("/box/k").await.expect(200).body, b"2345");
 }
+
+#[tokio::test]
+async fn many_uploads_are_listed_in_pages_without_gaps() {
+    let store = Store::with_bucket().await;
+    let mut expected = Vec::new();
+    for number in 0..80 {
+        let key = format!("{}/{:02}", number / 40, number / 2);
+        let begun = store.call(Call::new("POST", &format!("/box/{key}")).query("uploads", "")).await;
+        expected.push((key, begun.expect(200).one("UploadId")));
+    }
+    expected.sort();
+    let list = |most: &str| Call::new("GET", "/box").query("uploads", "").query("max-uploads", most);
+    let mut call = list("35");
+    for page in expected.chunks(35) {
+        let listed = store.call(call).await.expect(200);
+        assert_eq!(listed.all("UploadId"), page.iter().map(|(_, id)| id.clone()).collect::<Vec<_>>());
+        assert_eq!(listed.one("IsTruncated"), (page.len() == 35).to_string());
+        let (key, id) = page.last().unwrap();
+        call = list("35").query("key-marker", key).query("upload-id-marker", id);
+    }
+    let first = store.call(list("1").query("delimiter", "/")).await.expect(200);
+    assert_eq!((first.one("NextKeyMarker"), first.one("IsTruncated")), ("0/".into(), "true".into()));
+    let second = store.call(list("1").query("delimiter", "/").query("key-marker", "0/")).await.expect(200);
+    assert!(second.text().contains("<Prefix>1/</Prefix>") && second.one("IsTruncated") == "false");
+}

@@ -90,11 +90,29 @@ impl Objects {
     /// # Errors
     /// [`Error::Unavailable`].
     pub async fn usage(&self) -> Result<Vec<BucketUsage>, Error> {
+        for bucket in self.buckets().await?.iter().filter(|bucket| bucket.quota.bytes.is_some()) {
+            self.0.quotas.of(bucket.id).uploads.bytes(&self.0, bucket.id).await?;
+        }
+        self.last_usage().await
+    }
+
+    /// Like [`Objects::usage`], but never waits for open uploads to be counted, which can take long. It reports their last
+    /// count, which is 0 after a restart, and updates that count in the background.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
+    pub(crate) async fn last_usage(&self) -> Result<Vec<BucketUsage>, Error> {
         let mut all = Vec::new();
         for bucket in self.buckets().await? {
             let Usage { objects, mut bytes } = self.0.stored(bucket.id);
             if bucket.quota.bytes.is_some() {
-                bytes += self.0.quotas.of(bucket.id).uploads.bytes(&self.0, bucket.id).await?;
+                let ledger = self.0.quotas.of(bucket.id);
+                bytes += ledger.uploads.last_bytes();
+                if ledger.uploads.needs_count() {
+                    let (store, id) = (self.0.clone(), bucket.id);
+                    // If the count fails, the next call starts another one.
+                    self.0.background(0, async move { drop(ledger.uploads.bytes(&store, id).await) });
+                }
             }
             all.push(BucketUsage { bucket: bucket.name, objects, bytes, quota: bucket.quota });
         }

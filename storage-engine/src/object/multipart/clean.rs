@@ -1,6 +1,7 @@
 //! Garbage collection for finished multipart uploads. Their parts are deleted soon, so that only the object refers to the data.
 //! The upload's own system object is kept for a day, so that a repeated Complete gets the same response.
-use super::state::UploadDocument;
+use super::state::{UploadDocument, UploadState};
+use crate::object::collect::Leftover;
 use crate::object::document::{SystemDocument, is_race};
 use crate::object::{Error, Inner};
 use crate::record::BucketId;
@@ -21,8 +22,7 @@ impl Inner {
         loop {
             let (documents, through) = self.documents_after(PREFIX, after.as_deref()).await?;
             for document in &documents {
-                let bucket = document.key.strip_prefix(PREFIX).and_then(|rest| Uuid::try_parse(rest.get(..32)?).ok());
-                let has_bucket = bucket.is_some_and(|bucket| buckets.contains(&BucketId(bucket)));
+                let has_bucket = bucket_of(document).is_some_and(|bucket| buckets.contains(&bucket));
                 self.clean_upload(document, has_bucket).await?;
             }
             let Some(through) = through else { return Ok(()) };
@@ -39,7 +39,7 @@ impl Inner {
         // One that this program cannot read stays.
         let Ok(upload) = UploadDocument::from_document(document) else { return Ok(()) };
         if has_bucket && upload.is_in_progress() {
-            return Ok(());
+            return self.record_completion(document, upload).await;
         }
         for part in self.part_documents(&upload.upload.id).await?.into_values() {
             self.delete_document(&part).await?;
@@ -50,6 +50,24 @@ impl Inner {
         }
     }
 
+    /// Marks an upload as completed if its Complete was interrupted after it had created the object.
+    async fn record_completion(&self, document: &SystemDocument, upload: UploadDocument) -> Result<(), Error> {
+        let (Some(bucket), UploadState::Completing(whole)) = (bucket_of(document), &upload.state) else {
+            return Ok(());
+        };
+        if !self.is_completed_unrecorded(bucket, &upload).await? {
+            return Ok(());
+        }
+        let completed = UploadDocument { state: UploadState::Completed(whole.clone()), ..upload };
+        let _change = self.quotas.changing_upload(bucket, &completed.upload.key, &completed.upload.id);
+        let swapped = self.swap_document(&document.key, Some(&document.order), Some(&completed.to_content())).await;
+        self.leave(Leftover::Upload(document.key.clone()));
+        match swapped {
+            Err(err) if !is_race(&err) => Err(err),
+            _ => Ok(()),
+        }
+    }
+
     /// Deletes a document, unless it was changed since it was read.
     pub(in crate::object) async fn delete_document(&self, document: &SystemDocument) -> Result<(), Error> {
         match self.swap_document(&document.key, Some(&document.order), None).await {
@@ -57,4 +75,8 @@ impl Inner {
             _ => Ok(()),
         }
     }
+}
+
+fn bucket_of(upload: &SystemDocument) -> Option<BucketId> {
+    Uuid::try_parse(upload.key.strip_prefix(PREFIX)?.get(..32)?).ok().map(BucketId)
 }

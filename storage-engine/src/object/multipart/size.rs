@@ -1,6 +1,6 @@
 //! Measures the parts of open multipart uploads, for quotas.
 use super::state::UploadDocument;
-use super::upload_prefix;
+use super::{PAGE_UPLOADS, upload_prefix};
 use crate::object::{Error, Inner};
 use crate::record::BucketId;
 use std::collections::BTreeMap;
@@ -15,13 +15,13 @@ impl Inner {
         let mut sizes = BTreeMap::new();
         let mut after: Option<String> = None;
         loop {
-            let (documents, through) = self.documents_after(&prefix, after.as_deref()).await?;
+            let (documents, through) = self.documents_page(&prefix, after.as_deref(), PAGE_UPLOADS).await?;
             // An upload that cannot be decoded must not block every write to its bucket.
             let uploads = documents.iter().filter_map(|document| UploadDocument::from_document(document).ok());
-            let open: Vec<String> = uploads.filter(UploadDocument::is_in_progress).map(|open| open.upload.id).collect();
-            for id in open {
-                let bytes = self.part_bytes(&id).await?;
-                sizes.insert(id, bytes);
+            let open: Vec<UploadDocument> = uploads.filter(UploadDocument::is_in_progress).collect();
+            for document in open {
+                let bytes = self.part_bytes(bucket, &document).await?;
+                sizes.insert(document.upload.id, bytes);
             }
             let Some(through) = through else { return Ok(sizes) };
             after = Some(through);
@@ -39,13 +39,17 @@ impl Inner {
         upload: &str,
     ) -> Result<u64, Error> {
         match self.upload(bucket, key, upload).await {
-            Ok((_, found)) if found.is_in_progress() => self.part_bytes(upload).await,
+            Ok((_, found)) if found.is_in_progress() => self.part_bytes(bucket, &found).await,
             Ok(_) | Err(Error::NoSuchUpload) => Ok(0),
             Err(error) => Err(error),
         }
     }
 
-    async fn part_bytes(&self, upload: &str) -> Result<u64, Error> {
-        Ok(self.part_documents(upload).await?.values().map(|part| part.content.size_bytes).sum())
+    /// Returns the bytes in the parts of an upload in progress, or 0 if they already count as its object.
+    async fn part_bytes(&self, bucket: BucketId, document: &UploadDocument) -> Result<u64, Error> {
+        if self.is_completed_unrecorded(bucket, document).await? {
+            return Ok(0);
+        }
+        Ok(self.part_documents(&document.upload.id).await?.values().map(|part| part.content.size_bytes).sum())
     }
 }

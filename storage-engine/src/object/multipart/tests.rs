@@ -221,3 +221,44 @@ async fn uploads_are_listed_by_the_prefix_of_their_key_alone() {
     objects.create_bucket("other", Versioning::Enabled).await.unwrap();
     assert!(objects.uploads("other", "").await.unwrap().is_empty());
 }
+
+#[tokio::test]
+async fn an_interrupted_complete_counts_once_and_is_recorded_by_the_collector() {
+    for is_created in [false, true] {
+        let (set, objects, bucket) = store(Versioning::Enabled).await;
+        objects.set_quota("bucket", crate::object::Quota { bytes: Some(9), objects: None }).await.unwrap();
+        let id = upload(&objects, "k").await;
+        let parts = [part(&objects, "k", &id, 1, b"12345").await];
+        let (order, open) = objects.0.upload(bucket.id, "k", &id).await.unwrap();
+        let (stated, conditions) = (BTreeMap::new(), Conditions::default());
+        let begun = objects.0.begin_completing(&bucket, &order, &open, &parts, &stated, &conditions).await.unwrap().1;
+        let UploadState::Completing(whole) = &begun.state else { panic!("{begun:?}") };
+        if is_created {
+            objects.0.make_object(&bucket, &begun, whole).await.unwrap();
+        }
+
+        let after = set.start();
+        let expected = if is_created { 0 } else { 5 };
+        assert_eq!(after.0.open_upload_sizes(bucket.id).await.unwrap()[&id], expected);
+        assert_eq!(after.0.open_upload_size(bucket.id, "k", &id).await.unwrap(), expected);
+        after.0.clean_uploads(&[bucket.id].into()).await.unwrap();
+        assert_eq!(after.uploads("bucket", "").await.unwrap().is_empty(), is_created);
+        complete(&after, &id, &parts[0]).await.unwrap();
+        assert_eq!(versions(&after, "bucket").await.len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn health_does_not_wait_for_open_uploads_to_be_counted() {
+    let (set, objects, _) = store(Versioning::Enabled).await;
+    objects.set_quota("bucket", crate::object::Quota { bytes: Some(9), objects: None }).await.unwrap();
+    part(&objects, "k", &upload(&objects, "k").await, 1, b"12345").await;
+    let after = set.start();
+    assert_eq!(after.health().await.buckets[0].bytes, 0);
+    let counted = async {
+        while after.health().await.buckets[0].bytes != 5 {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(30), counted).await.expect("the background count finishes");
+}

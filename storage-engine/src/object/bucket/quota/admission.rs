@@ -214,22 +214,24 @@ impl Inner {
 
 impl Objects {
     /// Ends a body of unknown size once it no longer fits, before it can fill the drives. The source of the body's error is
-    /// [`Error::QuotaReached`].
-    pub(in crate::object) fn within_quota(&self, bucket: &Bucket, key: &str, body: Body) -> Body {
+    /// [`Error::QuotaReached`]. `write` describes the write from `key` and the bytes so far.
+    pub(in crate::object) fn within_quota(
+        &self,
+        bucket: &Bucket,
+        key: &str,
+        write: fn(&str, u64) -> QuotaWrite<'_>,
+        body: Body,
+    ) -> Body {
         if bucket.quota.bytes.is_none() {
             return body;
         }
         let target = (self.clone(), bucket.clone(), key.to_owned());
-        let checked = stream::try_unfold((body, target, 0u64), |(mut body, target, before)| async move {
+        let checked = stream::try_unfold((body, target, 0u64), move |(mut body, target, before)| async move {
             let Some(bytes) = body.next().await.transpose()? else { return Ok(None) };
             let size_bytes = before + bytes.len() as u64;
             if size_bytes / CHECK_EVERY_BYTES > before / CHECK_EVERY_BYTES {
                 let (objects, bucket, key) = &target;
-                objects
-                    .0
-                    .check_quota(bucket, QuotaWrite::Object { key, size_bytes })
-                    .await
-                    .map_err(io::Error::other)?;
+                objects.0.check_quota(bucket, write(key, size_bytes)).await.map_err(io::Error::other)?;
             }
             Ok(Some((bytes, (body, target, size_bytes))))
         });

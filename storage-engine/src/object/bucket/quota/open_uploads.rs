@@ -5,6 +5,7 @@
 use crate::object::{Error, Inner};
 use crate::record::BucketId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The most changed uploads that are remembered. Beyond it, the next count reads all uploads.
@@ -16,6 +17,8 @@ pub(super) struct OpenUploads {
     sizes: tokio::sync::Mutex<Option<BTreeMap<String, u64>>>,
     /// The key and ID of each upload that changed since it was read.
     changed: Mutex<BTreeSet<(String, String)>>,
+    /// The result of the last complete count.
+    last_bytes: AtomicU64,
 }
 
 impl OpenUploads {
@@ -28,6 +31,15 @@ impl OpenUploads {
         if changed.len() < CHANGED_MAX {
             changed.insert((key.to_owned(), upload.to_owned()));
         }
+    }
+
+    pub(super) fn last_bytes(&self) -> u64 {
+        self.last_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether the last count is missing or outdated, and no other count is running.
+    pub(super) fn needs_count(&self) -> bool {
+        self.sizes.try_lock().is_ok_and(|sizes| sizes.is_none() || !self.changed().is_empty())
     }
 
     /// Returns the bytes of all parts.
@@ -50,6 +62,8 @@ impl OpenUploads {
                 sizes
             }
         };
-        Ok(cached.insert(sizes).values().sum())
+        let bytes = cached.insert(sizes).values().sum();
+        self.last_bytes.store(bytes, Ordering::Relaxed);
+        Ok(bytes)
     }
 }
