@@ -62,7 +62,7 @@ pub fn resource(bucket: &str, key: Option<&str>) -> String {
     }
 }
 
-/// The [warnings](Policy::warnings) of a user policy. An invalid policy has none, because it is refused.
+/// Returns the [warnings](Policy::warnings) about likely mistakes in a user policy. An invalid policy yields no warnings.
 pub fn user_policy_warnings(document: &serde_json::Value) -> Vec<String> {
     Policy::parse(document, Owner::Users).map(|policy| policy.warnings()).unwrap_or_default()
 }
@@ -151,7 +151,7 @@ pub fn decide<'a>(request: &AccessRequest<'a>, terms: Terms<'a>) -> Verdict<'a> 
     }
     let is_unrestricted = request.user.is_some_and(|user| user.is_unrestricted);
     let of_user = request.user.iter().flat_map(|user| &user.policies).map(|named| (named.name.as_str(), &named.policy));
-    // Who administers the store can always mend a policy that locks everybody out.
+    // An administrator can always fix a policy that locks everybody out.
     let of_bucket = terms.policy.filter(|_| !(is_unrestricted && action::OF_POLICIES.contains(&request.action)));
     let mut allowed = None;
     for (name, policy) in of_user.chain(of_bucket.map(|policy| (OF_BUCKET, policy))) {

@@ -1,10 +1,12 @@
 //! The accounts of a store: the users, groups, policies and access keys that currently apply to S3 requests.
 //!
-//! [`Accounts`] holds one snapshot, the `roster`, which every request reads. It combines the configured accounts, which
-//! `fresh` reloads, with the managed accounts (`managed`), which the CLI, StoreUser resources and peers change (`commands`,
-//! `follow`). An invalid change leaves the snapshot as it was. `assume` issues temporary credentials (`session`), also
-//! for web identities (`issuer`, `jwt`). `history` and `recreated` keep a new user from inheriting through a reused name,
-//! and `principal` finds the user of long-running work. Authorization is in `access`.
+//! [`Accounts`] holds one snapshot, the `roster`, which every request reads. It combines two kinds of account. Configured
+//! accounts come from the configuration file, which `fresh` reloads. Managed accounts (`managed`) are changed at run time by
+//! the CLI, StoreUser resources and peers (`commands`, `follow`). An invalid change leaves the snapshot as it was.
+//!
+//! `assume` issues temporary credentials (`session`), also for web identities (`issuer`, `jwt`). `history` and `recreated`
+//! keep a new user from inheriting the buckets and grants of a deleted user of the same name. `principal` finds the user on
+//! whose behalf long-running work runs. Authorization is in `access`.
 mod assume;
 mod commands;
 mod follow;
@@ -101,7 +103,8 @@ struct Parts {
 }
 
 impl Accounts {
-    /// Creates the accounts from the configuration. Managed accounts are missing until [`Accounts::read_made`] loads them.
+    /// Creates the accounts from the configuration file. Accounts created at run time are missing until
+    /// [`Accounts::read_made`] loads them.
     pub fn new(objects: Objects, declared: Declaration) -> Accounts {
         // Settings with problems are refused before; without users nobody is let in.
         let roster = Roster::new(&declared, &ManagedAccounts::default()).unwrap_or_default();
@@ -155,8 +158,8 @@ impl Accounts {
         Ok(true)
     }
 
-    /// Loads the managed accounts if they are not loaded yet, and records changes to the configured users in the history of
-    /// user names.
+    /// Loads the accounts created at run time from the drives, unless they are already loaded. Also records added and removed
+    /// configured users, so that reused user names are detected.
     ///
     /// # Errors
     /// Too few drives answered, or the stored accounts are corrupt. Managed users are denied until a call succeeds.
@@ -210,7 +213,7 @@ impl Accounts {
         Ok(AccountAnswer { key, ..AccountAnswer::default() })
     }
 
-    /// Replaces what verbs made by what `change` makes of it.
+    /// Replaces the managed accounts with the result of `change`.
     async fn change_made<T>(
         &self,
         change: impl Fn(&ManagedAccounts) -> Result<(ManagedAccounts, T), String>,
@@ -272,7 +275,7 @@ impl Accounts {
         }
     }
 
-    /// Lets what verbs made count from now on.
+    /// Activates these managed accounts.
     fn take(&self, made: ManagedAccounts) -> Result<(), Error> {
         let mut parts = self.parts();
         self.enter(roster_of(&parts.declared, parts.declared_at, made.clone()).map_err(Error::Invalid)?);
@@ -299,7 +302,7 @@ impl Accounts {
         before
     }
 
-    /// Shows in the health of the store what a person must mend.
+    /// Reports the account problems that an operator must fix in the store's health.
     fn show_trouble(&self) {
         let refused = self.parts().refused.clone();
         let misfits = self.now().misfits.clone();

@@ -63,7 +63,7 @@ pub struct Settings {
     /// versions. `None` keeps it.
     #[serde(default)]
     pub free_locked_after_days: Option<u32>,
-    /// Whether these drives held a store before. If so and all are empty, their disks are probably not mounted.
+    /// Whether these drives held a store before. If they did and are now all empty, the disks are probably not mounted.
     #[serde(default)]
     pub had_store: bool,
     /// Region in request signatures.
@@ -106,19 +106,20 @@ pub struct AuditBucket {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
-    /// Connections at the same time. A client beyond it replaces a stalled connection, or waits in the listen queue.
+    /// The maximum number of concurrent connections. At the limit, a new client replaces a stalled connection or waits in the
+    /// listen queue.
     pub connections_max: u32,
-    /// Connections at the same time from one IPv4 address or IPv6 /64; further ones are answered 503 `SlowDown`. All
-    /// clients behind one proxy count as one.
+    /// The maximum number of concurrent connections from one IPv4 address or IPv6 /64. Further ones get 503 `SlowDown`. All
+    /// clients behind one proxy count as one address.
     pub connections_per_address_max: u32,
-    /// Wrong signatures per minute with one access key from one address; further requests are refused until the minute
-    /// is over.
+    /// The maximum number of wrong signatures per minute for one access key from one address. Further wrong signatures are
+    /// throttled until the minute is over.
     pub failed_logins_per_minute_max: u32,
     /// The memory budget for connections, request bodies and responses. If absent, it is derived from the cgroup's limit.
     pub memory_bytes: Option<u64>,
 }
 
-/// The smallest memory budget. It leaves room for one upload to 16 drives.
+/// The smallest allowed memory budget. It is enough for one upload to a store with 16 drives.
 pub const MEMORY_BYTES_MIN: u64 = 64 << 20;
 
 impl Default for Limits {
@@ -142,7 +143,7 @@ pub struct User {
     pub keys: Vec<AccessKey>,
     /// Whether the user may bypass governance retention in requests that ask to.
     pub bypass_governance: bool,
-    /// The names of the user's policies. A user with `None` and no groups may do everything.
+    /// The names of the user's policies. If this is `None` and the user has no groups, the user may do everything.
     pub policies: Option<Vec<String>>,
     /// The names of the groups whose policies also apply to the user.
     pub groups: Vec<String>,

@@ -30,7 +30,7 @@ pub use senders::EventSenders;
 #[deprecated(note = "renamed to `EventRegistry`")]
 pub type EventBook = EventRegistry;
 
-/// Names of the consumers through which receivers follow a bucket begin with this.
+/// The name prefix of the change feed consumers that deliver to notification targets.
 const CONSUMERS: &str = "events/";
 
 /// Returns the notification target that a change feed consumer delivers to, or `None` if the consumer has another purpose.

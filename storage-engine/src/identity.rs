@@ -38,7 +38,7 @@ pub enum Error {
     /// The certificate of the other side cannot be read, or does not contain exactly one URI.
     #[error("the remote certificate {0}")]
     Name(String),
-    /// The chain is valid, but not under the CA bundle that its name belongs to, or it is revoked.
+    /// The certificate is revoked, or it was signed by a trusted CA other than those configured for its URI.
     #[error("the remote certificate failed verification against {}: {reason}", authority.display())]
     WrongAuthority { authority: PathBuf, reason: String },
 }
@@ -151,7 +151,7 @@ impl Identity {
     /// read is logged and ignored until it can be read.
     ///
     /// # Errors
-    /// As [`Identity::reload`]; the bundles take effect with the next successful reload.
+    /// Any [`Error`] from reloading the files. The new bundles then take effect with the next successful reload.
     pub async fn trust(&self, others: Vec<CaBundle>) -> Result<bool, Error> {
         *self.others.write().unwrap_or_else(PoisonError::into_inner) = others;
         self.reload().await

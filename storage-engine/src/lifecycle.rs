@@ -39,7 +39,7 @@ pub struct LifecycleRule {
     pub transition: Option<(Expires, String)>,
     /// When noncurrent versions transition to a tier, and the storage class of that tier.
     pub noncurrent_transition: Option<(Noncurrent, String)>,
-    /// The default minimum object size for transitions. If `None`, objects of any size transition.
+    /// The setting that exempts small objects from transitions by default. If `None`, objects of any size transition.
     pub transition_minimum: Option<TransitionMinimum>,
 }
 
@@ -136,7 +136,7 @@ impl LifecycleRule {
 }
 
 impl Expires {
-    /// The time for a version that was written at `born`; both in Unix milliseconds.
+    /// Returns when the action is due for a version written at `born`. Both times are in Unix milliseconds.
     fn of(self, born: u64) -> u64 {
         match self {
             Expires::AfterDays(days) => midnight_after(born, days),

@@ -20,7 +20,7 @@ use tokio::net::TcpListener;
 
 /// The timeout for a TLS handshake. It is needed because a connection counts against the limit before it has authenticated.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-/// The pause after a failed accept. It fails when file descriptors run out, and an immediate retry would only spin.
+/// The pause after a failed `accept`. Accepting fails when file descriptors run out, and an immediate retry would only spin.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long requests in progress may take after their connection is asked to close.
 pub const DRAIN_MAX: Duration = Duration::from_secs(10);

@@ -80,7 +80,7 @@ pub struct Metrics {
     logins_failed: Reasons,
     /// What lifecycles removed.
     removed_by_lifecycle: Reasons,
-    /// By receiver. Bounded: the configuration names them.
+    /// The counters by notification target. The map is bounded, because the configuration names the targets.
     events: Mutex<BTreeMap<String, EventCounts>>,
     pub filters: filters::FilterCounts,
 }
@@ -134,8 +134,8 @@ pub struct MetricsSnapshot {
     /// Interrupted writes that a later reader or writer could neither commit nor abort, because too few drives
     /// answered.
     pub attempts_unresolved: u64,
-    /// Writes that were acknowledged although some drive lacked the record or its shard after all had answered. It is a
-    /// lower bound since startup: drives that hang are not counted, and healing does not reduce it.
+    /// Writes since startup that were acknowledged although at least one drive did not store their metadata or shard. Drives
+    /// that hang are not counted, and healing does not reduce the count.
     pub commits_below_target: u64,
     /// Permanent deletes that were cancelled by a retention or legal hold set concurrently at another site.
     pub purges_voided: u64,
@@ -145,9 +145,9 @@ pub struct MetricsSnapshot {
     pub shards_lost: u64,
     /// S3 clients whose TLS handshake failed: they did not speak TLS, took too long, or did not trust the certificate.
     pub handshakes_failed: u64,
-    /// Callers refused by the private API, by reason; every [`CALLER_REFUSALS`] is present from the start.
+    /// Callers refused by the private API, by reason. Every reason in [`CALLER_REFUSALS`] has an entry from the start.
     pub callers_refused: BTreeMap<&'static str, u64>,
-    /// S3 requests that failed to authenticate, by reason; every [`LOGIN_FAILURES`] is present from the start.
+    /// S3 requests that failed to authenticate, by reason. Every reason in [`LOGIN_FAILURES`] has an entry from the start.
     pub logins_failed: BTreeMap<&'static str, u64>,
     /// Lifecycle actions by kind. Every one of [`LIFECYCLE_REMOVALS`] is present from the start.
     pub removed_by_lifecycle: BTreeMap<&'static str, u64>,

@@ -82,12 +82,12 @@ pub struct StoreNode {
     api: Option<Api>,
     /// `None` over drives that are never replaced.
     healer: Option<Healer>,
-    /// `None`: the audit log stays in its folder.
+    /// `None` if the audit log stays in its directory.
     audit_keeper: Option<AuditKeeper>,
     audit: Option<Arc<AuditLog>>,
     audit_sender: Option<AuditSender>,
     events: Arc<EventRegistry>,
-    /// `None`: nobody is told of events, and they are kept for their receivers.
+    /// `None` if events are not delivered. They are then kept for their targets.
     event_senders: Option<EventSenders>,
 }
 
@@ -394,8 +394,8 @@ impl StoreNode {
     }
 }
 
-/// Reads the files named in the settings, secret keys and the certificate of the S3 listener, as [`StoreNode::open`]
-/// does, but opens no drive.
+/// Checks that the files named in the settings, such as secret keys and the S3 listener's certificate, can be loaded. It
+/// opens no drive.
 ///
 /// # Errors
 /// [`StartError`], naming the file.

@@ -1,8 +1,10 @@
 //! The S3 API, with one file per family of operations.
 //!
-//! `listener` accepts connections and passes each request to the `gate`. The `s3s` library verifies its signature (`auth`). Requests
-//! whose options are not all headers are then normalized (`detour`, `html_form`), `access` authorizes them, and `s3s` calls the
-//! operation. An operation translates between S3 and the object layer, and evaluates what concerns only the request: ranges, read
+//! `listener` accepts connections and passes each request to `gate`, the entry point. The `s3s` library verifies the
+//! signature (`auth`). Options sent in the query or in a form are then turned into headers (`detour`, `html_form`). `access`
+//! authorizes the request, and `s3s` calls the operation.
+//!
+//! An operation translates between S3 and the object layer, and evaluates what concerns only the request: ranges, read
 //! conditions and header limits. This module decides nothing about versions and never accesses a drive.
 mod access;
 mod acl;

@@ -21,7 +21,7 @@ pub fn is_of_object(action: &str) -> bool {
     action.starts_with("s3:GetObject") || CHANGES.contains(&action)
 }
 
-/// Whether policies evaluate an action, given without `s3:`, on the ARN of an object: `bucket/key`.
+/// Whether an action applies to object ARNs (`bucket/key`). `name` is the action without its `s3:` prefix.
 pub(super) fn takes_object_arn(name: &str) -> bool {
     const PREFIXES: [&str; 4] = ["GetObject", "PutObject", "DeleteObject", "Replicate"];
     const OTHERS: [&str; 5] = [
@@ -34,7 +34,7 @@ pub(super) fn takes_object_arn(name: &str) -> bool {
     PREFIXES.iter().any(|prefix| name.starts_with(prefix)) || OTHERS.contains(&name)
 }
 
-/// Whether policies evaluate an action, given without `s3:`, on the ARN of a bucket.
+/// Whether an action applies to bucket ARNs. `name` is the action without its `s3:` prefix.
 pub(super) fn takes_bucket_arn(name: &str) -> bool {
     !takes_object_arn(name) && name != "ListAllMyBuckets"
 }

@@ -1,7 +1,7 @@
-//! Which condition keys a request has, by action. Pure.
+//! Which IAM condition keys can occur in a request for each action. Pure.
 //!
-//! A condition on a key that no request for an action has is constant for that action, which is rarely what its author
-//! meant. `policy/warnings.rs` reports such conditions.
+//! If a key never occurs for an action, a condition on that key always has the same result, which is probably a mistake.
+//! `policy/warnings.rs` reports such conditions.
 //!
 //! Source: Service Authorization Reference, "Actions, resources, and condition keys for Amazon S3".
 use super::action;
@@ -65,7 +65,8 @@ const TABLE: [(&[&str], &[&[&str]]); 9] = [
     ),
 ];
 
-/// Whether a request for an action can have a condition key. `key` is in lower case, and `name` has no `s3:`.
+/// Whether the condition key `key` can occur in a request for the action `name`. `key` is in lower case, and `name` has no
+/// `s3:` prefix.
 pub fn applies(key: &str, name: &str) -> bool {
     if key.starts_with(EXISTING_TAG) {
         return action::is_of_object(&format!("s3:{name}"));

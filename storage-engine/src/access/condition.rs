@@ -155,12 +155,14 @@ impl Condition {
         self.is_absent.is_some()
     }
 
-    /// Whether the operator is meant to be skipped in requests that lack the key.
+    /// Whether the operator ends in `IfExists` or begins with `ForAllValues`. Such operators accept requests that lack the
+    /// key.
     pub fn is_optional(&self) -> bool {
         self.if_exists || self.quantifier == Quantifier::Every
     }
 
-    /// The first variable in the values that is compared as plain text instead of being replaced.
+    /// Returns the first `${...}` in the condition's values that is compared as plain text, not replaced as a policy
+    /// variable.
     pub fn literal_variable(&self) -> Option<&str> {
         self.tests.iter().find_map(|test| match test {
             Test::Text(pattern) | Test::TextAnyCase(pattern) => pattern.literal_variable(),

@@ -64,7 +64,7 @@ impl Pattern {
         self.resolve(facts).is_some_and(|pieces| fits(&pieces, text))
     }
 
-    /// Like [`Pattern::matches`], but ignores case, also in the values of variables.
+    /// Whether the pattern matches all of `text`, ignoring case. Case is also ignored in the values of policy variables.
     pub fn matches_ignoring_case(&self, text: &str, facts: &dyn Facts) -> bool {
         // By character, because `str::to_lowercase` depends on where a word ends, and a piece may end anywhere.
         let lower = |text: &str| text.chars().flat_map(char::to_lowercase).collect::<String>();
@@ -81,7 +81,7 @@ impl Pattern {
         self.0.iter().all(|piece| matches!(piece, Piece::Text(_)))
     }
 
-    /// The first `${...}` that is compared as plain text.
+    /// Returns the first `${...}` in the pattern that is compared as plain text, not replaced as a policy variable.
     pub fn literal_variable(&self) -> Option<&str> {
         self.0.iter().find_map(|piece| {
             let Piece::Text(text) = piece else { return None };

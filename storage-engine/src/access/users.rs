@@ -27,7 +27,7 @@ pub struct NamedPolicy {
 pub struct User {
     pub name: String,
     pub policies: Vec<Arc<NamedPolicy>>,
-    /// Whether the user has neither policies nor groups, and so may do everything that no bucket policy denies.
+    /// Whether the user has neither policies nor groups. Such a user may do anything, unless a bucket policy denies it.
     pub is_unrestricted: bool,
     /// Whether the user may bypass governance retention, regardless of policies.
     pub may_bypass: bool,
@@ -64,7 +64,8 @@ pub struct Declared<'a> {
 pub struct DeclaredUser<'a> {
     pub name: &'a str,
     pub access_keys: Vec<&'a str>,
-    /// The policies attached directly to the user. A user with `None` and no groups is an administrator.
+    /// The policies attached directly to the user. If this is `None` and the user has no groups, the user is an
+    /// administrator.
     pub policies: Option<&'a [String]>,
     pub groups: &'a [String],
     pub may_bypass: bool,

@@ -196,7 +196,7 @@ impl Roster {
     }
 }
 
-/// The same user with less rights. `None`: the policy cannot be carried out any more.
+/// Restricts `user` by a session policy. Returns `None` if the policy is no longer valid.
 fn narrowed(mut user: User, policy: Option<Value>) -> Option<Arc<User>> {
     if let Some(document) = policy {
         let policy = Policy::parse(&document, Owner::Users).ok()?;

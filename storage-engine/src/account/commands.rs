@@ -1,4 +1,5 @@
-//! Requests that change the managed accounts, and their effect. Pure.
+//! Requests that change the managed accounts (users, groups and policies created at run time), and the code that applies
+//! them. Pure.
 use super::list::AccountList;
 use super::managed::{ManagedAccounts, ManagedGroup, ManagedKey, ManagedPolicy, ManagedUser, Secret};
 use crate::config::SECRET_BYTES_MIN;
@@ -14,12 +15,13 @@ pub enum AccountRequest {
     List,
     /// Exports the accounts created with the CLI, including secret keys, for [`AccountRequest::Replace`] at another store.
     Export,
-    /// Replaces all accounts that previously came from the same source.
+    /// Replaces all accounts that previously came from the source `from` with `accounts`.
     Replace {
         from: String,
         accounts: ManagedAccounts,
-        /// If absent, any invalid or conflicting account fails the request. If present, the valid accounts are applied, even
-        /// over accounts of the same name created with the CLI, and the listed users of the source stay unchanged.
+        /// The users from this source to leave unchanged. If `None`, any invalid or conflicting account fails the request. If
+        /// `Some`, the valid accounts are applied, and they overwrite accounts of the same name that were created with the
+        /// CLI.
         #[serde(default)]
         kept: Option<Vec<String>>,
     },
@@ -376,7 +378,7 @@ fn none<'a>(what: &str, name: &str, there: impl Iterator<Item = &'a String>) -> 
     }
 }
 
-/// Names stand in ARNs and in `${aws:username}`.
+/// Names appear in ARNs and in `${aws:username}`.
 fn is_name(what: &str, name: &str) -> Result<(), String> {
     let fits = |b: u8| b.is_ascii_alphanumeric() || b"+=,.@_-".contains(&b);
     match (1..=128).contains(&name.len()) && name.bytes().all(fits) {

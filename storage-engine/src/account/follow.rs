@@ -1,6 +1,7 @@
 //! Applies accounts that are replicated from another store. Pure.
 //!
-//! They never replace a local account. A name conflict skips only that account, so that revocations still take effect.
+//! A replicated account never replaces a local one. If its name is taken, only that account is skipped, so the peer's other
+//! changes, such as revoked keys, still take effect.
 use super::managed::ManagedAccounts;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

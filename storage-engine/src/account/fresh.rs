@@ -13,8 +13,8 @@ const READ_INTERVAL: Duration = Duration::from_secs(10);
 pub type ReadAgain = Arc<dyn Fn() -> Result<Settings, String> + Send + Sync>;
 
 impl Accounts {
-    /// Reloads the configuration periodically until `stop` is cancelled, and loads the managed accounts as soon as enough
-    /// drives answer. The future may be dropped at any time.
+    /// Reloads the configuration periodically until `stop` is cancelled. Also loads the accounts created at run time, as soon
+    /// as enough drives answer. The future may be dropped at any time.
     pub async fn keep_fresh(&self, read: Option<ReadAgain>, stop: &CancellationToken) {
         let mut was_read = true;
         loop {

@@ -111,9 +111,10 @@ impl History {
 }
 
 impl ManagedAccounts {
-    /// Records the users that the configuration has contained since `since`.
+    /// Updates the history of user names with the users in the configuration file. `since` is when that configuration took
+    /// effect.
     ///
-    /// A store that has only ever had administrators records nothing: ownership and grants add nothing to their permissions.
+    /// Nothing is recorded if the store has only ever had administrators, because they gain nothing from ownership or grants.
     pub(super) fn record_configuration(&mut self, declared: &Declaration, since: Moment) {
         let has_only_administrators =
             declared.users.iter().all(|user| user.policies.is_none() && user.groups.is_empty());
@@ -134,7 +135,7 @@ impl ManagedAccounts {
         self.history.record(&before, &after, since);
     }
 
-    /// Records the users that were added, replaced or removed since `before`.
+    /// Updates the history of user names with the users that were added, replaced or removed since the state `before`.
     pub(super) fn record_changes(&mut self, before: &ManagedAccounts, now: Moment) {
         let after = self.identities();
         self.history.record(&before.identities(), &after, now);

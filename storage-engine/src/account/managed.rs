@@ -27,7 +27,7 @@ const TEXT: &str = "text";
 const SEALED: &str = "sealed";
 const DATA_KEY: &str = "data_key";
 const MASTER_KEY: &str = "master_key";
-/// Most bytes of the text: some thousand users. Every change writes it as a whole.
+/// The maximum size of the stored accounts, enough for a few thousand users. Every change rewrites all of them.
 const TEXT_BYTES_MAX: usize = 384 << 10;
 
 /// A secret string that is hidden from logs.
@@ -48,7 +48,8 @@ pub struct ManagedAccounts {
     pub users: BTreeMap<String, ManagedUser>,
     pub groups: BTreeMap<String, ManagedGroup>,
     pub policies: BTreeMap<String, ManagedPolicy>,
-    /// A random ID, generated with the first change. Peers use it to tell lost accounts from deliberately removed ones.
+    /// A random ID, generated when the accounts are first changed. A new ID tells a peer that this store lost its accounts,
+    /// and did not delete them on purpose.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// The peers whose accounts are replicated to this store, by name.
@@ -57,7 +58,7 @@ pub struct ManagedAccounts {
     /// The secret from which all temporary credentials are derived. It is generated for the first session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_secret: Option<Secret>,
-    /// Removed and reused user names. Each store has its own, so it is not exported.
+    /// The history of removed and reused user names. Each store keeps its own history, so it is not exported.
     #[serde(skip_serializing_if = "History::is_empty")]
     pub history: History,
     /// Fields written by a newer release, preserved unchanged.

@@ -18,7 +18,7 @@ pub struct Credentials {
     key_identity: Option<Secret>,
 }
 
-/// A user, independent of any key or session. It is stored, so no field is ever renamed.
+/// A user or web identity, independent of any access key or session. It is stored on the drives, so never rename a field.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Principal {
@@ -51,7 +51,8 @@ impl Roster {
         })
     }
 
-    /// The user of a principal that was stored at `stored`, or `None` if that user is disabled or was removed.
+    /// Returns the user that `principal` refers to, with current permissions. `stored` is when the principal was recorded.
+    /// Returns `None` if the user is disabled or was removed, even if a new user now has the same name.
     pub(crate) fn user_of(&self, principal: &Principal, stored: Hlc) -> Option<Arc<User>> {
         match principal {
             Principal::User(name) if self.is_disabled(name) || self.recreated.meant_earlier_user(name, stored) => None,

@@ -15,7 +15,8 @@ const DELETED: &str = "(deleted)";
 /// Condition keys whose values name a user.
 const USER_KEYS: [&str; 3] = ["aws:username", "aws:userid", "aws:principalarn"];
 
-/// A point in time on both clocks: buckets are dated by the wall clock, and ACLs and policies by the hybrid logical clock.
+/// A point in time, as both wall clock time and a hybrid logical clock timestamp. Buckets are dated by the wall clock, and
+/// ACLs and policies by the hybrid logical clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Moment {
@@ -33,14 +34,15 @@ impl RecreatedUsers {
         self.0.get(name).is_some_and(|since| written.bits() < since.hlc)
     }
 
-    /// The recorded owner of a bucket.
+    /// Returns the recorded owner of a bucket. If the name has since passed to a new user, returns `NAME(deleted)`.
     pub fn owner(&self, bucket: &Bucket) -> Option<String> {
         let name = bucket.owner.as_ref()?;
         let is_earlier = self.0.get(name).is_some_and(|since| bucket.created_millis < since.millis);
         Some(if is_earlier { format!("{name}{DELETED}") } else { name.clone() })
     }
 
-    /// Parses an ACL that was written at `written`.
+    /// Parses an ACL that was stored at time `written`. A user name that has since passed to a new user becomes
+    /// `NAME(deleted)`.
     pub fn acl(&self, text: &str, written: Hlc) -> Acl {
         let mut acl = Acl::of_text(text);
         let grantees = acl.grants.iter_mut().filter_map(|grant| match &mut grant.to {

@@ -1,7 +1,7 @@
 //! Combines configured and managed accounts into the snapshot that authenticates requests. Pure.
 //!
-//! The configuration wins a name conflict. A managed user with a missing policy or group is left out entirely, because
-//! the missing policy may have held a Deny.
+//! If both kinds have an account of the same name, the configured one wins. A managed user (one created at run time) is left
+//! out if one of its policies or groups is missing, because the missing policy may have held a Deny.
 use super::commands::{AccountRequest, Holder};
 use super::managed::{ManagedAccounts, ManagedUser, Secret};
 use super::recreated::RecreatedUsers;
@@ -148,7 +148,8 @@ impl Roster {
         self.disabled.contains(user)
     }
 
-    /// A value that changes when an access key is recreated, gets another secret or passes to another user.
+    /// Returns a value that identifies an access key. It changes if the key is recreated, gets another secret or passes to
+    /// another user.
     pub(super) fn key_identity(&self, access_key: &str) -> Option<Secret> {
         let (key, user) = self.keys.get(access_key).zip(self.users.by_key(access_key))?;
         Some(Secret(format!("{} {:?} {}", key.created_millis, user.name, key.secret)))
@@ -166,14 +167,15 @@ impl Roster {
         self.keys.get(access_key)?.ends_millis
     }
 
-    /// Like [`Roster::secret`], but only for the long-term access keys of users, not for temporary credentials.
+    /// Returns the secret key for a user's long-term access key. Returns `None` for temporary credentials, for an unknown or
+    /// expired key, and if the user is disabled.
     pub fn secret_of_key(&self, access_key: &str, now_millis: u64) -> Option<&str> {
         let key = self.keys.get(access_key)?;
         key.ends_millis.is_none_or(|ends| now_millis < ends).then_some(&key.secret)
     }
 }
 
-/// What is declared, and of what was made that which fits.
+/// The configured accounts, plus the managed accounts that are valid and do not conflict with them.
 struct Fitting {
     users: Vec<User>,
     groups: Vec<Group>,

@@ -22,7 +22,8 @@ pub struct Session {
     /// The session policy, which further restricts the owner's permissions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<Value>,
-    /// [`Mint::binding`] of the key or issuer that the session came from. Tokens of earlier versions have none.
+    /// A digest ([`Mint::binding`]) of the access key or issuer that the session came from. The session ends if it no longer
+    /// matches. Tokens issued by earlier releases have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binding: Option<String>,
 }
@@ -57,7 +58,8 @@ impl Mint {
         mac.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Ties a session to `source` without revealing it to the holder of the token.
+    /// Returns a digest that ties a session to `source`, which identifies the access key or issuer that the session came
+    /// from. The holder of the token cannot recover `source` from the digest.
     pub fn binding(&self, access_key: &str, source: &Secret) -> String {
         BASE64_URL_SAFE_NO_PAD.encode(&self.mac("binding", access_key, &source.0).finalize().into_bytes()[..16])
     }

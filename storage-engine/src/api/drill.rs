@@ -1,8 +1,8 @@
 //! The store operations that failover drills use.
 //!
-//! The replicator creates temporary buckets for a drill, writes and reads them like a client, and deletes them with
-//! their contents. In a user's bucket, a drill may only use keys that contain its ID and fence the bucket for a limited
-//! time. Everything else is refused, because the replicator is not an S3 user of the store.
+//! The replicator creates temporary buckets for a drill, writes and reads them like a client, and deletes them with their
+//! contents. In a user's bucket, a drill may do only two things: use keys that contain the drill's ID, and block S3 requests
+//! for a limited time (a fence). Everything else is refused, because the replicator is not an S3 user of the store.
 use super::{DrillReply, DrillRequest};
 use crate::object::{Conditions, Error, ListEntry, ListQuery, NewObject, Objects, Versioning};
 use bytes::{Bytes, BytesMut};

@@ -10,7 +10,8 @@ pub struct StoreHealth {
     /// The write quorum: how many drives must store a write before it is acknowledged. 0 if an older release did not
     /// report it.
     pub write_quorum: u32,
-    /// The number of writes since startup that were acknowledged while some drive lacked the record or its shard.
+    /// The number of writes since startup that were acknowledged although at least one drive did not store their metadata or
+    /// shard.
     pub below_target: u64,
     /// The TLS certificates of the store's listeners.
     pub certificates: Vec<ShownCertificate>,
@@ -32,11 +33,11 @@ pub struct StoreHealth {
     pub dead: Option<DeadBytes>,
 }
 
-/// The approximate space, summed over all drives, that no version references any more. Data deleted within the last
-/// minute is not included yet.
+/// The approximate space, summed over all drives, taken by data that no version references any more. Data deleted within the
+/// last minute is not included yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeadBytes {
-    /// Dead bytes in log segments that have not been compacted yet.
+    /// The bytes of deleted data in log segments that have not been compacted yet.
     pub in_logs: u64,
     pub kept: KeptBytes,
 }

@@ -106,8 +106,8 @@ pub enum ApiCall {
         cursor: Cursor,
         floor: Cursor,
     },
-    /// Reports which versions have reached a change feed consumer's destination. If `place` is set, it also saves the
-    /// consumer's read position and its durably processed position.
+    /// Reports which versions a change feed consumer has replicated to its destination. If `place` is set, it also saves two
+    /// positions in the feed: how far the consumer has read, and how far it has durably processed the changes.
     CommitProgress {
         bucket: String,
         consumer: String,
@@ -143,7 +143,8 @@ pub enum ApiCall {
         bucket: String,
         request: PieceRequest,
     },
-    /// Long-polls for a read of one of these buckets that the replicator should proxy to another site.
+    /// Long-polls for a client read in one of these buckets that the store cannot serve. The replicator proxies it to another
+    /// site.
     Wanted {
         buckets: Vec<String>,
         /// Whether the store has lost data and has not finished resyncing it.
@@ -162,7 +163,7 @@ pub enum ApiCall {
     Lifecycle {
         question: LifecycleQuestion,
     },
-    /// Answers a proxied read. If data was requested and found, it follows the request.
+    /// Delivers the result of a read that the replicator proxied to another site. Any object data follows the request.
     Lend {
         number: u64,
         found: RemoteAnswer,
@@ -209,12 +210,12 @@ pub enum ApiAnswer {
     Backlog(Backlog),
     /// The ID of the version that was created.
     Made(VersionId),
-    /// The reply to a key range scan. Versions follow it, one message each, until the end of the body. The result is
-    /// complete up to the given key, or to the end of the bucket if that is `None`.
+    /// The reply to a key range scan. Versions follow it, one message each, until the end of the body. The scan is complete
+    /// up to the key in this reply, or to the end of the bucket if there is no such key.
     Stretch {
         through: Option<String>,
     },
-    /// The numbers of the transfer chunks that are stored durably.
+    /// The numbers of the chunks of a resumable transfer that are stored durably.
     Held(Vec<u32>),
     /// The number of abandoned transfer chunks that were deleted.
     Forgotten(u64),

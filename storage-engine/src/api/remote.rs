@@ -86,8 +86,8 @@ impl RemoteReads {
         self.0.state().is_incomplete = is_incomplete;
     }
 
-    /// Delivers the answer to read `number`, with any requested data in `body`. The answer is dropped if the reader has
-    /// gone.
+    /// Delivers the answer to the proxied read with the ID `number`. `body` holds any requested data. The answer is dropped
+    /// if the reader is no longer waiting.
     pub async fn answer(&self, number: u64, found: RemoteAnswer, mut body: Body) {
         let Some(reader) = self.0.state().readers.remove(&number) else { return };
         match (reader, found) {

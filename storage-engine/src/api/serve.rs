@@ -75,7 +75,7 @@ pub struct ApiServer {
     identity: Arc<Identity>,
     /// The certificate of the S3 listener.
     s3: Option<Arc<ServerCertificate>>,
-    /// Changed by the verbs of people.
+    /// The accounts that CLI commands change through this API.
     accounts: Option<Arc<Accounts>>,
     provisioner: Option<Arc<Provisioner>>,
     clients: BTreeSet<String>,
@@ -84,8 +84,8 @@ pub struct ApiServer {
 }
 
 impl ApiServer {
-    /// Creates a server for `objects` that only accepts `clients`. From then on, the store can proxy reads of versions
-    /// that it lacks through those clients.
+    /// Creates a server for `objects` that only accepts `clients`. From then on, the store can ask those clients to fetch a
+    /// missing version from another site.
     pub fn new(
         objects: Objects,
         identity: Arc<Identity>,

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 pub struct AllowedBuckets(BTreeMap<String, Vec<String>>);
 
 impl AllowedBuckets {
-    /// Applies the lists in `settings`. A target that is missing there keeps its list, because it runs until a restart.
+    /// Takes over each target's `allowed_buckets` from `settings`. A target that was removed from `settings` keeps its old
+    /// list, because it stays active until the store restarts.
     pub fn updated(mut self, settings: &[EventReceiverSettings]) -> AllowedBuckets {
         for target in settings {
             match &target.allowed_buckets {

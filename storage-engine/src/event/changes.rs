@@ -1,7 +1,8 @@
 //! Derives events from a version record, and filters out those that a target has already received. Pure.
 //!
-//! The change feed shows the whole state of a version, not single changes. Each part of that state has the hybrid logical clock
-//! timestamp at which it was set, so comparing it with the target's delivery position separates the new events.
+//! The change feed shows the full state of a version, not single changes. Each part of that state carries the hybrid logical
+//! clock timestamp at which it was set. Comparing these timestamps with the target's delivery position shows which events are
+//! new.
 use super::name::EventName;
 use crate::version::{Birth, Hlc, MadeBy, Origin, Version, VersionId, VersionKind};
 use std::collections::BTreeSet;
@@ -37,7 +38,7 @@ pub fn all_of(version: &Version) -> Vec<VersionChange> {
         }
     }
     all.extend(purge.map(|purge| match &version.birth {
-        // Each site carries out its own lifecycle; the one where the version was written tells of it.
+        // Each site applies its own lifecycle rules. The site where the version was written reports the event.
         Some(birth)
             if purge.origin.is_lifecycle() || purge.hlc == birth.order.hlc && birth.made_by == MadeBy::LIFECYCLE =>
         {
@@ -62,15 +63,15 @@ fn creation(birth: &Birth) -> EventName {
 
 /// Writes that are under way may be logged this much later than younger ones.
 const LATE_MAX_MILLIS: u64 = 60_000;
-/// News remembered one by one. If there are more within [`LATE_MAX_MILLIS`], some may be told twice.
+/// The maximum number of delivered events to remember. With more within [`LATE_MAX_MILLIS`], some may be delivered twice.
 const RECENT_MAX: usize = 65_536;
 
 /// Tracks which events of a bucket have been delivered to a notification target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeliveryCursor {
-    /// What happened here until then is none of its business.
+    /// Local events up to this time precede the target's registration and are skipped.
     since: Hlc,
-    /// The youngest of what happened here and was told.
+    /// The time of the newest local event that was delivered.
     through: Hlc,
     recent: BTreeSet<(Hlc, VersionId, EventName)>,
 }

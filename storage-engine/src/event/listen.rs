@@ -1,7 +1,7 @@
 //! Streams bucket events to a connected client, from the moment it connected. Nothing is stored for it.
 //!
-//! The [`Audience`] is asked before each event is sent and once per [`CHECK_INTERVAL`], so a client that has lost its
-//! access receives nothing further and is disconnected.
+//! The client's access is checked ([`Audience`]) before each event is sent and once per [`CHECK_INTERVAL`]. A client that has
+//! lost its access receives nothing further and is disconnected.
 use super::changes::DeliveryCursor;
 use super::message::{Context, record};
 use super::{EventRegistry, SendRule};
@@ -29,9 +29,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The events that a client asks for.
 #[derive(Clone, Debug, Default)]
 pub struct Wanted {
-    /// Event names, key prefix and key suffix. Its target is ignored.
+    /// The event types, key prefix and key suffix to match. The rule's notification target is ignored.
     pub rule: SendRule,
-    /// The interval of empty records, which show the client that the connection is alive.
+    /// How often to send an empty record, which shows the client that the connection is alive.
     pub ping: Option<Duration>,
 }
 
@@ -77,8 +77,8 @@ impl EventRegistry {
         self.listen_for(Arc::new(Trusted), objects, Some(buckets), region, wanted).await
     }
 
-    /// Like [`EventRegistry::listen`], for a client that needs authorization. Without `buckets`, it follows every present and
-    /// future bucket that the client may receive.
+    /// Streams future events as JSON lines to a client whose access `audience` checks. If `buckets` is `None`, the stream
+    /// covers every current and future bucket whose events the client may receive.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 pub struct EventRegistry {
     /// The type of each notification target, by target name.
     pub receivers: BTreeMap<String, String>,
-    /// Which buckets may use which target. The senders watch it.
+    /// Which buckets may use which notification target. The delivery tasks watch this value for changes.
     pub(super) allowed: watch::Sender<AllowedBuckets>,
     changed: Mutex<BTreeSet<String>>,
     notify: Notify,

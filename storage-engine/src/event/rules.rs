@@ -170,13 +170,13 @@ impl SendRule {
         self.events.iter().any(|pattern| event.is_meant_by(pattern))
     }
 
-    /// Whether the rule matches an event of a key, with its prefix and suffix taken literally. Listeners need that, because
-    /// they are authorized for the literal prefix.
+    /// Whether the rule matches `event` for `key`. The prefix and suffix are not URL-decoded, because a listening client is
+    /// authorized for the literal prefix.
     pub fn covers(&self, event: EventName, key: &str) -> bool {
         self.has_event(event) && key.starts_with(&self.prefix) && key.ends_with(&self.suffix)
     }
 
-    /// Whether some event of some key could go to the same receiver by both.
+    /// Whether both rules could send the same event for the same key to the same target.
     fn overlaps(&self, other: &SendRule) -> bool {
         let one_in_other = |a: &str, b: &str| a.starts_with(b) || b.starts_with(a);
         let ends_alike = self.suffix.ends_with(&other.suffix) || other.suffix.ends_with(&self.suffix);

@@ -21,11 +21,11 @@ use tokio_util::sync::CancellationToken;
 
 /// Changes read at a time; with records of a few KiB that is some MiB.
 const BATCH: usize = 500;
-/// Keys that are told of at the same time.
+/// The maximum number of keys whose events are delivered concurrently.
 const KEYS_AT_ONCE: usize = 16;
-/// How often the place in the feed is kept: as much as is told again after a crash.
+/// How often the change feed position is saved. Events since the last save are delivered again after a crash.
 const KEEP_EVERY: Duration = Duration::from_secs(1);
-/// Shortest and longest pause after a receiver refused.
+/// The shortest and longest pause after a failed delivery.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
 /// Pause after the store could not be read.
 const STORE_PAUSE: Duration = Duration::from_secs(1);
@@ -66,7 +66,7 @@ struct Place {
     is_kept: bool,
 }
 
-/// What is to be told of one key, in order.
+/// The undelivered events of one key, in order.
 type KeyChanges = VecDeque<(Arc<Version>, VersionChange)>;
 
 impl Sender {
@@ -118,7 +118,7 @@ impl Sender {
         }
     }
 
-    /// Where the receiver is; `None`: the bucket is gone, or it is not registered.
+    /// Reads the target's saved position. Returns `None` if the bucket is gone or the target is not registered.
     async fn begin(&self) -> Option<Place> {
         loop {
             match self.objects.consumer(&self.bucket.name, &consumer_of(&self.receiver.name)).await {
@@ -133,7 +133,7 @@ impl Sender {
         }
     }
 
-    /// Keeps the place. If that fails, the next attempt may succeed, and until then a crash costs more repetitions.
+    /// Saves the position. If that fails, a crash repeats more events until a later attempt succeeds.
     async fn keep(&self, place: &mut Place) {
         place.kept_at = Instant::now();
         let (Some(cursor), false) = (&place.cursor, place.is_kept) else { return };
@@ -142,7 +142,7 @@ impl Sender {
         place.is_kept = kept.is_ok();
     }
 
-    /// Tells of these changes until the receiver has taken all. `false`: it was stopped before.
+    /// Delivers these changes until the target has accepted all of them. Returns `false` if it was stopped first.
     async fn tell(&self, events: &[FeedEvent], place: &mut Place, stop: &CancellationToken) -> bool {
         let here = self.objects.origin();
         let mut by_key: BTreeMap<&str, KeyChanges> = BTreeMap::new();
@@ -179,7 +179,7 @@ impl Sender {
             };
             let asked = stream::iter(std::mem::take(&mut waiting)).map(one).buffer_unordered(KEYS_AT_ONCE);
             let asked = asked.filter(|news| std::future::ready(!news.is_empty())).collect::<Vec<_>>();
-            // A receiver that hangs does not hold up a stop.
+            // A target that hangs must not delay shutdown.
             let Some(left) = stop.run_until_cancelled(asked).await else { return false };
             waiting = left;
             let refused = refused.into_inner().unwrap_or_else(PoisonError::into_inner);

@@ -31,7 +31,7 @@ where
     }
 }
 
-/// The news of a reload.
+/// The outcome of a reload.
 #[derive(Debug, PartialEq, Eq)]
 enum ReloadNews {
     Reloaded,

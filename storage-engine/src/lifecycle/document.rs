@@ -19,7 +19,7 @@ impl Lifecycle {
     /// Parses a lifecycle configuration that a client is setting, and returns its enabled rules.
     ///
     /// # Errors
-    /// As [`Lifecycle::parse`], and if a filter names a tag key twice.
+    /// A message if the configuration is invalid, or if a filter names a tag key twice.
     pub fn parse_new(text: &str) -> Result<Lifecycle, String> {
         check_unique_tags(&deserialize(text)?)?;
         Lifecycle::parse(text)
@@ -42,8 +42,8 @@ fn deserialize(text: &str) -> Result<BucketLifecycleConfiguration, String> {
     document.map_err(|error| format!("invalid lifecycle configuration: {error}"))
 }
 
-/// Checks that no filter names a tag key twice. Earlier versions accepted such filters, so stored and replicated
-/// configurations are not checked; there the last value applies.
+/// Checks that no filter names a tag key twice. Stored and replicated configurations skip this check, because earlier
+/// releases accepted such filters. In those configurations the key's last value applies.
 pub(crate) fn check_unique_tags(document: &BucketLifecycleConfiguration) -> Result<(), String> {
     for and in document.rules.iter().filter_map(|rule| rule.filter.as_ref()?.and.as_ref()) {
         let mut seen = BTreeSet::new();

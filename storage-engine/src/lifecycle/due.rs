@@ -21,8 +21,8 @@ pub enum Fate {
     Purge,
     /// Permanently deletes a delete marker that has no older versions.
     RemoveMarker,
-    /// Permanently deletes a lifecycle delete marker that wrongly hides a version which arrived later from another site. That
-    /// version becomes current again.
+    /// Permanently deletes a delete marker that a lifecycle rule added, because it hides a version that arrived later from
+    /// another site. That version becomes current again.
     Uncover,
 }
 
@@ -35,8 +35,8 @@ pub struct Due {
     pub fate: Fate,
     /// When the action is due. The delete marker or deletion gets this timestamp, even if it is applied later.
     pub at: Hlc,
-    /// The index of the rule, or `None` if the action corrects an earlier one that was decided before a version was
-    /// replicated.
+    /// The index of the lifecycle rule. `None` if the action corrects an earlier action, which was taken before a version
+    /// arrived from another site.
     pub rule: Option<usize>,
     /// Whether a legal hold blocks the action until the hold is removed.
     pub is_held: bool,
@@ -64,7 +64,7 @@ impl Lifecycle {
 /// Evaluates lifecycle rules over the versions of one key, which are passed in from newest to oldest.
 pub struct History<'r> {
     rules: &'r Lifecycle,
-    /// Delete markers above the latest version that were deleted for good.
+    /// Delete markers above the latest version that were permanently deleted.
     removed: Vec<RemovedMarker>,
     /// When the version above the next one was written; `None`: the next one is the latest.
     successor: Option<Hlc>,
@@ -104,8 +104,8 @@ impl<'r> History<'r> {
         times.min().map(|(millis, rule, class)| Transition { class: class.clone(), at: Hlc::from_millis(millis), rule })
     }
 
-    /// Evaluates the next older version, which may already be deleted. Returns the action that this version makes known, if
-    /// any.
+    /// Evaluates the next older version of the key, which may already be deleted. Returns the resulting action, if any. The
+    /// action applies to this version, or to the delete marker directly above it.
     pub fn take(&mut self, version: &Version) -> Option<Due> {
         let birth = version.birth.as_ref()?;
         let is_marker = birth.kind == VersionKind::DeleteMarker;

@@ -1,8 +1,8 @@
 //! The default minimum object size for transitions, which clients set with the header
 //! `x-amz-transition-default-minimum-object-size`.
 //!
-//! The value is stored as one more element of the configuration's XML, so it is written and replicated atomically with
-//! the rules. Earlier versions skip that element.
+//! The value is stored as one more element of the configuration's XML, so it is written and replicated atomically with the
+//! rules. Earlier releases skip that element.
 //!
 //! Source: Amazon S3 API Reference, PutBucketLifecycleConfiguration.
 use s3s::xml::{DeError, DeResult, Deserializer};

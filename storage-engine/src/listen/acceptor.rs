@@ -85,7 +85,7 @@ impl<L: ListeningSocket> Acceptor<L> {
         self.connections.spawn(connection);
     }
 
-    /// Frees the port for a successor, waits for the connections to end, and closes those left after [`DRAIN_MAX`].
+    /// Closes the listening socket and waits for the connections to end. Those still open after [`DRAIN_MAX`] are closed.
     pub async fn drain(self) {
         let Acceptor { name, socket, mut connections, .. } = self;
         drop(socket);

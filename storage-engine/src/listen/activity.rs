@@ -69,7 +69,8 @@ impl Activity {
         self.is_flushing.load(Relaxed)
     }
 
-    /// Notes that nothing is buffered. If that ends a response, the connection now waits for the next request.
+    /// Records that the connection's write buffer was flushed. If that ends a response, the connection now waits for the next
+    /// request.
     pub(super) fn flushed(&self) {
         if self.is_flushing() {
             self.is_flushing.store(false, Relaxed);

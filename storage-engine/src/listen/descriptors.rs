@@ -33,8 +33,7 @@ impl OpenFileLimit {
         wanted.min(2 * self.share())
     }
 
-    /// Caps the connection limit of the S3 listener at the number of open files that the other listeners and the drives
-    /// leave.
+    /// Caps the S3 listener's connection limit, so that the other listeners and the drives can still open their files.
     pub fn for_s3(self, wanted: usize, files_of_drives: usize) -> usize {
         let left = self.0.saturating_sub((SHARES_OF_LISTENERS + SHARES_SPARE) * self.share() + files_of_drives);
         wanted.min(left.max(self.share()))

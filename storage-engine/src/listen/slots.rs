@@ -1,7 +1,8 @@
 //! Connection limits of a listener: in total, and for each client address.
 //!
 //! At either limit, a new connection replaces the one that has stalled the longest (see `activity.rs`). If none has stalled,
-//! the total limit makes the client wait or refuses it, and the limit of an address refuses it.
+//! a client over the per-address limit is refused. A client over the total limit waits or is refused, depending on the
+//! listener.
 use super::Activity;
 use futures::future::{AbortHandle, AbortRegistration, Abortable};
 use std::collections::BTreeMap;

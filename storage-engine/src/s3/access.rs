@@ -46,7 +46,8 @@ pub struct Connection {
     pub is_encrypted: bool,
 }
 
-/// Who signed a request, and how. The inner s3s service finds it in the request's extensions.
+/// Who signed a request, and how. It is stored in the request's extensions for the inner `s3s` service, which runs rewritten
+/// requests without verifying their signature again.
 #[derive(Clone, Debug)]
 pub struct Signed {
     access_key: String,
@@ -148,8 +149,8 @@ impl Sender {
         asked == Some(true) && self.may(action::BYPASS, bucket, key).is_ok()
     }
 
-    /// Whether ListBuckets shows `bucket` to the sender, who may see all buckets, owns it, or has a policy to list it.
-    /// Public buckets of other users are not shown.
+    /// Whether ListBuckets shows `bucket` to the sender. It does if the sender may list all buckets, owns this one, or has a
+    /// user policy that allows listing it. Public buckets of other users are not shown.
     pub fn sees(&self, bucket: &Bucket) -> bool {
         let may = |action, resource| {
             let request = AccessRequest { user: self.user.as_deref(), action, resource, facts: &*self.facts };
@@ -160,8 +161,8 @@ impl Sender {
             || may("s3:ListBucket", access::resource(&bucket.name, None))
     }
 
-    /// Whether the sender may list `bucket`, an existing bucket with the access settings `rules` that is not the request's
-    /// own.
+    /// Whether the sender may list `bucket`, an existing bucket other than the one that the request addresses. `rules` holds
+    /// the access settings of `bucket`.
     pub fn may_use(&self, rules: &BucketRules, bucket: &str) -> bool {
         let target = Target { bucket: Some(bucket.to_owned()), key: None, query: BTreeMap::new() };
         may_list(self.user.as_deref(), &self.facts, Some(rules), &target)
@@ -208,7 +209,7 @@ impl Sender {
         terms.is_ok_and(|terms| access::decide(&request, terms).is_allowed())
     }
 
-    /// The version that was opened to authorize the request, if any.
+    /// Returns this object version if it was already opened to authorize the request, and otherwise `None`.
     pub fn seen(&self, bucket: &str, key: &str, id: Option<VersionId>) -> Option<OpenedVersion> {
         let found =
             self.seen.iter().find(|seen| (seen.bucket.as_str(), seen.key.as_str(), seen.id) == (bucket, key, id));

@@ -32,7 +32,7 @@ const FILE_MILLIS_MAX: u64 = 60 * 60 * 1000;
 pub struct AuditLog {
     folder: PathBuf,
     current: Mutex<AuditFile>,
-    /// The first file that a receiver still waits for; `None`: nobody does.
+    /// The first file that has not been fully delivered to the webhook, or `None` if no file is needed for delivery.
     needed_from: Mutex<Option<FileName>>,
     /// Lines are being lost, which is logged once.
     is_broken: AtomicBool,
@@ -106,7 +106,7 @@ impl AuditLog {
     /// Starts a new audit file in `folder`, and creates the directory if necessary.
     ///
     /// # Errors
-    /// The folder cannot be written.
+    /// The directory cannot be written.
     pub fn open(folder: &Path, now_millis: u64) -> io::Result<AuditLog> {
         fs::create_dir_all(folder)?;
         let current = Mutex::new(AuditFile::begin(folder, now_millis)?);
@@ -159,7 +159,7 @@ impl AuditLog {
     /// finished by this.
     ///
     /// # Errors
-    /// The folder cannot be read, or no new file begun.
+    /// The directory cannot be read, or a new file cannot be created.
     fn finished(&self, now_millis: u64) -> io::Result<Vec<FileName>> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if current.size_bytes > 0 && now_millis.saturating_sub(current.begun_millis) >= FILE_MILLIS_MAX {

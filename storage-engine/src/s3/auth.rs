@@ -21,7 +21,7 @@ use std::sync::Arc;
 /// Longest validity of a presigned request in seconds: seven days, as in S3.
 const PRESIGNED_SECONDS_MAX: u64 = 604_800;
 
-/// The regions that clients sign for unless they are told another one; the empty one is that of DuckDB.
+/// The regions that clients sign for by default. DuckDB uses the empty one.
 const REGIONS_OF_CLIENTS: [&str; 2] = ["us-east-1", ""];
 
 /// The query parameters that signature version 2 covers or that carry it. With any other one the holder of a presigned

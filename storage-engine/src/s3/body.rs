@@ -1,5 +1,5 @@
-//! Object bodies in requests and responses. A request body is accepted only after a clean end, and a small response body is
-//! sent in one write.
+//! Object bodies in requests and responses. A request body is accepted only if it arrives complete and valid. A small
+//! response body is sent in one write.
 use super::budget::{self, Need, NoMemory, SMALL_BYTES};
 use super::{error, pace};
 use crate::object::{Body, Error, OpenedVersion};
@@ -16,7 +16,7 @@ use std::ops::Range;
 /// memory per reader.
 const ONE_PIECE_BYTES: u64 = 1 << 20;
 
-/// The trailers that a client announced: the handle through which `s3s` delivers them, and the names that must arrive.
+/// The HTTP trailers that a client announced: the names that must arrive, and the handle through which `s3s` delivers them.
 pub struct AnnouncedTrailers {
     pub handle: TrailingHeaders,
     pub names: Vec<String>,

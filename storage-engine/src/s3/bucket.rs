@@ -14,7 +14,7 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 /// The region for which S3 returns no location.
 const REGION_WITHOUT_NAME: &str = "us-east-1";
-/// What the AWS CLI asks for if it is told no region.
+/// The region that the AWS CLI asks for if none is configured.
 const NO_REGION: &str = "aws-global";
 
 pub async fn create(

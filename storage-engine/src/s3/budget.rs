@@ -7,8 +7,8 @@
 //! - Every larger transfer reserves its peak memory from a pool (`pool.rs`) before it buffers anything, and keeps the
 //!   reservation until its response has been written.
 //!
-//! A request finds the [`Account`] of its connection in a task-local variable, because s3s lies between the listener and the
-//! operations. Without an account, as when a test calls the gate directly, nothing is limited.
+//! A request finds its connection's memory [`Account`] in a task-local variable, because `s3s` lies between the listener and
+//! the operations. Without a memory account, as when a test bypasses the listener, nothing is limited.
 mod ledger;
 mod pool;
 
@@ -145,7 +145,8 @@ impl Account {
         ACCOUNT.try_with(Arc::clone).ok()
     }
 
-    /// Starts a request. hyper has written the previous response by now, even if the client pipelines its requests.
+    /// Starts a request and releases the previous one's memory reservation. hyper has written the previous response by now,
+    /// even if the client pipelines its requests.
     pub(super) fn begin_request(&self, is_chunked: bool) {
         self.release();
         self.is_chunked.store(is_chunked, Relaxed);
@@ -193,7 +194,7 @@ impl Account {
     /// keep that memory in use.
     ///
     /// # Errors
-    /// The pool has no room and the response may be dropped. A response that must be sent overdraws the pool instead.
+    /// [`NoMemory`] if the pool has too little free memory. If `must_be_sent` is set, the pool is overdrawn instead.
     pub(super) fn resize(&self, bytes: u64, must_be_sent: bool) -> Result<(), NoMemory> {
         if bytes <= SMALL_BYTES {
             self.release();
@@ -226,7 +227,7 @@ pub(super) async fn reserve(need: Need) -> Result<(), NoMemory> {
     }
 }
 
-/// Makes the source of a copy wait for the memory to read and write it.
+/// Wraps the source body of a copy, so that it yields no data until the memory to read and write it is reserved.
 pub(super) fn copying(source: Body, size_bytes: u64) -> Body {
     let Some(account) = Account::current().filter(|_| size_bytes > SMALL_BYTES) else { return source };
     let need = account.upload(size_bytes).plus(Need::download(size_bytes, true).bytes);

@@ -55,7 +55,8 @@ pub fn algorithm(asked: &ChecksumAlgorithm) -> S3Result<String> {
     }
 }
 
-/// Whether the checksums of a version cover the whole object or the checksums of its parts.
+/// Returns the checksum type of a version: `COMPOSITE` if it was computed from the checksums of the parts, otherwise
+/// `FULL_OBJECT`.
 pub fn kind(sums: &BTreeMap<String, String>) -> Option<ChecksumType> {
     let composite = sums.values().next().is_some_and(|sum| sum.contains('-'));
     Some(ChecksumType::from_static(if composite { ChecksumType::COMPOSITE } else { ChecksumType::FULL_OBJECT }))
@@ -73,7 +74,8 @@ pub fn expect(
     claims(headers, Some(body_length(headers)?), trailing)
 }
 
-/// Like [`expect`], but reads only the checksums, for a body whose size is unknown or does not come from the headers.
+/// Reads the checksums that the headers state for a body, and the trailers that must follow it. The body's size is not read
+/// from the headers: the caller passes `size_bytes`, or `None` if it is unknown.
 pub fn claims(
     headers: &HeaderMap,
     size_bytes: Option<u64>,
@@ -102,8 +104,8 @@ pub fn claims(
     Ok((expect, announced))
 }
 
-/// The checksums that a client states for the whole object when it completes an upload: algorithm to base64. The
-/// number of parts may follow a composite checksum.
+/// Returns the checksums that a CompleteMultipartUpload request states for the entire object, as base64 by algorithm. A
+/// composite checksum may end in the number of parts.
 pub fn of_whole(headers: &HeaderMap) -> S3Result<BTreeMap<String, String>> {
     let mut all = BTreeMap::new();
     for (name, length) in ALGORITHMS {

@@ -1,9 +1,14 @@
-//! Normalizes authenticated requests that are not yet in the one form that authorization and the operations read.
+//! Rewrites authenticated requests into the standard form that authorization and the operations expect.
 //!
-//! The outer s3s service verifies the signature of a request as it was sent. Requests that need rewriting then leave it through this
-//! route: options in the query become headers (`options.rs`), XML bodies are read and verified (`document.rs`), headers that S3
-//! tolerates are corrected (`lenient.rs`), and event listeners become listings (`listen.rs`). They continue in the inner s3s service,
-//! which verifies no signature. Only this route and forms (`html_form.rs`) can reach the inner service.
+//! There are two `s3s` services. The outer one verifies the signature of a request as it was sent, and passes requests that
+//! need rewriting to this route:
+//! - Options in the query become headers (`options.rs`).
+//! - XML bodies are read and verified (`document.rs`).
+//! - Headers that S3 tolerates are corrected (`lenient.rs`).
+//! - Requests to listen for events become listings (`listen.rs`).
+//!
+//! The rewritten request continues in the inner service, which verifies no signature. Only this route and form uploads
+//! (`html_form.rs`) can reach the inner service.
 use super::access::{Authorizer, Signed};
 use super::auth::is_of_signature;
 use super::document::{carries_document, in_one_piece};
@@ -15,7 +20,8 @@ use s3s::route::S3Route;
 use s3s::service::S3Service;
 use s3s::{Body, HttpError, HttpRequest, S3Error, S3ErrorCode, S3Request, S3Response, S3Result, TrailingHeaders};
 
-/// The trailers of an aws-chunked body. The inner service does not see them, so they travel in the request's extensions.
+/// The trailers of an aws-chunked body. They are stored in the request's extensions, because `s3s` would otherwise lose them
+/// when the request is rewritten.
 #[derive(Clone)]
 pub struct Trailers(pub TrailingHeaders);
 

@@ -50,8 +50,7 @@ pub(super) use show_key;
 /// Reads and checks the SSE-C key in the headers with this prefix, if there is one. Errors never contain the key.
 ///
 /// # Errors
-/// 400 with S3's message if the headers are invalid, or if the connection is not encrypted and the settings do not allow
-/// that.
+/// 400 with S3's message if the headers are invalid, or if the key was sent over plain HTTP and the settings forbid that.
 pub fn given_key(
     handler: &S3Handler,
     extensions: &Extensions,

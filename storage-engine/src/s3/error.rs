@@ -28,7 +28,7 @@ pub fn custom(code: &'static str, status: StatusCode, message: impl Into<std::bo
 
 /// Adds response headers to an S3 error.
 pub fn with_headers(mut error: S3Error, headers: impl IntoIterator<Item = (HeaderName, String)>) -> S3Error {
-    // The codec replaces all headers by these, including the content type.
+    // `s3s` replaces all headers with these, including the content type.
     let mut map = HeaderMap::new();
     map.insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
     for (name, value) in headers {
@@ -126,7 +126,7 @@ fn delete_marker(version_id: String, by_id: bool) -> S3Error {
     }
 }
 
-/// Returns the error for a request to a bucket that a failover drill has fenced.
+/// Returns the error for a request to a bucket that a failover drill has temporarily blocked (fenced).
 pub fn fenced(bucket: &str, fence: &Fenced) -> S3Error {
     let seconds = fence.left.as_secs() + 1;
     let (drill, what) = (&fence.drill, if fence.shuts_reads { "all requests are" } else { "writes are" });

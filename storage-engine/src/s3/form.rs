@@ -1,17 +1,17 @@
-//! Validates bucket configurations that arrive by replication: only what a client could have set here is stored.
+//! Validates replicated bucket configurations. One is stored only if this store would also accept it from an S3 client.
 use super::text::{self, from_xml};
 use super::{cors, lifecycle, tag};
 use crate::object::DocumentKind;
 use s3s::{S3Error, S3Result};
 
-/// Checks that a client could have set this bucket configuration here.
+/// Checks that this store would accept the bucket configuration from an S3 client.
 ///
 /// # Errors
 /// The S3 error code and message for what is wrong.
 pub fn check_document(kind: DocumentKind, document: &str) -> Result<(), String> {
     let said =
         |e: S3Error| format!("{}: {}", e.code().as_str(), e.message().unwrap_or("the bucket configuration is invalid"));
-    // For a stored document that cannot be parsed the codec reports an internal error.
+    // For a stored configuration that cannot be parsed, `s3s` reports an internal error.
     let unread = |_| "MalformedXML: the XML does not match its schema".to_string();
     match kind {
         DocumentKind::Tags => tags(document).map_err(said),

@@ -36,15 +36,16 @@ pub struct RequestGate {
     pub(super) codec: S3Service,
     pub(super) forms: Arc<FormHandler>,
     pub(super) proxies: TrustedProxies,
-    /// The bucket provisioner, which shares its cache of bucket policies with the `s3s` service in `codec`.
+    /// The service that describes and creates buckets for the replicator. It shares its cache of bucket policies with the S3
+    /// operations.
     pub(crate) provisioner: Arc<super::provision::Provisioner>,
     pub(super) region: Arc<str>,
     pub(super) domains: Domains,
     pub(super) failures: Arc<Failures>,
     pub(super) audit: Option<Arc<AuditLog>>,
     pub(super) metrics: Arc<Metrics>,
-    /// The object layer. It is used here only to read CORS configurations, failover drill fences, and whether writes are
-    /// paused.
+    /// The object layer. It is used here only to read CORS configurations, and to check whether a failover drill has blocked
+    /// a bucket or writes are paused.
     pub(super) objects: Objects,
 }
 
@@ -205,7 +206,7 @@ fn bucket_of(path: &str) -> String {
     percent_decode(path.split_once('/').map_or(path, |(bucket, _)| bucket)).unwrap_or_default()
 }
 
-/// Checks the names of bucket and key; unlike the codec it says what is wrong with them.
+/// Validates the bucket name and the key. Unlike `s3s`, it says what is wrong with them.
 fn names_fit(path: &str) -> S3Result<()> {
     let (bucket, key) = path.strip_prefix('/').and_then(|p| p.split_once('/')).unwrap_or((path.trim_matches('/'), ""));
     if !bucket.is_empty() {
@@ -244,7 +245,7 @@ fn dress(operation: &str, region: &str, response: &mut HttpResponse) {
         response.headers_mut().remove("content-type");
         *response.body_mut() = Body::empty();
     }
-    // The codec sets the status of a ranged GET, but leaves that of a ranged HEAD at 200.
+    // `s3s` sets the status of a ranged GET, but leaves that of a ranged HEAD at 200.
     if operation == "HeadObject"
         && response.headers().contains_key("content-range")
         && response.status() == StatusCode::OK
@@ -263,8 +264,8 @@ fn is_plain(document: &[u8]) -> bool {
     document.iter().fold(true, |plain, byte| plain & ((*byte >= b' ') | (*byte == b'\n') | (*byte == b'\t')))
 }
 
-/// Adds the request id to an error document, and a message where the codec gives only a code. A client that signed for
-/// another region learns the right one.
+/// Adds the request ID to an error response, and a message if `s3s` gave only a code. A client that signed for another region
+/// learns the right one.
 fn complete(document: &str, region: &str, id: &str) -> String {
     let message = match code(document) {
         _ if document.contains("<Message>") => None,

@@ -22,7 +22,7 @@ const DATES: [&str; 4] = [
     "x-amz-copy-source-if-modified-since",
     "x-amz-copy-source-if-unmodified-since",
 ];
-/// The forms of a date besides the one that the codec reads: a day of one digit, RFC 850, and asctime.
+/// The date formats that `s3s` does not read: a one-digit day, RFC 850, and asctime.
 const FORMS: [&str; 3] = ["%a, %d %b %Y %H:%M:%S GMT", "%A, %d-%b-%y %H:%M:%S GMT", "%a %b %e %H:%M:%S %Y"];
 
 /// What becomes of a header.
@@ -34,7 +34,7 @@ enum Change {
     Move(&'static str),
 }
 
-/// Whether s3s would refuse a header that S3 accepts with this method.
+/// Whether a header must be rewritten, because S3 accepts it with this HTTP method but `s3s` would refuse it.
 pub fn is_needed(method: &Method, headers: &HeaderMap) -> bool {
     changes(method, headers).next().is_some()
 }

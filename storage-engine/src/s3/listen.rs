@@ -26,7 +26,7 @@ use std::time::Duration;
 pub struct Heard(Arc<Mutex<Option<BoxStream<'static, Bytes>>>>);
 
 const EVENTS: &str = "events";
-/// What `events` is called on the way through the codec.
+/// The name that the `events` parameter has while the request passes through `s3s`.
 const HEARD: &str = "isthmus-events";
 
 /// Whether a request is ListenBucketNotification, for one bucket or for the whole store.

@@ -71,7 +71,7 @@ pub fn hold_status(is_held: bool) -> ObjectLockLegalHoldStatus {
     })
 }
 
-/// A date of a request in Unix milliseconds; dates before 1970 become 0, which is in the past as well.
+/// Converts a date in a request to Unix milliseconds. Dates before 1970 become 0, which is still in the past.
 pub fn millis(date: &Timestamp) -> S3Result<u64> {
     let unreadable = || s3_error!(InvalidArgument, "The retain until date is not valid.");
     let mut text = Vec::new();

@@ -49,7 +49,8 @@ pub fn are_in_query(uri: &Uri) -> bool {
 /// Copies the options in the query to the headers.
 ///
 /// # Errors
-/// Those of [`add`], and whatever the same options would cause as headers.
+/// 400 if the query is invalid or an option conflicts with a header. The merged headers are then validated, which can also
+/// fail.
 pub fn merge_query(method: &Method, uri: &Uri, headers: &mut HeaderMap) -> S3Result<()> {
     let query = query_pairs(uri.query().unwrap_or_default());
     let query = query.ok_or_else(|| s3_error!(InvalidURI, "The query string is not valid."))?;

@@ -67,7 +67,8 @@ pub async fn of_answer(objects: &Objects, parts: &Parts, path: &str) -> HeaderMa
     }
 }
 
-/// The rules of the bucket in a path; `None`: it does not exist or has none, which strangers cannot distinguish.
+/// Returns the CORS rules of the bucket in a path. `None` if the bucket does not exist or has no rules, so that anonymous
+/// clients cannot tell the two apart.
 async fn rules(objects: &Objects, path: &str) -> Result<Option<Vec<CORSRule>>, Error> {
     let bucket = path.trim_start_matches('/').split('/').next().and_then(percent_decode);
     let Some(bucket) = bucket.filter(|bucket| !bucket.is_empty()) else { return Ok(None) };

@@ -28,7 +28,8 @@ impl TrustedProxies {
         self.0.iter().any(|network| network.contains(&address.to_canonical()))
     }
 
-    /// Returns the connection of the client on whose behalf `peer` sends the request, or `peer` if it is the client.
+    /// Returns the address and protocol of the original client. If `peer` is a trusted proxy, they come from the
+    /// `X-Forwarded-` headers. Otherwise `peer` itself is returned.
     ///
     /// # Errors
     /// 400 if a trusted proxy reports something that is not an address. Falling back to the proxy's address would let the request

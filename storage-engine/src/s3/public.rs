@@ -1,5 +1,5 @@
-//! The public access block operations. The block decides whether a bucket accepts public policies and ACLs, and whether
-//! existing ones apply.
+//! The S3 Block Public Access operations. These settings decide whether a bucket accepts new public policies and ACLs, and
+//! whether existing ones apply.
 //!
 //! Source: Amazon S3 User Guide, "Blocking public access to your Amazon S3 storage".
 use super::error::custom;

@@ -30,7 +30,7 @@ pub enum WantedTags {
 }
 
 impl WantedTags {
-    /// Those that the codec read, or a list, which it leaves in this header.
+    /// Returns the ETags that `s3s` parsed, or else the list of ETags in the header named `list`.
     fn of(read: Option<&ETagCondition>, headers: &HeaderMap, list: &str) -> Option<WantedTags> {
         match read {
             Some(condition) => Some(condition.into()),
@@ -256,7 +256,7 @@ pub async fn attributes(
     let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
     encryption::unlock(&mut opened, key.as_ref())?;
     let birth = birth(&opened)?;
-    // Clients send one header with commas or several headers; the codec only splits the latter.
+    // Clients send one header with commas or several headers; `s3s` only splits the latter.
     let asked = || input.object_attributes.iter().flat_map(|a| a.as_str().split(','));
     let wants = |name: &str| asked().any(|a| a.trim() == name);
     let mut output = GetObjectAttributesOutput {

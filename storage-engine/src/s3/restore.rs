@@ -35,7 +35,7 @@ pub async fn begin(
     handler.objects.restore(&cold, days).await.map_err(|e| handler.fail(e))?;
     let mut response = S3Response::new(RestoreObjectOutput::default());
     if cold.restore().is_none() {
-        // The codec always answers 200; the gate puts this status in its place.
+        // `s3s` always answers 200; `gate.rs` replaces that with this status.
         response.extensions.insert(StatusCode::ACCEPTED);
     }
     Ok(response)

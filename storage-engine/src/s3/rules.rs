@@ -147,7 +147,8 @@ impl KnownRules {
     /// Sets or removes one of a bucket's access settings, and invalidates the cached copy.
     ///
     /// # Errors
-    /// As [`Objects::set_bucket_document`].
+    /// [`Error::NoSuchBucket`]; [`Error::Invalid`] if the text is too large. After [`Error::Unavailable`] or [`Error::Full`]
+    /// the change may still take effect.
     pub async fn change(
         &self,
         objects: &Objects,

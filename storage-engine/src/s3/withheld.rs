@@ -1,7 +1,8 @@
 //! Request bodies that bypass s3s's signature check and are read only after it.
 //!
-//! s3s refuses a signed body without `Content-Length`, which proxies produce when they forward HTTP/2 as HTTP/1.1. For those, and for
-//! XML bodies, s3s sees an empty body while the real one waits in the request's extensions. Its SHA-256 is then verified here.
+//! `s3s` refuses a signed body without `Content-Length`, which proxies produce when they forward HTTP/2 as HTTP/1.1. Such
+//! bodies, and XML bodies, are moved to the request's extensions, and `s3s` sees an empty body. This module then verifies the
+//! SHA-256 of the real body.
 use super::body::classify;
 use super::checksum::UPLOAD_BYTES_MAX;
 use super::document::{carries_document, is_chunked};
@@ -52,8 +53,8 @@ impl WrongSize {
     }
 }
 
-/// Returns the body that s3s should see. If that is not `body`, then `body` is left in the extensions as an [`UnsizedBody`].
-/// `path` begins with the bucket.
+/// Returns the body to pass to `s3s`: either `body`, or an empty one. In the second case, `body` is stored in the request's
+/// extensions as an [`UnsizedBody`]. `path` begins with the bucket.
 pub fn withhold(parts: &mut Parts, path: &str, body: Body) -> Body {
     let is_withheld = carries_document(&parts.method, &parts.uri) || is_unsized_upload(parts, path);
     if !is_withheld || is_chunked(&parts.headers) {

@@ -53,7 +53,7 @@ pub(crate) use content_headers;
 /// Returns the body of PutObject or UploadPart, with the size and checksums that the request declares for it.
 ///
 /// # Errors
-/// Those of [`checksum::expect`].
+/// An S3 error if the declared length is missing or too large, or if the checksum headers are invalid.
 pub fn uploaded_body(
     blob: Option<StreamingBlob>,
     headers: &HeaderMap,
@@ -337,7 +337,7 @@ pub fn conditions(if_match: Option<ETagCondition>, if_none_match: Option<ETagCon
     object::Conditions { if_match: if_match.map(text), if_none_match: if_none_match.map(text), ..Default::default() }
 }
 
-/// The conditions for the target of a copy, which the codec does not read.
+/// Parses the conditions for the destination of a copy, which `s3s` does not read.
 fn header_conditions(headers: &HeaderMap) -> S3Result<object::Conditions> {
     let read = |name: &str| -> S3Result<Option<ETagCondition>> {
         let Some(value) = checksum::text(headers, name)? else { return Ok(None) };

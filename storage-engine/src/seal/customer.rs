@@ -15,7 +15,8 @@ impl CustomerKey {
         CustomerKey(bytes)
     }
 
-    /// Returns the check value that is stored to recognize this key later: the salt, followed by its HMAC under the key.
+    /// Returns the check value that is stored to recognize this key later: the salt, followed by the salt's HMAC under this
+    /// key.
     pub fn check(&self, salt: [u8; SALT_BYTES]) -> Vec<u8> {
         let code = hmac::sign(&self.mac(), &salt);
         [&salt[..], code.as_ref()].concat()

@@ -96,7 +96,7 @@ impl Keyring {
     /// Returns the name of the master key that is used when a request names none.
     ///
     /// # Errors
-    /// As [`Keyring::check`].
+    /// [`KeyError::Unset`] if no master key file is configured. [`KeyError::Missing`] if no key is available to encrypt.
     pub fn newest(&self) -> Result<String, KeyError> {
         self.check()?;
         self.held().sealing.clone().ok_or_else(|| KeyError::Missing(NOT_LOADED.into()))
@@ -105,7 +105,8 @@ impl Keyring {
     /// Checks that the master key with this name is available to encrypt new data.
     ///
     /// # Errors
-    /// As [`Keyring::check`]; [`KeyError::Unknown`].
+    /// [`KeyError::Unset`] if no master key file is configured. [`KeyError::Missing`] if the key could not be loaded.
+    /// [`KeyError::Unknown`] if no key has this name.
     pub fn check_name(&self, name: &str) -> Result<(), KeyError> {
         self.file.get().ok_or(KeyError::Unset)?;
         let held = self.held();
@@ -121,7 +122,7 @@ impl Keyring {
     /// data, which unwrapping must repeat.
     ///
     /// # Errors
-    /// As [`Keyring::check_name`].
+    /// [`KeyError`] if the master key is not available.
     pub fn wrap(&self, name: Option<&str>, key: &DataKey, place: &[u8]) -> Result<Seal, KeyError> {
         let name = name.map_or_else(|| self.newest(), |name| Ok(name.to_owned()))?;
         let held = self.held();

@@ -19,7 +19,8 @@ const VERSION_TWINS: [(&str, &str); 2] = [("GetObject", "GetObjectVersion"), ("D
 const DESTRUCTIVE: [&str; 3] = ["DeleteObject", "DeleteObjectVersion", "PutObject"];
 
 impl Policy {
-    /// One message for each likely mistake: the statement, what has no effect, and what to write instead.
+    /// Returns one message for each likely mistake in the policy. It names the statement, the part that has no effect, and
+    /// the fix.
     pub fn warnings(&self) -> Vec<String> {
         let all = self.statements.iter().flat_map(|statement| {
             let found = (self.missing_version_twins(statement))

@@ -28,7 +28,7 @@ pub enum DrillRequest {
     Clear {
         prefix: String,
     },
-    /// Rejects S3 writes to the bucket for at most `ttl_millis`, and reads too if `shuts_reads` is set. A TTL of 0
+    /// Fences the bucket: rejects S3 writes to it for at most `ttl_millis`, and reads too if `shuts_reads` is set. A TTL of 0
     /// lifts this drill's fence.
     ///
     /// The call waits for in-flight writes to finish. With `shuts_reads` it returns immediately, to simulate the sudden

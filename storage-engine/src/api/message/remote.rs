@@ -24,7 +24,7 @@ pub enum RemoteAnswer {
     Nothing,
     /// The version may exist, but some site that may have it is unreachable. Older releases decode this as `Nothing`.
     Incomplete,
-    /// The version was found. The answer also names its location, for display to the client.
+    /// The version was found. `place` says where, for display to the client.
     Version {
         place: String,
         version: Box<Version>,

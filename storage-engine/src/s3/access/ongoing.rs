@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// Condition keys that restrict a listing but not a listener, which reports every key below its prefix.
 const LISTING_ONLY: [&str; 2] = ["s3:delimiter", "s3:max-keys"];
 
-/// The condition keys of a request, such as its source address.
+/// The IAM condition keys of a request with their values, such as its source address.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RequestContext(BTreeMap<String, Vec<String>>);

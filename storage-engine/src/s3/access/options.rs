@@ -1,7 +1,7 @@
-//! The options of a write that policies can test, wherever the request states them. Pure.
+//! Collects the options of a write that policy conditions can test, such as its ACL, tags and encryption. Pure.
 //!
-//! Usually they are the request's headers. Some operations take them from somewhere else and ignore the headers, so the headers must
-//! not count: a client could otherwise show the policy one value and give the operation another.
+//! The options are usually the request's headers. Some operations read them from elsewhere, such as the XML body. Policies
+//! must then ignore the headers too, or a client could show the policy one value and give the operation another.
 use crate::s3::lock::millis;
 use crate::s3::text::{from_xml, query};
 use hyper::HeaderMap;
@@ -30,7 +30,7 @@ pub const NAMED_AS_HEADERS: [&str; 10] = [
     "x-amz-storage-class",
 ];
 
-/// The options in the headers. They never include an encryption key.
+/// Returns the write options in the headers that policy conditions can test. The result never includes an encryption key.
 pub fn in_headers(headers: &HeaderMap) -> WriteOptions {
     let names = NAMED_AS_HEADERS.into_iter().chain([TAGGING, LOCK_MODE, RETAIN_UNTIL, LEGAL_HOLD]);
     let option =
@@ -68,7 +68,7 @@ pub fn of_request(operation: &str, headers: &HeaderMap, body: &[u8]) -> WriteOpt
     options
 }
 
-/// The date until which the options retain the object, parsed as the operation parses it.
+/// Returns the Object Lock retain-until date in `options`, parsed in the same way as the S3 operation parses it.
 pub fn retain_until(options: &WriteOptions) -> Option<jiff::Timestamp> {
     comparable(&Timestamp::parse(TimestampFormat::DateTime, options.get(RETAIN_UNTIL)?).ok()?)
 }

@@ -15,11 +15,11 @@ use tokio_util::sync::CancellationToken;
 
 /// How often new lines are looked for.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Longest pause after a receiver refused.
+/// The longest pause after a failed delivery.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The most bytes in a batch, unless its only line is longer, as one about a thousand long keys can be.
 const BATCH_BYTES_MAX: u64 = 8 << 20;
-/// File in the folder that says up to where lines were taken.
+/// The file in the audit directory that records how far lines have been delivered.
 const POSITION: &str = "sent.position";
 
 /// An external destination of audit lines. The program that runs the store implements it.
@@ -44,7 +44,8 @@ struct Place {
 }
 
 impl AuditSender {
-    /// Resumes after the last delivered line. The first time, it starts with the current file.
+    /// Creates a sender that resumes after the last delivered audit line. Without a saved position, it starts with the
+    /// current file.
     ///
     /// # Errors
     /// The position cannot be read or written.

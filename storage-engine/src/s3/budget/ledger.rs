@@ -20,7 +20,7 @@ pub(super) struct Claim<T> {
     pub(super) owner: T,
 }
 
-/// Reservations and waiting requests, both by account ID.
+/// The granted and waiting memory reservations. Both are keyed by the ID of the connection's memory account.
 pub(super) struct Ledger<T> {
     capacity_bytes: u64,
     used_by_class: [u64; 2],
@@ -84,21 +84,23 @@ impl<T> Ledger<T> {
         }
     }
 
-    /// Queues a claim. One that is larger than its class may use is reduced, so that it can run alone.
+    /// Queues a request for memory. A request above the limit of its size class is reduced to that limit, so that it can run
+    /// alone.
     pub(super) fn enqueue(&mut self, id: u64, claim: Claim<T>) {
         self.waiting.push((id, Claim { bytes: claim.bytes.min(self.class_bytes_max()), ..claim }));
     }
 
-    /// Removes the account from the queue, and returns whether it was waiting.
+    /// Removes the waiting memory request of account `id` from the queue. Returns whether there was one.
     pub(super) fn cancel(&mut self, id: u64) -> bool {
         let at = self.waiting.iter().position(|(waiting, _)| *waiting == id);
         at.map(|at| self.waiting.remove(at)).is_some()
     }
 
-    /// Grants the next waiting claim of a class if it fits, and returns its owner.
+    /// Grants the next waiting memory request of a size class if it fits, and returns the data attached to it.
     ///
-    /// An account that already holds memory goes first, because it releases none until it is served. Then comes the client
-    /// that holds the least, and among its claims the oldest or the newest.
+    /// A connection that already holds memory goes first, because it releases none until it is served. Next comes the client
+    /// that holds the least memory. Among that client's requests the oldest goes first, or the newest if `newest_first` is
+    /// set.
     pub(super) fn grant_next(&mut self, class: Class, newest_first: bool) -> Option<&mut T> {
         let queue = self.waiting.iter().enumerate().filter(|(_, (_, claim))| claim.class == class);
         let (at, (id, claim)) = queue.min_by_key(|(at, (id, claim))| {

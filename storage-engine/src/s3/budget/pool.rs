@@ -116,7 +116,7 @@ impl MemoryPool {
         if is_set {
             return Ok(());
         }
-        // The client's retry should find room.
+        // The client's retry should find free memory.
         self.close_stalled();
         Err(self.refuse())
     }
@@ -130,7 +130,7 @@ impl MemoryPool {
         NoMemory
     }
 
-    /// Closes stalled connections whenever requests wait. It never returns.
+    /// Closes stalled connections whenever requests are waiting for memory. Never returns.
     pub(in crate::s3) async fn reclaim(&self) {
         loop {
             self.has_waiters.notified().await;

@@ -100,7 +100,7 @@ impl FormPolicy {
     /// Checks a form that was posted to `bucket`, and returns the allowed sizes of its file.
     ///
     /// # Errors
-    /// 403 if the policy has expired, a condition fails, or no condition names the bucket or one of the fields.
+    /// 403 if the policy has expired or a condition fails. Also 403 if the bucket or a field is not covered by any condition.
     pub fn check(self, fields: &FormFields, bucket: &str, now_millis: u64) -> S3Result<RangeInclusive<u64>> {
         if date(now_millis) >= self.expiration {
             return Err(denied("the policy has expired"));

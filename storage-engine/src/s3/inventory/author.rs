@@ -1,4 +1,5 @@
-//! The user in whose name an inventory runs. It runs only while that user could still set it up.
+//! The author of an inventory: the user who configured it. The inventory runs only while that user has permission to
+//! configure it.
 use super::Inventory;
 use crate::account::Principal;
 use crate::object::Error;

@@ -32,12 +32,14 @@ pub struct InventoryWriter {
 }
 
 impl InventoryWriter {
-    /// A writer that knows no accounts, and therefore writes every inventory. A store uses [`InventoryWriter::of`].
+    /// Creates a writer that writes every inventory without checking permissions. A running store uses
+    /// [`InventoryWriter::of`].
     pub fn new(objects: Objects) -> Self {
         InventoryWriter { objects, handler: None }
     }
 
-    /// A writer that skips an inventory while the S3 API of `gate` would not let its author set it.
+    /// Creates a writer that checks permissions through `gate`. It skips an inventory if the user who configured it is no
+    /// longer allowed to do so.
     pub fn of(gate: &RequestGate) -> Self {
         let handler = gate.provisioner.handler.clone();
         InventoryWriter { objects: handler.objects.clone(), handler: Some(handler) }

@@ -1,4 +1,4 @@
-//! One request and its response on an S3 connection: what the listener does before and after the gate.
+//! One request and its response on an S3 connection: the listener's work before and after `gate.rs` handles the request.
 use crate::listen::Activity;
 use crate::s3::RequestGate;
 use crate::s3::access::Connection;

@@ -1,7 +1,7 @@
 //! [`BudgetedBody`]: holds a request body back until the memory budget covers it.
 //!
-//! The first [`SMALL_BYTES`] need no reservation. A client that sends little reserves nothing, and neither do the fields of a
-//! form, which are read before their signature can be checked.
+//! The first [`SMALL_BYTES`] of a body need no memory reservation. This covers small bodies, and the fields of an upload
+//! form, which must be read before their signature can be checked.
 use super::chunks::ChunkSplitter;
 use crate::s3::budget::{Account, NoMemory, SMALL_BYTES};
 use bytes::Bytes;

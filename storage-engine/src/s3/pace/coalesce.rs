@@ -1,7 +1,7 @@
 //! [`CoalescedBody`]: joins the frames of a body that arrives in many tiny packets.
 //!
-//! Each frame keeps one of hyper's read buffers alive, at least 8 KiB. A reader that collects frames, as for XML or an
-//! aws-chunked chunk, would hold that much for every byte that a client sends on its own.
+//! Each frame keeps one of hyper's read buffers alive, at least 8 KiB. XML bodies and aws-chunked chunks are collected in
+//! memory. Without joining, a client that sends one byte per packet would therefore tie up 8 KiB per byte.
 use bytes::{Bytes, BytesMut};
 use hyper::body::{Body, Frame, SizeHint};
 use std::io;

@@ -11,13 +11,14 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The SHA-256 of a value. The keys of its objects are sorted, so their order in a source text does not matter.
+/// Returns the SHA-256 of a JSON value, in base64. The keys of JSON objects are sorted, so their original order does not
+/// matter.
 pub fn of(value: &Value) -> String {
     BASE64_STANDARD_NO_PAD.encode(Sha256::digest(value.to_string()))
 }
 
-/// The name and digest of a bucket configuration; `None` if the text means the same as having none. Formatting, and ids and
-/// times that the store adds by itself, are left out.
+/// Returns the name and digest of a bucket configuration, or `None` if it is equivalent to having no configuration. The
+/// digest ignores formatting, and the IDs and timestamps that the store adds.
 pub fn of_configuration(kind: DocumentKind, text: &str) -> Option<(&'static str, String)> {
     let parsed = || serde_json::from_str(text).unwrap_or_else(|_| json!(text));
     let (name, value) = match kind {

@@ -12,7 +12,8 @@ pub struct BucketSettings {
     pub id: String,
     pub versioned: bool,
     pub object_lock: bool,
-    /// The bucket's owner. `None` if the store is too old to report it or any of the following settings.
+    /// The bucket's owner. `None` if the store's release is too old to report it; the fields after this one are then unset
+    /// too.
     pub owner: Option<BucketOwner>,
     pub default_retention: Option<RetentionSetting>,
     pub default_encryption: Option<EncryptionSetting>,
@@ -38,7 +39,8 @@ pub struct BucketOwner {
 }
 
 impl BucketOwner {
-    /// Whether this owner and one in another store count as the same.
+    /// Whether this owner matches `other`, an owner in another store: they have the same name, or both are their store's
+    /// first user.
     pub fn is_same(&self, other: &BucketOwner) -> bool {
         self.name == other.name || self.is_first_user && other.is_first_user
     }
@@ -144,7 +146,8 @@ pub struct ProvisionAnswer {
     pub settings: Option<BucketSettings>,
     /// The names of all buckets.
     pub buckets: Vec<String>,
-    /// The buckets that the store itself writes to, whether or not they exist, each with what it writes there.
+    /// The buckets that the store itself writes to, such as the audit log bucket, each with a description of what is written.
+    /// They need not exist yet.
     pub reserved: BTreeMap<String, String>,
     pub fingerprints: Vec<Fingerprint>,
 }
