@@ -137,7 +137,7 @@ impl MemoryPool {
         NoMemory
     }
 
-    /// Closes stalled connections whenever requests wait. It never returns.
+    /// Closes stalled connections whenever requests are waiting for memory. Never returns.
     pub(in crate::s3) async fn reclaim(&self) {
         loop {
             self.has_waiters.notified().await;
