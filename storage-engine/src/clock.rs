@@ -48,10 +48,11 @@ impl Clock for ManualClock {
 
 /// A wall clock that shows less was never set: this program is younger than that. 2026-01-01.
 const SET_MILLIS: u64 = 1_767_225_600_000;
-/// The maximum tolerated clock skew between two machines. Within it, a store follows the clock that is ahead.
+/// The maximum tolerated clock skew between two machines. Up to this limit, a store's hybrid logical clock advances to
+/// match the machine whose clock is ahead.
 pub const SKEW_MAX_MILLIS: u64 = 60_000;
-/// The limit on how far a valid timestamp can be ahead of the wall clock (100 years). The latest time that a broken
-/// clock is known to report is 2106, the end of 32-bit Unix time.
+/// The maximum distance (100 years) by which a valid timestamp can be ahead of the wall clock. This allows for broken
+/// clocks, which are known to report dates as late as 2106, the end of 32-bit Unix time.
 pub const DATE_AHEAD_MAX_MILLIS: u64 = 100 * 365 * DAY_MILLIS;
 /// A store that seems to have been off for longer than this has more likely a wrong clock.
 const OFF_MAX_MILLIS: u64 = 365 * DAY_MILLIS;
@@ -77,11 +78,11 @@ pub struct HlcClock {
 /// A reason to distrust the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClockDoubt {
-    /// The clock was never set. Timestamps continue from the last write, and writes are not paused.
+    /// The system clock was never set. Timestamps continue from that of the last write, and writes are not paused.
     #[error("the system clock is not set: it shows a date before 2026")]
     Unset,
-    /// The clock is far past the last write. S3 writes are paused until it is corrected or the remaining time has
-    /// elapsed.
+    /// The system clock is far ahead of the time of the store's last write. S3 writes are paused until the clock is
+    /// corrected or a waiting period has elapsed.
     #[error(
         "the system clock is {days} days past this store's last write and may be wrong: S3 writes are paused for \
          up to {} s so that time synchronization can correct it",
@@ -97,7 +98,8 @@ impl HlcClock {
         let started_millis = clock.now_millis();
         HlcClock { clock, last: Arc::new(AtomicU64::new(ceiling.bits())), past: ceiling, started_millis }
     }
-    /// Returns a reading that is higher than all earlier readings and than `floor`, and not behind the wall clock.
+    /// Returns a new clock reading. It is higher than `floor` and than all earlier readings, and is not behind the wall
+    /// clock.
     pub fn tick(&self, floor: Hlc) -> Hlc {
         let wall = Hlc::from_millis(self.clock.now_millis()).bits();
         let next = |last: u64| wall.max(last + 1).max(floor.bits() + 1);
@@ -109,7 +111,7 @@ impl HlcClock {
             }
         }
     }
-    /// Advances this clock to account for a reading from another clock.
+    /// Advances this clock to `seen`, a reading from another clock, unless it is already past that value.
     pub fn observe(&self, seen: Hlc) {
         self.last.fetch_max(seen.bits(), Ordering::Relaxed);
     }
@@ -125,8 +127,9 @@ impl HlcClock {
         let skew = if reading.millis() <= self.past.millis() { 0 } else { SKEW_MAX_MILLIS };
         wall >= SET_MILLIS && reading.millis() > wall.saturating_add(skew)
     }
-    /// Returns the timestamp for a change that is written under `reading` and must sort after `above`. `above` must be
-    /// lower than `reading`.
+    /// Returns the timestamp for a change that is written at the clock reading `reading`. That is normally `reading`
+    /// itself, but it is derived from the current time if `reading` is ahead of the wall clock. The result sorts after
+    /// `above`, which must be lower than `reading`.
     ///
     /// The timestamp keeps the reading's logical counter, so two changes in the same millisecond get different
     /// timestamps.
@@ -138,7 +141,8 @@ impl HlcClock {
         let date = if now > above { now } else { reading.in_millis(above.millis() + 1) };
         date.min(reading)
     }
-    /// Returns a timestamp for a change that must sort after `above`, the previous change of the same item.
+    /// Returns a timestamp for a new change. It sorts after `above`, the timestamp of the previous change to the same
+    /// item.
     pub fn stamp(&self, above: Hlc) -> Hlc {
         self.date(self.tick(above), above)
     }

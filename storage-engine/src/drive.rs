@@ -95,7 +95,8 @@ pub trait ShardSink: Send {
     /// Hints that the shard will not be read soon and may bypass the page cache. The shard will have at least the given
     /// size. Call this before the first write.
     fn skip_cache(&mut self, _least_bytes: u64) {}
-    /// Finishes the shard. It is durable once the drive has accepted a record that references its blob.
+    /// Finishes writing the shard. The shard is only durable once the drive has also accepted a record that references
+    /// the shard's blob.
     async fn seal(self: Box<Self>) -> Result<(), Error>;
 }
 
@@ -117,7 +118,8 @@ pub struct DriveStatus {
     pub has_lost_folder: bool,
     /// The progress of the drive's rebuild or catch-up, or `None` if it is not being healed.
     pub healing: Option<Healing>,
-    /// The approximate dead bytes in the commit log. A segment is compacted once half of it is dead.
+    /// The approximate size of the obsolete (dead) data in the commit log. A log segment is compacted once half of it
+    /// is obsolete.
     pub dead_log_bytes: u64,
     /// The histogram of log sync durations, in seconds.
     pub fsync_seconds: Option<Distribution>,
@@ -166,8 +168,8 @@ pub trait Drive: Send + Sync + 'static {
     async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardSink>, Error>;
     /// Reads a byte range of this drive's shard of a blob, from the commit log or from the shard's own file.
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error>;
-    /// Returns the length of this drive's shard, after checking that its last byte is readable. It waits for an active
-    /// writer, which may still discard the file.
+    /// Returns the length of this drive's shard of a blob, after checking that its last byte is readable. If the shard
+    /// is still being written, the call first waits for the writer, which may discard the file.
     async fn shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
         Err(Error::NoShard { slot: self.slot(), blob })
     }
@@ -176,8 +178,8 @@ pub trait Drive: Send + Sync + 'static {
     async fn mend_shard(&self, blob: Uuid, _offset: u64, _bytes: Bytes) -> Result<(), Error> {
         Err(Error::NoShard { slot: self.slot(), blob })
     }
-    /// Verifies the log segment that follows record `after`, if it ends at or before record `through`. Returns the
-    /// segment's last LSN.
+    /// Checks one segment of the commit log for corruption, and returns the segment's last log sequence number (LSN).
+    /// The segment is the one that contains LSN `after + 1`. It is only checked if it ends at or before LSN `through`.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the segment is damaged, in which case the drive must be rebuilt.
@@ -187,11 +189,11 @@ pub trait Drive: Send + Sync + 'static {
 
     /// Returns all records and aborted write attempts that this drive stores for an object key.
     async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, Error>;
-    /// Returns up to `limit` keys of a bucket, in order after `after`. Each has the versions that
-    /// [`read_newest`](Drive::read_newest) returns.
+    /// Returns up to `limit` keys of a bucket that sort after `after`, in key order. A key with many versions is
+    /// returned with only its newest version and its null version.
     async fn scan(&self, bucket: BucketId, prefix: &str, after: Option<&str>, limit: usize) -> Result<Heads, Error>;
-    /// Like [`read_key`](Drive::read_key), but for a key with many versions it returns only the newest version, the
-    /// null version and the requested versions.
+    /// Returns the records and aborted write attempts that this drive stores for an object key. For a key with many
+    /// versions, it returns only the newest version, the null version and the requested versions.
     async fn read_newest(&self, bucket: BucketId, key: &str, _also: &[VersionId]) -> Result<KeyView, Error> {
         self.read_key(bucket, key).await
     }
@@ -212,7 +214,8 @@ pub trait Drive: Send + Sync + 'static {
     }
     /// Returns up to `limit` changes of a bucket that follow LSN `after` in this drive's log, in log order.
     async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, Error>;
-    /// Returns up to `limit` blobs that a version stopped referencing between the two LSNs, oldest first.
+    /// Returns up to `limit` blobs that a version stopped referencing within the given range of log sequence numbers,
+    /// oldest first.
     async fn dropped_blobs(&self, _from: Lsn, _through: Lsn, _limit: usize) -> Result<Vec<DroppedBlob>, Error> {
         Ok(Vec::new())
     }
@@ -242,8 +245,8 @@ pub trait Drive: Send + Sync + 'static {
     fn count(&self, _bucket: BucketId) -> Count {
         Count::default()
     }
-    /// Compacts the log segment with the most dead bytes, if at least the given fraction of it is dead. Returns `false`
-    /// if no segment qualifies.
+    /// Compacts the log segment with the most obsolete (dead) bytes, if at least the given fraction of that segment is
+    /// obsolete. Returns `false` if no segment qualifies.
     async fn compact(&self, _least_dead: f64) -> Result<bool, Error> {
         Ok(false)
     }
@@ -266,8 +269,8 @@ pub trait Drive: Send + Sync + 'static {
 
     /// Returns a watch receiver for the LSN of the last log record that is durable and indexed.
     fn head(&self) -> watch::Receiver<Lsn>;
-    /// Like [`head`](Drive::head), but only changes to the given bucket need to trigger a notification. Spurious
-    /// notifications are allowed.
+    /// Returns a watch receiver for the position (LSN) of the last durable, indexed log record. The receiver is
+    /// notified when the given bucket changes, and may also be notified at other times.
     fn head_of(&self, _bucket: BucketId) -> watch::Receiver<Lsn> {
         self.head()
     }

@@ -25,7 +25,8 @@ pub fn piece_bytes(data_bytes: usize, k: usize) -> usize {
     data_bytes.div_ceil(k)
 }
 
-/// Encodes one stripe of a blob into k data pieces and m parity pieces, in the on-disk layout (`block`).
+/// Encodes one stripe of a blob into one piece per shard: k data pieces and m parity pieces. The pieces are in the
+/// on-disk layout (`block`).
 ///
 /// Each data byte is copied once, and parity is computed in place.
 ///
@@ -54,7 +55,8 @@ pub fn encode(code: &Code, blob: Uuid, stripe: u64, data: &[u8]) -> Result<Vec<B
     Ok(pieces.into_iter().map(LaidOut::freeze).collect())
 }
 
-/// Reconstructs the `data_bytes` of a stripe from any k of its pieces.
+/// Reconstructs the `data_bytes` bytes of a stripe from its pieces (each shard's part of the stripe). Any k pieces
+/// suffice.
 ///
 /// # Errors
 /// [`Error::TooFew`] below k pieces, [`Error::Shape`] when they are not pieces of this stripe.

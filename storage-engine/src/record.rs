@@ -29,7 +29,7 @@ pub const COLD_COPIES: &str = "cold/";
 /// The key prefix of the system objects that hold tombstone packs, which are archives of deleted versions.
 pub const PACKS: &str = "packed/";
 
-/// A group of shards, one per drive, that encode the bytes of one part.
+/// The stored data of one part of an object: a group of erasure-coded shards, one per drive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blob {
     /// The blob's ID. Each drive stores at most one shard of a blob.
@@ -127,15 +127,15 @@ pub struct Record {
     /// Whether the drive missed the original write and received this record through healing. The record is then left
     /// out of this drive's change feed, to avoid duplicates.
     pub is_late: bool,
-    /// How this store has encrypted a replica that arrived unencrypted, following the default of the bucket.
+    /// The encryption that this store applied, by the bucket's default, to a replica that arrived unencrypted.
     pub default_encryption: Option<Box<Encryption>>,
     /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
 }
 
 impl Record {
-    /// Whether the record is probably a replica. A local version's timestamp equals its ballot unless the clock was
-    /// ahead, whereas a replica keeps its original timestamp.
+    /// Whether the record is probably a replica from another site, judged by its timestamp. A version written here has
+    /// its ballot as its timestamp, unless the clock was ahead. A replica keeps the timestamp from its origin.
     pub fn is_likely_a_replica(&self) -> bool {
         self.version.birth.as_ref().is_some_and(|birth| birth.order.hlc != self.ballot)
     }
@@ -174,8 +174,8 @@ impl Record {
     pub fn is_encrypted(&self) -> bool {
         self.encryption().is_some() || self.blobs.iter().any(|blob| blob.seal.is_some())
     }
-    /// Whether the record is a system object that replaces data no longer on the drives: the location of tiered data,
-    /// or an archive of tombstones. Older releases would overlook it.
+    /// Whether the record is a system object that locates data in a storage tier or archives tombstones. Both kinds
+    /// stand in for data that is no longer on the drives, and older releases would overlook them.
     pub fn is_stand_in(&self) -> bool {
         self.bucket == BucketId::SYSTEM && [COLD_COPIES, PACKS].iter().any(|kind| self.key().starts_with(kind))
     }

@@ -66,8 +66,8 @@ pub struct PartSeal {
 pub struct Birth {
     /// The version's position in the order of its key's versions.
     pub order: Order,
-    /// The order of the key's newest version at the origin when this one was created. It is used to detect concurrent
-    /// writes.
+    /// The sort position of the version that was the key's newest, at the origin site, when this version was created.
+    /// It is used to detect concurrent writes.
     pub base: Option<Order>,
     /// Whether the version is an object or a delete marker.
     pub kind: VersionKind,
@@ -214,7 +214,8 @@ impl Version {
             unknown: Fields::default(),
         }
     }
-    /// Returns the combined Object Lock state: that set at creation, merged with all later changes.
+    /// Returns the version's current Object Lock state: the retention and legal hold set at creation, merged with all
+    /// later changes.
     pub fn guards(&self) -> Guards {
         let mut all = self.birth.as_ref().map(|b| b.guards.clone()).unwrap_or_default();
         all.join(&self.later_guards);
@@ -238,8 +239,9 @@ impl Version {
     pub fn is_delete_marker(&self) -> bool {
         self.is_live() && self.birth.as_ref().is_some_and(|b| b.kind == VersionKind::DeleteMarker)
     }
-    /// Whether `origin` must replicate this version: it created or modified it, or the version's Object Lock state has
-    /// changed. Removing a lock is recorded under the site that set it, so every site forwards lock changes.
+    /// Whether the site `origin` must replicate this version. It must if it created or modified the version, or if the
+    /// version's Object Lock state has changed since creation. Every site forwards Object Lock changes, because the
+    /// removal of a lock does not record which site removed it.
     pub fn has_origin(&self, origin: &Origin) -> bool {
         self.birth.as_ref().is_some_and(|b| &b.order.origin == origin)
             || self.tags.as_ref().is_some_and(|t| &t.stamp.origin == origin)
@@ -247,7 +249,8 @@ impl Version {
             || self.purges.iter().any(|(_, p)| &p.origin == origin)
             || !self.later_guards.is_empty()
     }
-    /// Whether only `origin` has created or modified this version. Later Object Lock changes belong to no single site.
+    /// Whether only the site `origin` has created or modified this version. Always `false` if the Object Lock state has
+    /// changed since creation, because such changes cannot be attributed to one site.
     pub fn is_wholly_of(&self, origin: &Origin) -> bool {
         self.birth.as_ref().is_none_or(|b| &b.order.origin == origin)
             && self.tags.as_ref().is_none_or(|t| &t.stamp.origin == origin)

@@ -63,7 +63,7 @@ pub struct CommitJob {
     pub room: OwnedSemaphorePermit,
 }
 
-/// A message to the committer.
+/// A message to the committer, the thread that performs a drive's writes.
 pub enum CommitMessage {
     /// Evaluate and commit a request.
     Call(CommitJob),
@@ -97,7 +97,8 @@ pub struct Committer {
     pub buckets: BucketCounts,
     /// A cache of recently used keys.
     pub cache: KeyCache,
-    /// Buckets with changes that are not synced yet. Their change feed readers are notified after the sync.
+    /// The buckets that have changes which are not synced to disk yet. Their change feed readers are notified after the
+    /// sync.
     pub unannounced: BTreeSet<BucketId>,
     /// When the directory was last verified to still contain this drive.
     pub checked_at: Instant,
@@ -230,8 +231,9 @@ impl Committer {
         })
     }
 
-    /// Writes the superblock, after checking that the directory still contains this drive. Otherwise an emptied or
-    /// replaced directory would look like an intact drive at the next start, and would vote without its records.
+    /// Writes the superblock, after checking that the directory still contains this drive. Without that check, an
+    /// emptied or replaced directory would look like an intact drive at the next start, and would count towards quorum
+    /// although its records are gone.
     pub(super) fn store_superblock(&mut self) -> Result<(), Error> {
         self.state.check_online()?;
         self.check_folder()?;
@@ -414,7 +416,7 @@ impl Committer {
         if is_raised { self.store_superblock() } else { Ok(()) }
     }
 
-    /// Applies rows to the index, which is then up to date with the log.
+    /// Writes rows to the index, and records that the index is up to date with the commit log.
     pub(super) fn apply(&self, mut rows: RowChanges) -> Result<(), Error> {
         Index::stage_counts(self.log.usage(), &self.buckets, &mut rows);
         let applied = self.index.commit(rows, self.log.next() - 1);
@@ -503,8 +505,9 @@ fn answer(job: CommitJob, reply: Result<DriveReply, Error>) {
 
 type KeyName = (BucketId, String);
 
-/// The Paxos promises per key since startup: the ballot below which the drive refuses writes. When a key's entry is
-/// evicted, the promise for all keys is raised to cover it.
+/// The Paxos promises that a drive has made since startup. For each key, this is the ballot below which the drive
+/// refuses writes. When per-key entries are evicted, the promise that applies to all keys (`floor`) is raised to the
+/// highest of them.
 pub struct Promises {
     by_key: BTreeMap<KeyName, Ballot>,
     /// The ballot below which the drive refuses writes to any key.
@@ -568,8 +571,8 @@ impl KeyCache {
         }
         Ok(held)
     }
-    /// Evicts cold keys after `changes` were written. It must not be called within a batch, whose changes exist only in
-    /// the cache.
+    /// Evicts keys that were not used recently, after `changes` were written. Do not call it in the middle of a batch,
+    /// because the batch's changes exist only in this cache.
     pub fn trim(&mut self, changes: usize) {
         // Of a hot key more and more versions would be kept.
         for key in std::mem::take(&mut self.spread) {

@@ -114,11 +114,11 @@ impl Compaction {
 }
 
 impl LocalDrive {
-    /// Compacts the log segment with the most dead bytes, if at least the fraction `least_dead` of it is dead. Returns
-    /// `false` if no segment qualifies.
+    /// Compacts the log segment with the most obsolete (dead) bytes, if at least the fraction `least_dead` of that
+    /// segment is obsolete. Returns `false` if no segment qualifies.
     ///
     /// # Errors
-    /// As [`Compaction::step`].
+    /// Fails if the drive is offline or full, or the segment is corrupt. The segment is then kept.
     pub(super) async fn compact_log(&self, least_dead: f64) -> Result<bool, Error> {
         let segment_bytes = self.shared().segment_bytes as f64;
         let least = ((segment_bytes * least_dead) as u64).max(1);

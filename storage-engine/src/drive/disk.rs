@@ -19,7 +19,8 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 /// The alignment of direct I/O, in the file and in memory. It is the largest sector size of common disks.
 pub const DIRECT_BYTES: usize = 4 << 10;
-/// The maximum size of a read for which the page cache check covers every byte. Longer reads only probe the cache.
+/// The maximum size of a read for which every byte is checked for presence in the page cache. For a longer read, only a
+/// single byte is probed.
 pub const SHORT_READ_BYTES: usize = 64 << 10;
 
 /// The file system of one drive. Paths are relative and use `/`. A missing directory is created on the first write.
@@ -30,11 +31,12 @@ pub trait Disk: Send + Sync + 'static {
     fn len(&self, name: &str) -> io::Result<Option<u64>>;
     /// Reads `len` bytes at `offset`, or fewer at the end of the file.
     fn read_at(&self, name: &str, offset: u64, len: usize) -> io::Result<Vec<u8>>;
-    /// Reads exactly `len` bytes at `offset` if they are probably in the page cache. After `None`, fall back to
-    /// [`read_at`](Disk::read_at).
+    /// Reads exactly `len` bytes at `offset` if they are probably in the page cache. Otherwise returns `None`, and the
+    /// caller should use [`read_at`](Disk::read_at).
     ///
-    /// Only a [short](SHORT_READ_BYTES) read may be retried here. For a long one, the first call only loads the single
-    /// byte that it probes, so a retry would wrongly assume that the rest is cached.
+    /// After `None`, only call this method again for a [short](SHORT_READ_BYTES) read. A long read probes a single
+    /// byte, and that probe loads the byte into the cache. A second call would then wrongly assume that the whole range
+    /// is cached.
     fn read_cached(&self, name: &str, offset: u64, len: usize) -> Option<Vec<u8>> {
         self.read_at(name, offset, len).ok().filter(|bytes| bytes.len() == len)
     }
@@ -146,7 +148,7 @@ impl Directory {
     }
 
     /// Creates a disk that only creates or removes files while the path `anchor` still refers to the open file `held`.
-    /// This protects whatever is in `root` after the directory has been emptied, replaced or unmounted.
+    /// If the directory is emptied, replaced or unmounted, this protects the files that are in `root` afterwards.
     pub fn anchored(root: &Path, anchor: &str, held: Arc<File>) -> Self {
         Directory { anchor: Some((root.join(anchor), held)), ..Directory::new(root) }
     }

@@ -1,5 +1,6 @@
-//! A drive's part in the garbage collection of tombstones: it raises its GC floor and drops the deleted versions at or
-//! below it. See rule 29 of the commit protocol and `quorum/forget.rs`.
+//! Garbage collection (GC) of tombstones on one drive. The drive raises its GC floor, the ballot up to which it may
+//! drop tombstones, and then drops the deleted versions at or below it. See rule 29 of the commit protocol and
+//! `quorum/forget.rs`.
 use super::Error;
 use super::commit::{CommitBatch, Committer, KeyCache};
 use super::index::Index;

@@ -58,7 +58,8 @@ impl DriveFolder {
         &self.dirs[self.slot]
     }
 
-    /// Starts a drive that was found in this directory, unless the other drives know that it has lost data.
+    /// Starts a drive that was found in this directory. Fails if the other drives' superblocks show that it was
+    /// replaced or has lost data.
     pub fn start(&self, found: FoundDrive) -> Result<LocalDrive, OpenError> {
         let FoundDrive { mut block, lock } = found;
         self.layout.admit(&mut block, self.slot, &self.shared.members, self.dir())?;
@@ -171,7 +172,9 @@ impl SetLayout {
         Ok(())
     }
 
-    /// Validates a drive before it starts, and updates its superblock with what the other drives know about its log.
+    /// Checks that a drive belongs in this slot and has not been replaced. Also raises the synced log position in
+    /// `block` to the one that the other drives have recorded for this drive, so that recovery can detect a truncated
+    /// log.
     pub fn admit(&self, block: &mut Superblock, slot: usize, members: &Members, dir: &Path) -> Result<(), OpenError> {
         self.check(block, slot, dir)?;
         if planted::has(Planted::StaleVotes) {

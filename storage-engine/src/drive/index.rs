@@ -68,8 +68,8 @@ impl Index {
         read_applied(self.table.get_saved(rows::APPLIED)?)
     }
 
-    /// Ensures that a checkpoint includes `lsn`, which must already be applied, so that no restart replays it. May
-    /// block.
+    /// Ensures that the index is saved to disk (checkpointed) at least up to log record `lsn`, so that a restart does
+    /// not replay that record. The record must already be applied to the index. May block.
     pub fn save_through(&self, lsn: Lsn) -> Result<(), Error> {
         if self.saved()? < lsn { self.save() } else { Ok(()) }
     }
@@ -115,7 +115,8 @@ impl Index {
         Ok(())
     }
 
-    /// Loads the second-newest version of a partly loaded key, before a change that may delete the newest.
+    /// If `entry` may delete the newest version of a key, loads the second-newest version into `held`. Only needed for
+    /// a key with many versions, of which `held` contains just some.
     pub fn add_next(&self, entry: &LogEntry, held: &mut IndexedKey) -> Result<(), Error> {
         let id = entry.effect.version();
         let keeps_it = matches!(entry.effect, Effect::Put { .. } | Effect::Ack { .. }) && !id.is_null();
@@ -247,11 +248,12 @@ impl Index {
         row.map(|v| rows::read_locator(&v).ok_or_else(|| Error::Damaged(format!("shard {blob}")))).transpose()
     }
 
-    /// Applies a log entry to `held` and adds the resulting row changes to `out`, except for shard locations.
+    /// Applies a log entry to `held`, the state of the entry's key, and adds the resulting row changes to `out`. The
+    /// rows for shard locations are not included.
     ///
-    /// Only a change of replicated state moves the version to the end of the change feed; an ack, an abort or a copy of
-    /// known state does not. A version that is marked as late is removed from this drive's feed, because other drives
-    /// list it.
+    /// The version only moves to the end of the change feed if its replicated state changes. A commit flag (ack), an
+    /// abort or a copy of known state does not move it. A version that the drive received late, through healing, is
+    /// removed from this drive's feed, because other drives list it.
     pub fn stage(held: &mut IndexedKey, lsn: Lsn, entry: &LogEntry, out: &mut RowChanges) -> Staged {
         let id = entry.effect.version();
         let was = held.feed.get(&id).copied();
@@ -291,8 +293,8 @@ impl Index {
         Staged { replaced: was.filter(|_| place != was), grown }
     }
 
-    /// Adds the index rows that locate a log entry's inline shards. `at` is the log segment and offset to which the
-    /// positions in `placed` are relative.
+    /// Adds the index rows that locate a log entry's inline shards. The positions in `placed` are relative to `at`,
+    /// which is a log segment and an offset in it.
     pub fn stage_shards(entry: &LogEntry, placed: &ShardPlaces, at: (u64, u64), out: &mut RowChanges) {
         for (blob, offset, len) in &placed.shards {
             let locator = Locator::Log { segment: at.0, offset: at.1 + *offset as u64, len: *len as u32 };
@@ -347,7 +349,7 @@ impl Index {
         found.iter().map(|row| entry(row).ok_or_else(|| Error::Damaged("a garbage collection entry".into()))).collect()
     }
 
-    /// Returns the dead bytes of each log segment, which compaction can free.
+    /// Returns the number of obsolete (dead) bytes in each log segment. Compaction can free these bytes.
     pub fn dead_bytes(&self) -> Result<BTreeMap<u64, u64>, Error> {
         let found = self.table.range(&rows::dead_bytes(0), &rows::after_prefix(b"g"), usize::MAX)?;
         let row = |(name, value): &RowValue| Some((rows::number(&name[1..])?, rows::number(value)?));

@@ -81,7 +81,8 @@ pub struct SharedByDrives {
     pub recent: Recent,
     /// The maximum size of a log segment.
     pub segment_bytes: u64,
-    /// A lock that a drive holds while it compacts with its last free space, so that only one does so at a time.
+    /// A lock that a drive holds while it uses the last of its free space for compaction, so that only one drive does
+    /// so at a time.
     pub last_space: Arc<tokio::sync::Mutex<()>>,
 }
 impl Default for SharedByDrives {

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use usage::SegmentUsage;
 use uuid::Uuid;
 
-/// The maximum size of a log segment. It keeps the file count low on a large drive, while compaction can still copy a
-/// segment quickly.
+/// The maximum size of a log segment. It is large enough to keep the file count low on a large drive, and small enough
+/// for compaction to copy a segment quickly.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 /// The drive's settings that the commit log needs.
 #[derive(Clone, Copy, Debug)]

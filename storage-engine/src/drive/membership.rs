@@ -12,8 +12,8 @@ pub type LogPlaces = Vec<(Uuid, Lsn)>;
 /// The membership state of a drive: whether it votes, and how far it is in sync with the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Set while the drive is being rebuilt. The drive stores writes, but only counts towards quorum for write attempts
-    /// above this ballot, which began after the drive that it replaces was gone.
+    /// Set while the drive is being rebuilt. The drive stores all writes, but only counts towards quorum for write
+    /// attempts above this ballot. Those attempts began after the slot's previous drive was gone.
     pub joins_above: Option<Ballot>,
     /// The positions in all drives' logs up to which this drive is known to be in sync. `None` if that has not been
     /// checked.
@@ -42,8 +42,8 @@ pub struct ScrubPlace {
 /// Describes the initial part of a rebuilt drive's log, which was copied from the other drives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FilledLog {
-    /// The last LSN that the rebuild wrote. Up to here, this log repeats the contents of the other drives' logs up to
-    /// `others`.
+    /// The last LSN that the rebuild wrote. Up to this LSN, the log only repeats what the other drives had logged up to
+    /// the positions in `others`.
     pub head: Lsn,
     pub others: LogPlaces,
 }
@@ -75,7 +75,8 @@ impl Members {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns how far this drive's log was synced, or `None` if a different incarnation is known in its slot.
+    /// Returns how far the log of the drive with this slot and incarnation (format ID) was synced. Returns `None` if
+    /// the slot is known to belong to a different incarnation.
     pub fn synced(&self, slot: usize, incarnation: Uuid) -> Option<Lsn> {
         match self.read().get(slot) {
             Some((known, lsn)) if *known == incarnation => Some(*lsn),

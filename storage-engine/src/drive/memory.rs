@@ -65,14 +65,14 @@ impl MemoryDrive {
     pub fn open(disk: MemoryDisk) -> Result<Self, OpenError> {
         MemoryDrive::open_with(disk, SharedByDrives::default())
     }
-    /// Like [`open`](Self::open), but with the given shared settings.
+    /// Opens a formatted disk with the given shared caches and settings, and rebuilds its index from the log.
     ///
     /// # Errors
     /// The same errors as opening a real drive.
     pub fn open_with(disk: MemoryDisk, shared: SharedByDrives) -> Result<Self, OpenError> {
         MemoryDrive::open_on(disk, shared, SimulatedTable::InMemory)
     }
-    /// Like [`open_with`](Self::open_with), but with the index stored as `table` selects.
+    /// Opens a formatted disk with the given shared caches and settings. `table` selects where the index is stored.
     ///
     /// # Errors
     /// The same errors as opening a real drive.
@@ -107,7 +107,8 @@ impl MemoryDrive {
     pub fn set_mute(&self, mute: bool) {
         self.mute.store(mute, Ordering::Release);
     }
-    /// Freezes the last LSN that the drive announces while set to `true`, although newer records are already readable.
+    /// While `held` is `true`, the drive keeps announcing the same end of its log, although newer records are already
+    /// readable.
     pub fn hold_head(&self, held: bool) {
         let now = || watch::Sender::new(*self.drive.head().borrow());
         *self.held_head.lock().unwrap_or_else(PoisonError::into_inner) = held.then(now);

@@ -129,7 +129,8 @@ pub struct OpenedStore {
     pub parity: usize,
 }
 
-/// Opens the drives of a store like [`open_slots`], for callers that never replace drives at run time.
+/// Opens the drives of a store, or formats a new store if all directories are empty. It is a simpler form of
+/// [`open_slots`] for callers that never replace drives at run time.
 ///
 /// # Errors
 /// As [`open_slots`].

@@ -24,7 +24,8 @@ pub fn create_private_files() {
     umask(*INHERITED_UMASK.get_or_init(|| umask(private)) | private);
 }
 
-/// After [`create_private_files`], gives the group the permissions that the inherited umask allows.
+/// Relaxes the umask that [`create_private_files`] set. New files then give the group the permissions that the
+/// process's original umask allows.
 pub fn create_files_for_group() {
     if let Some(inherited) = INHERITED_UMASK.get() {
         umask(*inherited | Mode::RWXO);
@@ -56,8 +57,8 @@ pub fn is_owned(metadata: &Metadata) -> bool {
     metadata.uid() == geteuid().as_raw()
 }
 
-/// Removes the permissions of other users from a file or directory, and those of the group unless `keeps_group`. Returns
-/// whether there were any. A path that does not exist has none.
+/// Removes all permissions for others from a file or directory, and also those for the group unless `keeps_group` is
+/// set. Returns whether any permission was removed, which is `false` if the path does not exist.
 ///
 /// # Errors
 /// The mode cannot be read or changed, usually because another user owns the file.

@@ -4,9 +4,9 @@
 /// A bug that tests can inject, named after its effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// A new drive votes before it has been rebuilt.
+    /// A new drive counts towards quorum before it has been rebuilt.
     BlankVotes,
-    /// A drive that lost the end of its log, or was replaced meanwhile, votes as if nothing had happened.
+    /// A drive still counts towards quorum although it has lost the end of its log, or has been replaced.
     StaleVotes,
     /// A rebuild copies records without their shards, and does not mark the shards as missing.
     ShardsForgotten,
@@ -14,13 +14,15 @@ pub enum Planted {
     PurgesForgotten,
     /// A drive that counts towards quorum never receives the writes that it missed.
     MissedForGood,
-    /// A drive that lacks a version or a flag is not scheduled for healing when a change is merged into that version.
+    /// A change is merged into a version, and a drive that lacks the version or one of its flags is not scheduled for
+    /// healing.
     HalfJoined,
     /// Compaction frees a log segment without rewriting its live records.
     NothingRestated,
     /// Compaction rewrites a segment's live records, but not their inline shards.
     ShardsNotMoved,
-    /// Compaction drops the entry that garbage-collected a version, while older segments still contain the version.
+    /// Compaction drops the log entry that records the garbage collection of a version, although older segments still
+    /// contain the version.
     ForgottenReturns,
     /// Compaction frees a segment that is newer than the last index checkpoint, and recovery does not notice.
     NoCheckpoint,

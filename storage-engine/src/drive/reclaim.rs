@@ -18,7 +18,7 @@ pub enum ReclaimMessage {
     Forget(Vec<DroppedBlob>, oneshot::Sender<Result<Vec<String>, Error>>),
     /// Drop this record's references to its blobs.
     Release(Box<Record>, oneshot::Sender<Result<(), Error>>),
-    /// Rewrite these versions, which have entries in this segment, at the end of the log.
+    /// Copy these versions to the end of the log, so that the given segment, which has entries for them, can be freed.
     Restate(u64, Vec<RestatedVersion>, oneshot::Sender<Result<(), Error>>),
     /// Mark this segment as freed, so that its file can be deleted.
     Free(u64, oneshot::Sender<Result<(), Error>>),
@@ -122,8 +122,8 @@ impl Committer {
         self.apply(rows).map_err(|e| self.failed(e))
     }
 
-    /// Takes the drive offline after an error, because the state of the disk is then unknown. A full disk is the
-    /// exception.
+    /// Takes the drive offline after an error, because the state of the disk is then unknown. If the error is only that
+    /// the disk is full, the drive stays online.
     pub(super) fn failed(&self, error: Error) -> Error {
         match error {
             Error::Full { slot } => Error::Full { slot },

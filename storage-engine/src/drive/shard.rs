@@ -65,7 +65,8 @@ impl ShardFiles {
         written.and_then(|()| self.disk.sync_folder(folder)).map_err(|e| self.write_failed(&e))
     }
 
-    /// Runs `work` on a blocking thread, after waiting until the drive is below its limit of such threads.
+    /// Runs `work` on a blocking thread. If the drive already uses its maximum number of blocking threads, waits for
+    /// one to finish first.
     pub async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&Self) -> T + Send + 'static) -> T {
         let files = self.clone();
         let thread = self.state.threads.clone().acquire_owned().await.expect("the semaphore is never closed");

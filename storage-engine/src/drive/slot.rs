@@ -21,7 +21,8 @@ use uuid::Uuid;
 #[derive(Clone, Copy, Debug)]
 pub struct JoinPlan {
     pub incarnation: Uuid,
-    /// The epoch in which the drive joins. Drives refuse operations that began in earlier epochs.
+    /// The epoch in which the drive joins. The epoch is a counter that increases with each new drive, and drives refuse
+    /// operations that began in an earlier one.
     pub epoch: u64,
     /// A ballot that is higher than every ballot of an earlier epoch. The new drive refuses write attempts up to it.
     pub floor: Ballot,
@@ -164,7 +165,7 @@ impl DriveSlot {
         self.missed.load(Ordering::Acquire)
     }
 
-    /// Updates the healing progress of drive `of`, unless it has been replaced since.
+    /// Updates the healing progress of the drive `of`. Does nothing if that drive is no longer in this slot.
     pub fn show(&self, of: &Arc<dyn Drive>, permille: u32, seconds_left: Option<u64>) {
         match &mut *self.occupant.write().unwrap_or_else(PoisonError::into_inner) {
             Occupant::Voting { drive, healing: Some(healing) } | Occupant::Joining { drive, healing }
@@ -176,8 +177,8 @@ impl DriveSlot {
         }
     }
 
-    /// Marks drive `of` as in sync, unless it has been replaced or the slot's count of missed writes has grown beyond
-    /// `missed`.
+    /// Marks the drive `of` as in sync. Does nothing if that drive is no longer in this slot, or if the slot's count of
+    /// missed writes is no longer `missed`.
     pub fn set_whole(&self, of: &Arc<dyn Drive>, missed: u64) {
         if let Occupant::Voting { drive, healing } = &mut *self.occupant.write().unwrap_or_else(PoisonError::into_inner)
             && Arc::ptr_eq(drive, of)

@@ -51,12 +51,12 @@ impl Space {
         self.room() < 0.15
     }
 
-    /// Returns how long compaction pauses, as a multiple of its working time, for a segment whose `dead` fraction is
-    /// dead.
+    /// Returns how long compaction pauses, as a multiple of its working time. `dead` is the fraction of the segment
+    /// that is obsolete.
     ///
-    /// The pause shrinks with the free space, so under steady overwrites compaction settles at the required pace
-    /// without bursts. It deliberately settles at little free space: the fuller the disk, the more of each segment is
-    /// dead, and the fewer live bytes are copied per byte freed.
+    /// The less free space there is, the shorter the pause. Under steady overwrites, compaction therefore settles at
+    /// the required pace without bursts. It deliberately settles when little space is free: on a fuller disk, more of
+    /// each segment is obsolete, so fewer live bytes are copied per byte freed.
     pub fn pause_factor(self, dead: f64) -> f64 {
         let most = if dead >= 0.5 { 3.0 } else { 15.0 };
         (400.0 * (self.room() - 0.01)).clamp(0.0, most)
@@ -67,8 +67,9 @@ impl Space {
         self.free >= self.reserve() / 2 + bytes
     }
 
-    /// Returns the fraction of a segment that must be dead before it is compacted. It decreases as the disk fills,
-    /// because evenly spread overwrites could otherwise fill the disk before any segment qualifies.
+    /// Returns the fraction of a log segment that must be obsolete (dead) before the segment is compacted. The fraction
+    /// decreases as the disk fills. Otherwise, evenly spread overwrites could fill the disk before any segment
+    /// qualifies.
     pub fn least_dead(self) -> f64 {
         (2.0 * self.room()).clamp(0.05, 0.5)
     }

@@ -63,8 +63,8 @@ pub struct Superblock {
     pub is_compacted: bool,
     /// Whether the log contains an encrypted version, or is about to.
     pub is_encrypted: bool,
-    /// Whether the log contains, or is about to contain, a record of tiered data or an archive of tombstones. Older
-    /// releases would overlook both.
+    /// Whether the log contains, or is about to contain, a record that locates data in a storage tier or archives
+    /// tombstones. Older releases would overlook such records.
     pub has_stand_ins: bool,
     /// Whether the log contains, or is about to contain, a record in the compact encoding (short form) that older
     /// releases cannot read.
@@ -209,7 +209,7 @@ impl Superblock {
         })
     }
 
-    /// Writes the next generation over the older copy and syncs it.
+    /// Writes the superblock with the next generation number over the older of its two copies, and syncs it.
     ///
     /// # Errors
     /// Any I/O error of the disk. The write may or may not have taken effect.

@@ -65,11 +65,12 @@ pub struct LaidOut {
 }
 
 impl LaidOut {
-    /// Allocates a piece of `piece_bytes` with space for the checksums, copies `bytes` into it and pads it with zeros.
-    /// This is the only copy of the data; parity is computed in place.
+    /// Allocates the buffer for a piece (one shard's part of a stripe) of `piece_bytes`, with space for the checksums.
+    /// Copies `bytes` into it and pads it with zeros. The data is not copied again, because parity is computed in
+    /// place.
     ///
-    /// A large piece has the same alignment within its memory page as `offset`, its position in the shard, has in the
-    /// file. A drive can then write it with direct I/O without another copy.
+    /// `offset` is the position of the piece in the shard file. A large piece is placed so that its address in memory
+    /// has the same page alignment as `offset`. A drive can then write it with direct I/O without another copy.
     pub fn new(piece_bytes: usize, bytes: &[u8], offset: u64) -> LaidOut {
         let is_large = piece_bytes >= BLOCK_BYTES;
         let mut buffer = Vec::<u8>::with_capacity(framed_bytes(piece_bytes) + if is_large { PAGE_BYTES } else { 0 });
@@ -149,7 +150,7 @@ impl ShardId {
 pub(super) mod tests {
     use super::*;
 
-    /// Appends a piece in the layout of the drive.
+    /// Appends one shard's part of a stripe in the on-disk layout, as blocks with checksums.
     pub fn frame(shard: ShardId, first_block: u64, piece: &[u8], out: &mut Vec<u8>) {
         let mut framed = LaidOut::new(piece.len(), piece, 0);
         shard.seal(first_block, framed.bytes_mut());

@@ -55,7 +55,8 @@ impl Backlog {
         self.oldest_pending_since = Some(self.oldest_pending_since.map_or(pending_since, |o| o.min(pending_since)));
     }
 
-    /// Extrapolates the counts from the `passed` log positions that were scanned to `left` further positions.
+    /// Adds an estimate for the part of the log that was not scanned. The current counts cover `passed` log records,
+    /// and `left` records remain.
     pub fn extrapolate(&mut self, passed: Lsn, left: Lsn) {
         let more = |counted: u64| u64::try_from(u128::from(counted) * u128::from(left) / u128::from(passed.max(1)));
         self.versions = self.versions.saturating_add(more(self.versions).unwrap_or(u64::MAX));
@@ -91,8 +92,8 @@ impl QuietSpan {
         QuietSpan { from: position.clone(), to: position.clone(), asked_at: None }
     }
 
-    /// Adjusts the range for a reader at `position`, which can then skip to the range's end (`to`). `heads` is the last
-    /// LSN of each drive.
+    /// Adjusts this range, which has no matching changes, for a reader at `position`. The reader can then skip to the
+    /// range's end (`to`). `heads` has the last LSN of each drive's log.
     pub fn for_reader_at(self, position: &Position, heads: &[Lsn]) -> QuietSpan {
         if heads.iter().enumerate().any(|(slot, head)| self.to.place(slot) > *head) {
             // A log is shorter than it was: the drive lost its end, and all logs must be read again.
@@ -110,7 +111,7 @@ impl QuietSpan {
 }
 
 impl QuietSpans {
-    /// Returns the range that is known to contain no changes for this reader, if it covers `position`.
+    /// Returns the stored range without matching changes for this reader, if that range contains `position`.
     pub fn covering(&self, reader: &(BucketId, Interest), position: &Position) -> Option<QuietSpan> {
         let known = self.0.get(reader)?;
         let is_same = known.from.incarnations().eq(position.incarnations());

@@ -1,8 +1,10 @@
-//! The change feed cursor: the incarnation and a log position for each drive. Readers treat it as opaque bytes.
+//! The change feed cursor: for each drive, its incarnation (format ID) and a position in its log. Readers treat it as
+//! opaque bytes.
 //!
-//! If a cursor does not know a drive's log, that log is read from the start, except for a part that only repeats what
-//! the reader has seen on other drives. An offline drive keeps its position until it returns. A cursor that knows none
-//! of the drives belongs to another store and is reported as expired.
+//! If a cursor has no position for a drive's log, that log is read from the start. The exception is a rebuilt drive:
+//! the part of its log that only repeats what the reader has seen on other drives is skipped. An offline drive keeps
+//! its position until it returns. A cursor that matches none of the drives belongs to another store and is reported as
+//! expired.
 use super::Cursor;
 use crate::drive::{FilledLog, LogPlaces, Lsn};
 use crate::wire::{self, Fields};
@@ -113,8 +115,8 @@ impl Position {
         Position { epoch: logs.epoch, places, kept, unknown: Fields::default() }
     }
 
-    /// Whether the reader should read the log of the drive in `slot`. A rebuilt drive's copied entries are skipped
-    /// while the original logs suffice, to avoid duplicates.
+    /// Whether the reader should read the log of the drive in `slot`. To avoid duplicates, a rebuilt drive's log is not
+    /// read while the reader can get the copied entries from enough other drives.
     pub fn reads(&self, slot: usize) -> bool {
         self.places.get(slot).is_some_and(|place| place.0 != NOT_READ.0)
     }
@@ -203,8 +205,8 @@ impl Cursor {
             _ => false,
         }
     }
-    /// Whether the store has lost data, judged by comparing this position (the current end of the change feed) with
-    /// `mark`, an earlier end.
+    /// Whether the store has lost data since its change feed ended at `mark`. `self` must be the current end of the
+    /// feed.
     pub fn has_lost(&self, mark: &Cursor) -> bool {
         match (Position::from_bytes(&self.0), Position::from_bytes(&mark.0)) {
             (Ok(here), Ok(mark)) => here.has_lost(&mark),

@@ -98,7 +98,8 @@ pub struct Progress {
     /// The [`Destination::id`] of the destination that this report is about.
     pub destination: String,
     /// The change feed positions up to which replication is complete. A version has been replicated if it was logged
-    /// before all of them and no other field excludes it. If the list is empty, no version has been replicated.
+    /// before all of these positions, unless another field of this report (such as `pending`) excludes it. If the list
+    /// is empty, no version has been replicated.
     pub through: Vec<Cursor>,
     /// The [`fingerprint`]s of versions that are queued, in flight or retried.
     pub pending: BTreeSet<u64>,
@@ -154,7 +155,7 @@ pub fn fingerprint(key: &str, id: VersionId) -> u64 {
 }
 
 /// Returns the replication status of a version that this store wrote, or `None` if no destination selects it. `side`
-/// locates the version in the feed.
+/// tells whether the version was logged before or after a given change feed position.
 ///
 /// # Source
 /// Amazon S3 User Guide, "Getting replication status information": with several destinations the status is COMPLETED
@@ -179,8 +180,8 @@ impl Destination {
 }
 
 impl Progress {
-    /// Copies the start position from an earlier report with the same start time, because a consumer forgets that
-    /// position when it restarts.
+    /// Copies the change feed position at which replication started from an earlier report, if that report has the same
+    /// start time. This is needed because a consumer forgets the position when it restarts.
     pub fn keep_start_of(&mut self, earlier: &Progress) {
         if let (Some(start), Some(earlier)) = (&mut self.start, &earlier.start)
             && start.millis == earlier.millis

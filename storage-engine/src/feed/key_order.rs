@@ -11,7 +11,7 @@ use crate::record::Record;
 use crate::version::{Hlc, Origin, VersionId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Describes how far the logs extended when they were read.
+/// Describes where the drives' logs ended when they were read.
 #[derive(Clone, Copy, Debug)]
 pub struct Reach<'a> {
     /// The last LSN of each slot.
@@ -52,8 +52,9 @@ fn age(record: &Record, origin: &Origin) -> Hlc {
     own.map(|stamp| stamp.hlc).max().unwrap_or(Hlc::ZERO).max(record.ballot)
 }
 
-/// Removes the changes that must wait for per-key ordering from `merged`, and moves its positions back before them.
-/// `merged` must have been built without a limit, which could have cut off newer changes.
+/// Removes from `merged` the changes that could overtake an older change of the same key, and moves the log positions
+/// in `merged` back to before them. `merged` must have been built without a limit, because a limit could have cut off
+/// newer changes.
 pub fn keep(merged: &mut MergedFeed, tails: &[DriveTail], reach: &Reach<'_>) {
     let mut places: BTreeMap<usize, Lsn> = merged.places.iter().copied().collect();
     loop {

@@ -20,7 +20,8 @@ pub struct DriveTail {
     pub slot: usize,
     /// The changes in the page, in log order.
     pub entries: Vec<Logged>,
-    /// The drive's log position after all entries are processed. It is the head of the log if no entries remain.
+    /// The position (LSN) that a reader reaches in this drive's log by processing the page. It is the end of the log if
+    /// no entries follow the page.
     pub through: Lsn,
 }
 
@@ -48,8 +49,8 @@ pub struct UndecidedChange {
 /// The result of merging the logs of several drives.
 #[derive(Clone, Debug, Default)]
 pub struct MergedFeed {
-    /// The changes to deliver, up to the limit, in HLC order. `places` lie after all of them, so a reader gets each
-    /// change once.
+    /// The changes to deliver, up to the limit, sorted by timestamp. The log positions in `places` lie after all of
+    /// these changes, so a reader gets each change once.
     pub settled: Vec<SettledChange>,
     /// The changes that are not yet known to be committed. The caller must wait for them or resolve them.
     pub undecided: Vec<UndecidedChange>,
@@ -68,8 +69,9 @@ struct VersionGroup<'a> {
     rank: usize,
 }
 
-/// Merges pages from the drives' logs. `is_past` tells whether the reader has already received a state. `decided` has
-/// the changes that were resolved since an earlier merge of the same pages.
+/// Merges pages from the drives' logs into one page of the change feed. `is_past` tells whether the reader has already
+/// received a given state of a version. `decided` has the outcomes of the changes that an earlier merge of the same
+/// pages left undecided.
 pub fn merge(
     tails: &[DriveTail],
     write_quorum: usize,

@@ -28,7 +28,7 @@ pub(super) enum BytesSource {
     Stream(Body),
     /// The data is in transfer chunks that this store has already stored durably.
     Pieces(PieceLayout),
-    /// The data is copied from another version in this store, whose encryption setting is given too.
+    /// The data is copied from another version in this store. The second field is that version's encryption setting.
     Copy(Body, Option<Encryption>),
     /// The data was already stored by an earlier attempt.
     Stored(BlobSet),
@@ -162,7 +162,8 @@ impl Inner {
         Ok(if superseded && version.purges.is_empty() { Applied::Superseded } else { Applied::AlreadyPresent })
     }
 
-    /// Adds the bucket's default retention to an arriving replica, unless its `known` state already has a retention.
+    /// Adds the bucket's default retention to an arriving replica, unless the version's `known` state already has a
+    /// retention.
     ///
     /// The period starts now, as for a local write. It is recorded as a later Object Lock change by this site, so the
     /// immutable part of the version stays the same everywhere. Links that replicate Object Lock forward it like any

@@ -23,7 +23,7 @@ impl Objects {
     /// logs.
     ///
     /// # Errors
-    /// As [`Objects::changes`].
+    /// Fails if `cursor` has expired ([`Error::Expired`]), too few drives answer, or the bucket does not exist.
     pub async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error> {
         let bucket = self.bucket(bucket).await?.id;
         let inner = &self.0;

@@ -34,7 +34,8 @@ const PAUSE_MAX_MILLIS: u64 = 64;
 /// The condition of a conditional write. It is evaluated on the key's committed records, newest first.
 pub(crate) type Test<'a> = &'a (dyn Fn(&[Record]) -> Result<(), Error> + Sync);
 
-/// Builds the version for one write attempt from its timestamp, its ID and the order of the key's newest version.
+/// A function that builds the version for one write attempt. Its arguments are the new version's timestamp and ID, and
+/// the sort position ([`Order`]) of the key's newest existing version.
 pub(crate) type Make<'a> = &'a (dyn Fn(Hlc, VersionId, Option<Order>) -> Version + Sync);
 
 /// How the version ID of a new record is chosen.
@@ -337,8 +338,8 @@ impl Inner {
         }
     }
 
-    /// Whether the operation failed only because the drive set changed (a new epoch began), so that this process can
-    /// restart it.
+    /// Whether the operation failed only because a new drive joined the set (a new epoch began). This process can then
+    /// restart the operation.
     pub(super) fn is_overtaken(&self, asked: &Fanout) -> bool {
         asked.tally.is_outdated() && asked.epoch < self.epoch()
     }

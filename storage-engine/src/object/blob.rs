@@ -49,8 +49,8 @@ pub(crate) struct BlobSet {
     pub(crate) shards: Vec<Vec<(Uuid, Bytes)>>,
     /// A bitmask of the slots whose drives lack their shard and need healing.
     pub(crate) missing: u32,
-    /// Set while no record references this data yet. The pin protects the shards from garbage collection, and a drive
-    /// that lacks its shard does not count towards the write quorum.
+    /// Set while the data is new, meaning that no record references it yet. The pin protects its shards from garbage
+    /// collection. While this is set, a drive that lacks its shard does not count towards the write quorum.
     pub(crate) fresh: Option<Arc<Pin>>,
     /// The encryption that the bucket's default applied to a replica that arrived unencrypted. See
     /// [`Record::default_encryption`].
@@ -80,8 +80,8 @@ impl BlobSet {
     }
     /// Whether the reply of the drive in `slot` counts towards the write quorum for a record with this data.
     ///
-    /// For new data, only drives that store their shard count. A write quorum of records is then also a write quorum of
-    /// shards: at least k+1 if there are that many drives, which is one more than a read needs.
+    /// For new data, only drives that store their shard count. A write quorum of records therefore implies a write
+    /// quorum of shards. That is at least k+1 shards, one more than a read needs, unless the set has only k drives.
     pub(crate) fn can_confirm(&self, slot: usize) -> bool {
         self.fresh.is_none() || self.missing & (1 << slot) == 0
     }

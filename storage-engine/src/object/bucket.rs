@@ -45,7 +45,8 @@ impl Objects {
         self.make_bucket(name, Versioning::Enabled, Some(BucketLock::default()), None, None).await
     }
 
-    /// Creates a bucket that a user owns, as CreateBucket does: either with Object Lock, or unversioned.
+    /// Creates a bucket that a user owns, as CreateBucket does. The bucket is unversioned, unless Object Lock is
+    /// requested.
     ///
     /// # Errors
     /// As [`Objects::create_bucket`].
@@ -243,7 +244,8 @@ impl Inner {
         self.change_bucket_once(bucket, |bucket| !bucket.is_only_here, |bucket| bucket.is_only_here = false).await
     }
 
-    /// Applies a change to a bucket unless it has already been applied. Concurrent requests for it are serialized.
+    /// Applies `change` to a bucket, unless `is_made` shows that the bucket already has the change. Concurrent requests
+    /// for the change are serialized.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].

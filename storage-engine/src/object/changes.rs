@@ -44,7 +44,8 @@ impl Objects {
     /// change.
     ///
     /// Every acknowledged change is delivered at least once. The batch is empty if all entries after the cursor were
-    /// duplicates or aborted. Its cursor has still advanced, and a reader that kept the old one would see a backlog.
+    /// duplicates or aborted. Even then, use the batch's new cursor: with the old one, the reader would appear to have
+    /// a backlog.
     ///
     /// # Errors
     /// - [`Error::Expired`]: the cursor belongs to another store, or the start of the feed lacks deletes whose
@@ -55,7 +56,8 @@ impl Objects {
         self.read_changes(name, cursor, limit, false).await
     }
 
-    /// Like [`Objects::changes`], but delivers the changes of each key in commit order.
+    /// Returns up to `limit` changes of a bucket after `cursor`, with the changes of each key in commit order. In all
+    /// other respects it behaves like [`Objects::changes`].
     ///
     /// # Errors
     /// As [`Objects::changes`].
@@ -197,8 +199,8 @@ impl Inner {
         self.drives.iter().map(|drive| *drive.head().borrow()).collect()
     }
 
-    /// Reads the drives' logs from `position` up to `heads`. Drives without new entries are only queried if `asks_all`
-    /// is set.
+    /// Reads the drives' logs from `position` up to `heads`, the last LSN of each log. Drives without new entries are
+    /// only queried if `asks_all` is set.
     pub(super) async fn tails(
         &self,
         bucket: BucketId,

@@ -44,7 +44,8 @@ pub struct Collector {
 /// System objects that are no longer needed and are waiting for garbage collection.
 #[derive(Debug)]
 pub(crate) enum Leftover {
-    /// The system objects of a finished multipart upload, identified by the key of the upload's own system object.
+    /// The system objects of a finished multipart upload. The value is the key of the system object that describes the
+    /// upload.
     Upload(String),
     /// The transfer chunks of a version that has been committed.
     Pieces(BucketId, VersionId),

@@ -248,11 +248,13 @@ impl Inner {
         Ok(self.consumers(bucket).await?.iter().any(|c| c.keeps_versioning))
     }
 
-    /// Returns, for each slot, the LSN up to which all consumers that may lack part of `held` have durably processed
-    /// the log. It is [`Lsn::MAX`] if no consumer lacks any of it.
+    /// Returns, for each drive slot, the lowest log position (LSN) that the bucket's consumers have durably processed.
+    /// Consumers that already have the version state `held` are ignored. The position is [`Lsn::MAX`] if all of them
+    /// have it.
     ///
-    /// A slow drive may log a change after a consumer's position although the consumer already has it. A consumer
-    /// therefore has a state if it has passed any position at which exactly that state was delivered.
+    /// A slow drive may log a change after a consumer's position, although the consumer already received the change
+    /// from another drive. A consumer therefore counts as having `held` once it has passed any position at which
+    /// exactly that state was delivered.
     ///
     /// # Errors
     /// [`Error::Unavailable`].

@@ -56,7 +56,8 @@ impl Objects {
         self.delete_for(bucket, key, version, DeleteOptions { conditions, bypass, traceparent: None }).await
     }
 
-    /// Like [`Objects::delete`], but takes the full [`DeleteOptions`].
+    /// Deletes a key, or permanently deletes one version of it, with the given [`DeleteOptions`]. See
+    /// [`Objects::delete`] for the behaviour and errors.
     pub(crate) async fn delete_for(
         &self,
         bucket: &str,
@@ -131,7 +132,7 @@ impl Inner {
         }
     }
 
-    /// Counts and logs a permanent delete that a retention or legal hold has cancelled.
+    /// Logs that a retention period or legal hold has cancelled a permanent delete, and counts it in the metrics.
     pub(super) fn report_void_purge(&self, version: &Version) {
         self.metrics.purge_voided();
         tracing::warn!(

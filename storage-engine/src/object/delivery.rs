@@ -45,7 +45,7 @@ struct BucketProgress {
 }
 
 impl DeliveryCache {
-    /// Caches a consumer's latest progress report, which is valid whether or not it becomes durable.
+    /// Caches a consumer's latest progress report. The report stays valid even if saving it to the drives fails.
     pub(super) fn set_progress(&self, bucket: BucketId, consumer: &str, progress: Option<Arc<Progress>>) {
         self.with_bucket(bucket, |known| known.consumers.insert(consumer.to_owned(), progress));
     }

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// Documents read at a time from a prefix; a page of part records is about 1 MiB.
 const SCAN_KEYS: usize = 1_000;
 
-/// How often a compare-and-set is retried after a concurrent change of the system object.
+/// The maximum number of compare-and-set attempts when a system object is being changed concurrently.
 pub(crate) const RACES_MAX: usize = 16;
 
 /// The content of a system object.
@@ -23,14 +23,14 @@ pub(crate) const RACES_MAX: usize = 16;
 pub(crate) struct DocumentContent {
     /// The system object's metadata, as named values.
     pub(crate) fields: BTreeMap<String, String>,
-    /// The size of the data that the system object holds, as in a [`Birth`].
+    /// The size in bytes of the data that the system object holds, like the object size in a [`Birth`].
     pub(crate) size_bytes: u64,
     pub(crate) etag: String,
     pub(crate) crc64nvme: u64,
     pub(crate) checksums: BTreeMap<String, String>,
     pub(crate) parts: Vec<Part>,
-    /// The encryption required for the objects that this system object describes. Setting it makes older releases
-    /// refuse to open the drives, because they would ignore it.
+    /// The encryption required for the objects that this system object describes. Once it is set, older releases refuse
+    /// to open the drives, because they would not apply the encryption.
     pub(crate) encryption: Option<Encryption>,
     /// The blobs with the system object's data.
     pub(crate) data: BlobSet,
@@ -80,7 +80,8 @@ impl Inner {
         Ok(SystemDocument::of(&self.read_key(BucketId::SYSTEM, key).await?))
     }
 
-    /// Returns a page of the system objects under `prefix` after a key, in key order, and the start of the next page.
+    /// Returns one page of the system objects under `prefix`, in key order, starting after the given key. Also returns
+    /// where the next page starts.
     pub(crate) async fn documents_after(
         &self,
         prefix: &str,

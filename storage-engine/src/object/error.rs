@@ -62,8 +62,8 @@ pub enum Error {
     /// A storage tier failed to store or return data. Retry later.
     #[error("storage tier {class} failed: {why}")]
     Tier { class: String, why: String },
-    /// The change feed cursor can no longer be used, for example because the store was replaced. Compare the bucket
-    /// instead.
+    /// The change feed cursor can no longer be used, for example because the store was replaced. The reader must
+    /// compare the bucket's contents with its own copy instead.
     #[error("the change feed cursor has expired")]
     Expired,
     #[error("{0}")]

@@ -1,4 +1,4 @@
-//! Bucket fences, with which a failover drill temporarily rejects S3 requests to a bucket.
+//! Bucket fences: temporary blocks on S3 requests to a bucket, which a failover drill sets to simulate an outage.
 //!
 //! The S3 API checks for a fence before it handles a request. Replicators use the private API and are not affected.
 //! Fences exist only in memory and have an expiry time, so a restart or a timeout lifts one that a drill leaves behind.
@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The maximum duration of a bucket fence. No drill takes longer.
+/// The maximum time for which a failover drill can block S3 requests to a bucket. No drill takes longer.
 pub const FENCE_MAX: Duration = Duration::from_secs(3600);
 /// How long to wait for writes that began before the fence.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
@@ -16,7 +16,7 @@ const POLL: Duration = Duration::from_millis(5);
 /// Buckets remembered before those without writes under way are forgotten.
 const BUCKETS_MAX: usize = 256;
 
-/// The bucket fences that failover drills have set in a store.
+/// The fences of a store: temporary blocks on S3 requests to a bucket, which failover drills set to simulate an outage.
 #[derive(Debug, Default)]
 pub struct Fences(Mutex<FenceState>);
 
@@ -35,14 +35,14 @@ struct BucketFence {
     until: Instant,
 }
 
-/// Describes the failover drill fence that rejected a request.
+/// Describes why a request was rejected: a failover drill has temporarily blocked (fenced) its bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fenced {
-    /// The ID of the failover drill that set the fence.
+    /// The ID of the failover drill that has blocked the bucket.
     pub drill: String,
     /// Whether reads are rejected as well as writes.
     pub shuts_reads: bool,
-    /// The time until the fence expires.
+    /// The time until the drill's block on the bucket expires.
     pub left: Duration,
 }
 
@@ -51,15 +51,15 @@ pub struct Fenced {
 pub struct WriteInProgress(#[expect(dead_code, reason = "it is counted, not read")] Arc<()>);
 
 impl Fences {
-    /// Rejects S3 writes to a bucket, and reads too if `shuts_reads` is set. The fence expires after `ttl`, which is
-    /// capped at [`FENCE_MAX`].
+    /// Blocks S3 writes to a bucket for a failover drill, and reads too if `shuts_reads` is set. The block (fence)
+    /// expires after `ttl`, which is capped at [`FENCE_MAX`].
     pub fn set(&self, bucket: &str, drill: &str, shuts_reads: bool, ttl: Duration) {
         let until = Instant::now() + ttl.min(FENCE_MAX);
         let fence = BucketFence { drill: drill.into(), shuts_reads, until };
         self.state().fences.insert(bucket.into(), fence);
     }
 
-    /// Lifts a drill's fence, if it exists.
+    /// Removes the block (fence) that a failover drill has set on S3 requests, if there is one.
     pub fn lift(&self, bucket: &str, drill: &str) {
         let mut state = self.state();
         if state.fences.get(bucket).is_some_and(|fence| fence.drill == drill) {
@@ -67,7 +67,8 @@ impl Fences {
         }
     }
 
-    /// Registers an in-flight write. Call it before [`Fences::check`], so that no write slips past a new fence.
+    /// Registers an in-flight write. Call it before [`Fences::check`], so that a drill that blocks the bucket at the
+    /// same time either rejects the write or can wait for it.
     pub fn write(&self, bucket: &str) -> WriteInProgress {
         let mut state = self.state();
         if state.writing.len() >= BUCKETS_MAX {
@@ -87,7 +88,7 @@ impl Fences {
         timeout(DRAIN_TIMEOUT, ended).await.is_ok()
     }
 
-    /// Returns the fence that rejects this request, or `None` if the request may proceed.
+    /// Returns the failover drill's block (fence) that rejects this request, or `None` if the request may proceed.
     pub fn check(&self, bucket: &str, is_write: bool) -> Option<Fenced> {
         let mut state = self.state();
         let fence = state.fences.get(bucket)?;

@@ -1,4 +1,5 @@
-//! [`PendingFlags`]: writes that this process has committed, but whose `acked` flags have not reached the drives yet.
+//! [`PendingFlags`]: writes that this process has committed, but that the drives have not yet marked as committed with
+//! the `acked` flag.
 //!
 //! A read directly after a write finds the record without its flag. Without this set, it would query all drives to
 //! confirm the commit and send the flag a second time.
@@ -35,8 +36,8 @@ impl PendingFlags {
         self.lock().values().filter(|record| record.bucket == bucket).map(|record| record.ballot).collect()
     }
 
-    /// Sets the `acked` flag on those records in a drive's view that this process has committed but not yet flagged on
-    /// the drive.
+    /// Sets the `acked` (committed) flag on records in a drive's view of a key. This applies to the records that this
+    /// process has committed, but whose flag has not reached the drive yet.
     pub(super) fn set_in(&self, view: &mut KeyView) {
         for record in view.records.iter_mut().filter(|record| !record.acked) {
             let committed = self.lock().get(&record.ballot).filter(|committed| *committed == record).cloned();

@@ -50,8 +50,8 @@ impl Objects {
         self.opened(&bucket, record, is_latest).await
     }
 
-    /// Like [`Objects::open`], but proxies the read to another site if this store neither has the version nor knows
-    /// that it was deleted.
+    /// Opens a version for reading, or the latest version for `version: None`. If this store does not have the version
+    /// and does not know that it was deleted, the read is proxied to another site.
     ///
     /// # Errors
     /// As [`Objects::open`], and [`Error::Incomplete`] if the version may exist at a site that is unreachable.
@@ -187,7 +187,8 @@ impl Objects {
         Ok(opened.read_sent(range))
     }
 
-    /// Refuses to serve an encrypted version to an old replicator, which would have it stored unencrypted.
+    /// Checks that a replicator may read this version. An old replicator without encryption support (`knows_encryption`
+    /// is `false`) is refused encrypted versions, because the destination would store them unencrypted.
     ///
     /// # Errors
     /// [`Error::Unavailable`]: upgrade the replicator.

@@ -75,8 +75,8 @@ impl Healer {
         *vacant.entry(slot).or_insert_with(|| self.inner().clock.tick(Hlc::ZERO))
     }
 
-    /// Checks every empty slot for a new drive. Running this before the first write proves that the slot's previous
-    /// drive cannot have accepted any of this process's writes.
+    /// Checks every empty slot for a new drive. Call it before the first write: the healer then knows that a slot's
+    /// previous drive cannot have accepted any write from this process.
     pub async fn look_at_vacant(&self) {
         join_all(self.vacant().map(|slot| self.occupy(slot))).await;
     }
@@ -119,7 +119,8 @@ impl Healer {
         }
     }
 
-    /// Checks a slot's directory, and reopens the drive or formats a new one if its contents have changed.
+    /// Checks the directory of a slot that is empty, or whose drive went offline and was removed or replaced. Opens the
+    /// drive that is there now, or formats a new one.
     pub async fn look_at(&self, slot: &Arc<DriveSlot>) {
         match slot.occupant() {
             Occupant::Voting { drive, .. } | Occupant::Joining { drive, .. } => {

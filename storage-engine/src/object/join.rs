@@ -13,8 +13,8 @@ impl Inner {
     /// Merges the tag, Object Lock and delete changes in `version` into the version that was read as `held`. Returns
     /// once a write quorum has synced them.
     ///
-    /// The changes in `held` are sent along, so that the settled flag covers all of them. This is not for null
-    /// versions, which are rewritten as a whole.
+    /// The earlier changes in `held` are sent too, so that the drives can flag all of them as stored by a write quorum
+    /// (`settled`). Do not use this for null versions, which are rewritten as a whole.
     ///
     /// # Errors
     /// [`Error::Unavailable`] or [`Error::Full`]: no write quorum; it may still take effect.
@@ -42,9 +42,9 @@ impl Inner {
         joined.map(drop)
     }
 
-    /// Merges exactly these changes into a version. `passed` is the LSN per slot that all consumers have durably
-    /// processed. The drives are then told that a write quorum has the changes, so that a read quorum suffices to read
-    /// them.
+    /// Merges only the given tag, Object Lock and delete changes into a version. Once a write quorum has them, the
+    /// drives are notified of that, so that later reads need no repair. For each drive slot, `passed` returns the LSN
+    /// up to which all change feed consumers have durably processed the log.
     pub(crate) async fn join_components(
         &self,
         bucket: BucketId,

@@ -83,7 +83,8 @@ impl Expirer {
         stop.run_until_cancelled(work).await;
     }
 
-    /// Processes each bucket that has work due, for about `turn` each. Returns whether any scan is unfinished.
+    /// Runs the lifecycle scan of each bucket that has work due, and spends about the duration `turn` on each bucket.
+    /// Returns whether any scan is unfinished.
     ///
     /// # Errors
     /// [`Error::Unavailable`]: the buckets cannot be listed.

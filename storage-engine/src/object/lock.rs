@@ -31,7 +31,8 @@ impl Objects {
         self.set_retention_for(bucket, key, version, retention, bypass, None).await
     }
 
-    /// Like [`Objects::set_retention`], but also records the request's W3C traceparent.
+    /// Sets or removes the retention of a version, and records the request's W3C traceparent. See
+    /// [`Objects::set_retention`] for the arguments and errors.
     pub(crate) async fn set_retention_for(
         &self,
         bucket: &str,
@@ -60,7 +61,8 @@ impl Objects {
         self.set_hold_for(bucket, key, version, on, None).await
     }
 
-    /// Like [`Objects::set_hold`], but also records the request's W3C traceparent.
+    /// Sets or removes the legal hold of a version, and records the request's W3C traceparent. See
+    /// [`Objects::set_hold`] for the arguments and errors.
     pub(crate) async fn set_hold_for(
         &self,
         bucket: &str,

@@ -117,7 +117,8 @@ impl Objects {
         Ok(self.0.upload(bucket.id, key, upload).await?.1.options)
     }
 
-    /// Like [`Objects::create_upload`], and stores the request's `options` so that later requests can be authorized with them.
+    /// Starts a multipart upload, and stores the request's `options` so that later requests can be authorized with
+    /// them. See [`Objects::create_upload`] for the other arguments and the errors.
     pub(crate) async fn create_upload_with(
         &self,
         bucket: &str,

@@ -113,8 +113,9 @@ impl Inner {
         Ok(self.rewrite_null(bucket, held, &join, traceparent).await?.then_some(Applied::Applied))
     }
 
-    /// Applies the tags, ACL and Object Lock state of `change` to the null version, if `change` has the ID derived from
-    /// that null version. Returns `None` otherwise.
+    /// Applies the tags, ACL and Object Lock state of `change` to the key's null version. Other sites address a null
+    /// version by an ID derived from its key and order. Returns `None`, and changes nothing, if `change` does not have
+    /// that ID.
     pub(super) async fn apply_to_null(
         &self,
         bucket: &Bucket,
@@ -145,8 +146,8 @@ impl Inner {
         Box::pin(self.replace_null(bucket, draft, self.origin.clone())).await
     }
 
-    /// Writes a null version, and then a tombstone for its predecessor with the origin `by`. In the opposite order, a
-    /// crash could delete the old content without storing the new.
+    /// Writes a null version, and then a tombstone for the null version that it overwrites. The tombstone has the
+    /// origin `by`. In the opposite order, a crash could delete the old content without storing the new.
     pub(super) async fn replace_null(
         &self,
         bucket: &Bucket,

@@ -51,7 +51,7 @@ pub(crate) struct Inner {
     /// Log ranges that are known to contain no backlog for a reader.
     pub(crate) quiet: Mutex<QuietSpans>,
     pub(crate) metrics: Arc<Metrics>,
-    /// The number of client reads and writes since startup. Healing uses it to yield to clients.
+    /// The number of client reads and writes since startup. Healing uses it to slow down while clients are active.
     pub(super) requests: AtomicU64,
     /// The tracker of in-flight writes and of the drives that miss them.
     pub(super) misses: Misses,
@@ -175,7 +175,8 @@ impl Objects {
         doubt.map(|doubt| doubt.to_string())
     }
 
-    /// Waits for slow drives to finish writes that were already acknowledged without them, up to a timeout.
+    /// Waits, up to a timeout, for slow drives to finish the writes that a quorum of other drives has already
+    /// acknowledged.
     pub async fn settle(&self) {
         let all = self.0.stragglers.acquire_many(STRAGGLERS_KIB as u32);
         drop(timeout(SETTLE_MAX, all).await);
@@ -195,7 +196,7 @@ impl Objects {
     pub fn accounts_trouble(&self) -> Option<String> {
         self.0.accounts_trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
-    /// Sets or clears the problem with the accounts that the health report shows.
+    /// Sets or clears the problem with the store's accounts. The health report shows this message.
     pub fn set_accounts_trouble(&self, trouble: Option<String>) {
         *self.0.accounts_trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
     }
@@ -273,8 +274,8 @@ impl Inner {
         Stamp::new(hlc, self.origin.clone())
     }
 
-    /// Runs `work` in the background after the response, such as writes to slow drives or `acked` flags. `bytes` is the
-    /// memory that it holds.
+    /// Runs `work` in the background, so that the response does not wait for it. Examples are writes to slow drives and
+    /// marking records as committed. `bytes` is the memory that `work` holds.
     ///
     /// Correctness must not depend on its completion: a crash drops it like a lost message, and a shutdown only waits
     /// briefly.

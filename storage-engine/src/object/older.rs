@@ -23,7 +23,8 @@ pub(crate) struct VersionsPage {
 }
 
 impl Objects {
-    /// Like [`Objects::versions`], but omits most versions that were created before `since`.
+    /// Returns the versions of a key that are visible in S3 and were created at or after `since`, newest first. The
+    /// result may also include some older versions. For `since: None`, it has all versions.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].

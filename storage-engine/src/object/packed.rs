@@ -51,8 +51,8 @@ pub(super) fn joined(held: Option<Version>, packed: Option<Version>) -> Option<V
 }
 
 impl Inner {
-    /// Archives tombstones that are no newer than `floor` in packs. On return they are durable, and their records may
-    /// be dropped.
+    /// Writes tombstones that are no newer than `floor` to the bucket's tombstone archives (packs). On return they are
+    /// durable there, and their records may be dropped from the drives.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Full`]; it is safe to repeat.
@@ -161,8 +161,8 @@ impl Inner {
         Ok(Box::pin(self.pack_at(bucket.id, &place)).await?.pack.0.remove(&place))
     }
 
-    /// Adds the archived (packed) tombstones to the result of a key range scan that started after `after`. The range is
-    /// cut short if there are more than `limit`.
+    /// Adds the archived (packed) tombstones to `stretch`, the result of scanning the keys after `after`. If its key
+    /// range has more than `limit` archived tombstones, the range is shortened.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::NoSuchBucket`].

@@ -68,7 +68,8 @@ impl Objects {
         Ok(self.0.held_pieces(bucket.id, version, stored_in(&bucket, layout)).await?.into_keys().collect())
     }
 
-    /// Like [`Objects::apply`], but takes the data from the chunks that [`Objects::put_piece`] stored.
+    /// Merges a replica from another site into this store, taking its data from the transfer chunks that
+    /// [`Objects::put_piece`] stored. In all other respects it behaves like [`Objects::apply`].
     ///
     /// Returns [`Applied::NeedsBody`] if chunks are missing. [`Objects::pieces`] lists those that are stored.
     ///

@@ -32,8 +32,8 @@ pub(crate) fn newest(records: &[Record]) -> Option<&Record> {
     records.iter().find(|r| r.version.is_live())
 }
 
-/// Whether the drives' partial views of a key suffice to determine its latest version: no version that they omit can be
-/// newer than the resolved records.
+/// Whether the drives' partial views of a key are enough to determine its latest version. They are if no omitted
+/// version can be newer than the newest visible version in `decided`.
 pub(crate) fn cover(views: &[(usize, KeyView)], decided: &[Record]) -> bool {
     let order = newest(decided).and_then(|r| r.version.birth.as_ref()).map(|birth| &birth.order);
     views.iter().all(|(_, view)| view.covers(order))
@@ -79,11 +79,12 @@ impl Inner {
         Ok(records.into_iter().find(|r| r.id() == id).map(|r| (r, latest)))
     }
 
-    /// Reads one version from all drives that answer, so that any undecided state on the drives in `slots` is resolved
-    /// too.
+    /// Reads one version from all drives that answer, instead of only a read quorum. This also commits or aborts any
+    /// undecided write of that version on the drives in `slots`.
     ///
     /// # Errors
-    /// As [`Inner::read_one`]; also where one of those drives does not answer.
+    /// [`Error::Unavailable`] if too few drives answer, a drive in `slots` does not answer, or a write of the version
+    /// cannot be decided now.
     pub(crate) async fn read_covering(
         &self,
         bucket: BucketId,
@@ -138,8 +139,8 @@ impl Inner {
         self.decide_newest(scope, bucket, key, views).await
     }
 
-    /// Like [`Inner::decide_views_for`], but for views that may omit older versions. It reads all versions if an
-    /// omitted one could be the latest.
+    /// Resolves the committed records of a key from the drives' views, which may omit older versions. If an omitted
+    /// version could be the latest, it reads all versions from the drives.
     pub(crate) async fn decide_newest(
         &self,
         scope: ReadScope,

@@ -25,7 +25,8 @@ impl Objects {
         self.set_tags_for(bucket, key, version, tags, None).await
     }
 
-    /// Like [`Objects::set_tags`], but also records the request's W3C traceparent.
+    /// Replaces the tags of a version, and records the request's W3C traceparent. See [`Objects::set_tags`] for the
+    /// arguments and errors.
     pub(crate) async fn set_tags_for(
         &self,
         bucket: &str,
@@ -102,7 +103,8 @@ impl Inner {
     /// Rewrites the null version with changed tags, ACL or Object Lock state, keeping its order and data. Returns
     /// `false` if it has changed since it was read as `seen`.
     ///
-    /// Changes to a null version cannot be merged separately, because they belong to one specific write of it.
+    /// Changes to a null version cannot be merged like those of other versions. Every overwrite reuses the ID `null`,
+    /// but a change applies to only one of those writes.
     pub(super) async fn rewrite_null(
         &self,
         bucket: &Bucket,

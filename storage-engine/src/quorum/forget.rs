@@ -28,8 +28,8 @@ pub fn is_deleted(bucket: BucketId, version: &Version) -> bool {
 }
 
 impl KeyView {
-    /// Whether a version's records can be dropped: all of them show it as deleted, and none is above the garbage
-    /// collection floor `floor`. Also `true` if there are none.
+    /// Whether a version's records can be dropped from the drive. They can if all of them show the version as deleted,
+    /// and none has a ballot above the garbage collection floor `floor`. Also `true` if the version has no records.
     pub fn may_forget(&self, bucket: BucketId, id: VersionId, floor: Ballot) -> bool {
         let held = || self.records.iter().filter(|r| r.id() == id);
         let is_low = self.gc_floor >= floor
@@ -45,8 +45,8 @@ impl KeyView {
         is_low && is_over
     }
 
-    /// Whether a write attempt that the drive does not store lies at or below its garbage collection floor. Such an
-    /// attempt was either garbage-collected or can never be accepted.
+    /// Whether a write attempt is missing from the drive and has a ballot at or below the drive's garbage collection
+    /// floor. Such an attempt was either garbage-collected or can never be accepted.
     pub(super) fn has_forgotten(&self, id: VersionId, ballot: Ballot) -> bool {
         ballot <= self.gc_floor && self.held(id, ballot).is_none()
     }

@@ -10,7 +10,7 @@ use uuid::Uuid;
 /// A commit protocol request that the coordinator of a quorum operation sends to one drive.
 #[derive(Clone, Debug)]
 pub struct DriveRequest {
-    /// The epoch of the drive set in which the operation began.
+    /// The drive set's epoch when the operation began. The epoch is a counter that increases when a new drive joins.
     pub epoch: u64,
     /// The bucket that contains the key.
     pub bucket: BucketId,
@@ -38,8 +38,8 @@ pub enum DriveOp {
     /// version yet (commit protocol rule 7). `passed` is the LSN up to which all change feed consumers have durably
     /// processed this drive's log.
     Join { version: Box<Version>, pending_since: u64, passed: u64, traceparent: Option<String> },
-    /// Record that a write quorum has these tag, Object Lock and delete changes, by flagging the version as `settled`
-    /// if the drive has exactly the same ones (commit protocol rule 7).
+    /// Record that a write quorum has these tag, Object Lock and delete changes (commit protocol rule 7). The drive
+    /// flags the version as `settled`, but only if it has exactly the same changes.
     Settle { version: Box<Version> },
     /// Flag a stored write attempt as committed (`acked`; commit protocol rule 7).
     Ack { version: VersionId, ballot: Ballot },
@@ -90,14 +90,14 @@ pub enum DriveVerdict {
     Stale { max: Ballot },
     /// The drive refused the write attempt because it was aborted. This counts as a vote against the attempt.
     Aborted,
-    /// The write attempt is at or below the drive's garbage collection floor. This counts as a vote neither for nor
-    /// against it.
+    /// The write attempt's ballot is at or below the drive's garbage collection floor, so the drive may have dropped
+    /// the attempt. This counts as a vote neither for nor against it.
     Gone,
     /// The drive does not store the write attempt and will never accept it. This counts as a vote against the attempt.
     Denied,
-    /// The drive stores the write attempt, and `acked` tells whether it is flagged as committed. In reply to a tag,
-    /// Object Lock or delete change, it means that the drive lacks the version itself or could not set the `settled`
-    /// flag.
+    /// The drive stores the write attempt, and `acked` tells whether it is flagged as committed. As a reply to a tag,
+    /// Object Lock or delete change, this variant has another meaning: the drive lacks the version itself, or could not
+    /// flag the changes as stored by a write quorum (`settled`).
     Held { acked: bool },
     /// The version has been permanently deleted.
     Tombstoned,
@@ -129,8 +129,8 @@ pub struct KeyView {
 pub struct RestOfKey {
     /// An upper bound on the ballots of all write attempts of the key.
     pub highest: Ballot,
-    /// An upper bound on the omitted versions: all that are not tombstones are older than this. `None` if all of them
-    /// are tombstones.
+    /// An upper bound on the omitted versions: each of them is either a tombstone or older than this. `None` if all of
+    /// them are tombstones.
     pub below: Option<Order>,
 }
 
@@ -144,8 +144,8 @@ pub struct DriveContext {
     pub epoch: u64,
     /// The ballot promised for this key since startup, or zero if there is none.
     pub promise: Ballot,
-    /// The ballot that counts as promised for every key: the drive's saved ballot ceiling at startup (commit protocol
-    /// rule 9), or the ballot above which it joined the set if that is higher.
+    /// The ballot that counts as promised for every key. It is the higher of two values: the ballot ceiling that the
+    /// drive had saved before startup (commit protocol rule 9), and the ballot above which the drive joined the set.
     pub ceiling_at_start: Ballot,
     /// For [`DriveOp::Join`], the version's LSN in this drive's change feed, or zero if it has none.
     pub place: u64,
@@ -154,7 +154,8 @@ pub struct DriveContext {
 /// The result of evaluating a request on one drive: the reply, and the changes to store before sending it.
 #[derive(Clone, Debug)]
 pub struct Decision {
-    /// The reply to send. It may only be sent once `effect` is durable, and so is a ballot ceiling above `promise`.
+    /// The reply to send. Before it is sent, two things must be durable: `effect`, and a ballot ceiling (the drive's
+    /// saved upper bound on its promises) above `promise`.
     pub verdict: DriveVerdict,
     /// The change to log and to apply with [`KeyView::apply`], also during replay.
     pub effect: Option<Effect>,
@@ -171,9 +172,9 @@ pub enum Effect {
     Abort { version: VersionId, ballot: Ballot },
     /// Mark the write attempt as stored by a write quorum.
     Ack { version: VersionId, ballot: Ballot },
-    /// Merge tag, Object Lock and delete changes into every record of the version. They are given as a record with
-    /// ballot zero and no `birth`. If it is flagged `settled`, the drive already has the changes, and so does a write
-    /// quorum.
+    /// Merge tag, Object Lock and delete changes into every record of the version. The changes are given as a record
+    /// with ballot zero and no `birth`. If that record is flagged `settled`, both this drive and a write quorum already
+    /// have the changes.
     Join { record: EncodedRecord },
     /// The complete state of a version with its inline shards, rewritten by compaction. It supersedes all earlier log
     /// entries for the version.
@@ -433,8 +434,8 @@ fn raised(context: &DriveContext, to: Ballot) -> Option<Ballot> {
     (to > context.promise).then_some(to)
 }
 
-/// Returns the parts of a version that were set after its creation, such as tags and Object Lock changes. They remain
-/// if the write attempt is aborted.
+/// Returns the parts of a version that were set after its creation, such as tags and Object Lock changes. These parts
+/// are kept even if the write attempt that created the version is aborted.
 pub(crate) fn later_components(version: &Version) -> Version {
     let mut rest = components(version);
     let is_of_birth = |stamp: &Stamp| {
@@ -515,7 +516,7 @@ impl KeyView {
     pub fn held(&self, id: VersionId, ballot: Ballot) -> Option<&Record> {
         self.records.iter().map(|r| &**r).find(|r| r.ballot == ballot && r.id() == id)
     }
-    /// When the oldest unreplicated change of a version was committed, according to its records.
+    /// Returns when the oldest unreplicated change of a version was committed, according to the version's records.
     pub fn pending_since(&self, id: VersionId) -> Option<u64> {
         self.records.iter().filter(|r| r.id() == id).map(|r| r.pending_since).min()
     }
@@ -593,8 +594,9 @@ impl KeyView {
         })
     }
 
-    /// Returns the derived version IDs under which the key's locked null versions would be kept. A drive needs those
-    /// versions to evaluate a write of another null version.
+    /// Returns an ID for each of the key's null versions that has ever had a retention or legal hold. It is the derived
+    /// version ID under which that version is kept if another null version replaces it. A drive needs the versions with
+    /// these IDs to evaluate a write of another null version.
     pub(crate) fn guarded_null_copies(&self) -> Vec<VersionId> {
         let guarded = self.records.iter().filter(|r| r.id().is_null() && !r.version.guards().is_empty());
         guarded.filter_map(|r| r.version.displaced_id()).collect()

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Identifies one attempt to write a version.
 pub type AttemptId = (VersionId, Ballot);
 
-/// Which versions of a key a read must resolve. Others are left undecided, so that an attempt that cannot be resolved
-/// now does not block reading a version that was committed long ago.
+/// Which versions of a key a read must resolve as committed or aborted. Other versions are left undecided. A write
+/// attempt that cannot be resolved now therefore does not block reading a version that was committed long ago.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadScope {
     /// Resolve every version.
@@ -42,8 +42,8 @@ pub enum AttemptFate {
 /// The next step of a quorum read.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReadStep {
-    /// Perform a read repair (commit protocol rule 19): merge these changes into a write quorum, add fresh replies from
-    /// a read quorum, call [`KeyReader::forwarded`], and continue.
+    /// Perform a read repair (commit protocol rule 19). The caller must write these changes to a write quorum and add
+    /// fresh replies from a read quorum. It then calls [`KeyReader::forwarded`] and continues.
     Forward(Vec<Version>),
     /// Decide whether this write attempt is committed or aborted (commit protocol rule 22), call
     /// [`KeyReader::decided`], and continue.
@@ -74,7 +74,7 @@ impl KeyReader {
     pub fn add(&mut self, views: impl IntoIterator<Item = KeyView>) {
         self.views.extend(views);
     }
-    /// Records that a write quorum now has these changes.
+    /// Records that a read repair has written these tag, Object Lock and delete changes to a write quorum.
     pub fn forwarded(&mut self, versions: Vec<Version>) {
         self.written_forward.extend(versions.into_iter().map(|v| (v.id, v)));
     }
@@ -92,9 +92,9 @@ impl KeyReader {
 
     /// Returns the next step of the read.
     ///
-    /// If the read quorum is smaller than the write quorum, all replies may contain a change that no write quorum has,
-    /// and the next read could miss it. Such a change is repaired first, unless a reply shows that a write quorum has
-    /// it.
+    /// If the read quorum is smaller than the write quorum, a change can be in every reply without being on a write
+    /// quorum. The next read could then miss it. Such a change is first written to a write quorum, unless a reply shows
+    /// that one already has it.
     pub fn step(&self) -> ReadStep {
         let is_untouched = self.fates.is_empty() && self.written_forward.is_empty();
         if let Some(records) = agreed(&self.views).filter(|_| is_untouched) {
@@ -231,7 +231,7 @@ fn is_purged(record: &Record, later: &Version) -> bool {
 }
 
 /// The state machine that determines whether one write attempt is committed or aborted. A drive that does not answer
-/// counts for neither.
+/// counts towards neither outcome.
 #[derive(Clone, Debug)]
 pub struct AttemptResolver {
     quorum: Quorum,
@@ -257,8 +257,8 @@ pub struct AttemptResolver {
 pub enum LossVerdict {
     /// The attempt cannot have been committed, so it is aborted.
     Abort,
-    /// The attempt may have been committed, so it must be committed now, unless a later conditional write proves
-    /// otherwise.
+    /// The attempt may have been committed, so it must be committed now. The exception is when a later conditional
+    /// write proves that it was not committed.
     Adopt,
 }
 
@@ -293,8 +293,8 @@ impl AttemptResolver {
         }
     }
 
-    /// Counts the state that a drive returned for a plain read. The drive has promised nothing, so lacking the write
-    /// attempt is not a vote against it.
+    /// Counts the state that a drive returned for a plain read. If the drive lacks the write attempt, that is not a
+    /// vote against it, because the drive has not promised to refuse it.
     pub fn view(&mut self, slot: usize, view: &KeyView) -> Option<AttemptFate> {
         if view.aborted(self.attempt.0, self.attempt.1) {
             self.fate = Some(AttemptFate::Aborted);
@@ -366,9 +366,9 @@ impl AttemptResolver {
         self.epoch
     }
 
-    /// Chooses the request for drives that lack the write attempt, given that `answered` drives are responding. A
-    /// record with data is only forwarded, without its shards, if refusals from all those drives would not be enough to
-    /// abort it.
+    /// Chooses whether the drives that lack the write attempt are asked to store it or to refuse it. `answered` is the
+    /// number of drives that are responding. A record is forwarded without its shards, so a record with data is only
+    /// forwarded if too few drives could refuse it to abort it.
     pub fn challenge(&self, answered: usize) -> Challenge {
         let (held, with_shard) = (self.held.count_ones() as usize, self.with_shard.count_ones() as usize);
         let refusable = answered.saturating_sub(held) >= self.quorum.read();

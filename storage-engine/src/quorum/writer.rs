@@ -13,8 +13,8 @@ pub enum TallyState {
     Open,
     /// A write quorum has stored the write durably.
     Held,
-    /// So many drives refused permanently that no write quorum is possible. An attempt with a ballot above `max` may
-    /// succeed.
+    /// So many drives have permanently refused the write that it cannot reach a write quorum. A new attempt with a
+    /// ballot above `max` may succeed.
     Denied { max: Ballot },
     /// The remaining replies can no longer decide the write, so its outcome is unknown.
     Unknown,

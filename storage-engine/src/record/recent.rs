@@ -29,8 +29,8 @@ pub struct Decoded {
 }
 
 impl Decoded {
-    /// Decodes a record and sets its flag if `acked` is true, which avoids the copy that [`EncodedRecord::flagged`]
-    /// makes.
+    /// Decodes a record, and sets its `acked` (committed) flag if `acked` is `true`. Setting the flag here avoids the
+    /// copy that [`EncodedRecord::flagged`] makes.
     ///
     /// # Errors
     /// [`wire::Error`] if the bytes are malformed.

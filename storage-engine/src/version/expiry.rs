@@ -38,7 +38,8 @@ impl Version {
         made_for.is_some_and(|(expired, at)| self.id == marker_id(&self.key, expired, at))
     }
 
-    /// Whether a lifecycle rule deleted this version or, if it is not deleted, created it as a delete marker.
+    /// Whether a lifecycle rule permanently deleted this version. For a version that is not deleted, whether it is a
+    /// delete marker that a lifecycle rule created.
     pub fn is_by_lifecycle(&self) -> bool {
         match self.purged() {
             Some(purge) => purge.origin.is_lifecycle(),

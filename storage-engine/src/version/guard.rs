@@ -49,8 +49,8 @@ pub struct Governance {
     pub on: Hlc,
     /// The retain-until date, in Unix milliseconds.
     pub until_millis: u64,
-    /// The timestamp of the site's newest retention setting that has since been removed with a governance bypass, at
-    /// any site.
+    /// The timestamp of the newest retention that this site set and that was later removed. Any site can remove it,
+    /// with a governance bypass.
     pub cancelled: Hlc,
 }
 
@@ -59,12 +59,12 @@ pub struct Governance {
 pub struct LegalHold {
     /// When the site last set the legal hold, or zero if it never did.
     pub on: Hlc,
-    /// The timestamp of the site's newest legal hold that has since been removed.
+    /// The timestamp of the newest legal hold that this site set and that was later removed.
     pub cancelled: Hlc,
 }
 
-/// Compliance retention. In a merge, the later retain-until date wins regardless of site, and a tie goes to the later
-/// setting.
+/// The compliance retention of a version. When two are merged, the later retain-until date wins, whichever site set it.
+/// If the dates are equal, the one that was set last wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Compliance {
     /// The retain-until date in Unix milliseconds, or zero if there is none.
@@ -158,7 +158,8 @@ impl Guards {
         compliance.or_else(|| stands(RetentionMode::Governance, self.standing_governance()?))
     }
 
-    /// Returns the change to merge in order to set this retention at `stamp`, or to remove it for `None`.
+    /// Returns the Object Lock change that sets this retention at `stamp`, or that removes the retention for `None`.
+    /// The caller merges the change into the version.
     ///
     /// `bypass` allows shortening or removing governance retention. Only retention that `self` knows is removed, so a
     /// concurrent extension at another site survives.
@@ -206,7 +207,8 @@ impl Guards {
         Guards { governance: self.governance.iter().map(lift).collect(), ..Guards::default() }
     }
 
-    /// Returns the change that sets a legal hold (`on`), or removes every hold that `self` knows.
+    /// Returns the Object Lock change that sets a legal hold if `on` is `true`. Otherwise the change removes every
+    /// legal hold in `self`.
     pub fn hold(&self, on: bool, stamp: &Stamp) -> Guards {
         let holds = if on {
             [(stamp.origin.clone(), LegalHold { on: stamp.hlc, cancelled: Hlc::ZERO })].into()
@@ -243,8 +245,8 @@ impl Guards {
         both == *self
     }
 
-    /// Returns this state without the locks that `site` set. Removals are kept, because any site may have made them,
-    /// and so is the compliance date, which belongs to no site.
+    /// Returns this Object Lock state without the locks that `site` set. Removals of locks are kept, because any site
+    /// may have made them. The compliance date is also kept, because it belongs to no site.
     pub fn without_settings_of(&self, site: &Origin) -> Guards {
         let mut part = self.clone();
         if let Some(set) = part.governance.remove(site).filter(|set| set.cancelled > Hlc::ZERO) {
@@ -256,8 +258,8 @@ impl Guards {
         part
     }
 
-    /// Whether `self` includes every lock that was ever set in `now`. Removals are ignored: removing a hold later does
-    /// not validate a delete that had not seen the hold.
+    /// Whether `self` includes every retention and legal hold that was ever set in `now`, even those that were later
+    /// removed. A delete whose author had not seen a hold therefore stays invalid after the hold is removed.
     pub fn cover(&self, now: &Guards) -> bool {
         let governed = now
             .governance
@@ -337,10 +339,11 @@ type GuardRow = (String, u64, u64, u64);
 /// An encoded permanent delete: the Object Lock state that its author had seen, and its stamp.
 pub(super) type PurgeRow = (minicbor::bytes::ByteVec, minicbor::bytes::ByteVec);
 
-/// The permanent deletes of a version. For each Object Lock state that a deleter had seen, it keeps the earliest
-/// delete.
+/// The permanent deletes of a version. Each is stored with the Object Lock state that its author had seen, and only the
+/// earliest delete is kept for each such state.
 ///
-/// They are stored separately, because two deletes that each saw a different lock do not amount to one that saw both.
+/// Deletes that saw different states are not merged, because two deletes that each saw one lock are not equivalent to
+/// one delete that saw both.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Purges(BTreeMap<Guards, Stamp>);
 
@@ -362,8 +365,9 @@ impl Purges {
         self.0.is_empty()
     }
 
-    /// Returns the earliest delete that is valid under the Object Lock state `now`: its author had seen every lock, and
-    /// none was active at the time. `None` means that the version is not deleted.
+    /// Returns the earliest permanent delete that is valid under the Object Lock state `now`, or `None` if the version
+    /// is not deleted. A delete is valid if its author had seen every lock in `now`, and no lock was active at the time
+    /// of the delete.
     pub fn effective(&self, now: &Guards) -> Option<&Stamp> {
         let counts =
             |(seen, stamp): &(&Guards, &Stamp)| seen.cover(now) && seen.permit_purge(stamp.hlc.millis()).is_ok();

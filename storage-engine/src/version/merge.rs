@@ -66,8 +66,8 @@ fn rank(birth: &Birth) -> (&super::Order, &Birth) {
     (&birth.order, birth)
 }
 
-/// Whether two versions of a key were written concurrently: they have different origins, and the later one's `base` is
-/// older than the earlier one.
+/// Whether two versions of a key were written concurrently. They were if they come from different sites, and the site
+/// that wrote `later` had not seen `earlier` or anything newer (as recorded in `later.base`).
 pub fn is_conflict(later: &Birth, earlier: &Birth) -> bool {
     // The ID is left out, because it changes when a null version is displaced.
     let is_below = |base: &super::Order| (base.hlc, &base.origin) < (earlier.order.hlc, &earlier.order.origin);

@@ -28,7 +28,7 @@ pub enum Arrival {
 
 /// Resolves the conflict between an `arriving` null version and the one that the store has (`held`).
 ///
-/// The existing version is only removed by a permanent delete whose author can have seen it.
+/// If `arriving` is a permanent delete, it only removes the existing version if its author can have seen that version.
 pub fn arrival(held: Option<&Version>, arriving: &Version) -> Arrival {
     let Some(theirs) = &arriving.birth else { return Arrival::Drop };
     let Some((held, ours)) = held.and_then(|held| Some((held, held.birth.as_ref()?))) else {
@@ -66,8 +66,8 @@ impl Version {
         Some(derived_id(&self.key, &birth.order))
     }
 
-    /// Converts this null version to the regular version, with a derived ID, that is kept when a newer null version
-    /// from another site replaces it. Returns `None` if this is not a null version.
+    /// Converts this null version to a regular version with a derived ID. That form is kept when a newer null version
+    /// from another site replaces this one. Returns `None` if this is not a null version.
     pub fn displaced(&self) -> Option<Version> {
         Some(self.with_id(self.displaced_id()?))
     }
@@ -78,14 +78,15 @@ impl Version {
         self.birth.as_ref().is_some_and(|birth| self.id == derived_id(&self.key, &birth.order))
     }
 
-    /// Returns the other form in which another site may store the same write: under its derived ID if this is a null
-    /// version, or as the null version if this is a former one.
+    /// Returns the other form in which another site may store the same write. For a null version, that is a regular
+    /// version with the derived ID. For a former null version that has a derived ID, it is the null version.
     pub fn twin(&self) -> Option<Version> {
         self.displaced().or_else(|| self.is_displaced().then(|| self.with_id(VersionId::NULL)))
     }
 
-    /// Returns the tombstone for this null version's derived ID, for when a client has overwritten or deleted the
-    /// version at `stamp`. Returns `None` if this is not a null version.
+    /// Returns the tombstone to write when a client overwrites or deletes this null version at `stamp`. The tombstone
+    /// has the derived version ID under which other sites may keep the version. Returns `None` if this is not a null
+    /// version.
     pub fn displaced_tombstone(&self, stamp: Stamp) -> Option<Version> {
         let purges = match self.purged() {
             Some(_) => self.purges.clone(),
@@ -95,7 +96,8 @@ impl Version {
         Some(Version { purges, later_guards, ..Version::blank(&self.key, self.displaced_id()?) })
     }
 
-    /// Returns this version's tags, ACL and Object Lock state as a change to the null version `null`.
+    /// Returns a change that applies this version's tags, ACL and Object Lock state to the null version given as
+    /// `null`.
     pub fn as_change_to(&self, null: &Version) -> Version {
         Version { id: null.id, birth: null.birth.clone(), purges: Purges::default(), ..self.clone() }
     }

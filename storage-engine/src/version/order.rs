@@ -135,7 +135,8 @@ impl FromStr for VersionId {
 
 /// The position of a version among the versions of its key, which is the same at every site.
 ///
-/// Orders are compared often, so unknown fields are kept by the enclosing type instead ([`Borrowed::take_within`]).
+/// This type has no map for unknown fields from newer releases, because orders are compared often. The enclosing type
+/// keeps those fields instead ([`Borrowed::take_within`]).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Order {
     /// When the version was created.

@@ -33,8 +33,8 @@ pub struct IndexedKey {
     /// The versions that have been looked up so far, including those that were not found. Only used for a key whose
     /// records are stored in separate rows.
     pub read: BTreeSet<VersionId>,
-    /// The encoded records in the key's head entry, without their `acked` flags. Empty once the records are stored in
-    /// separate rows.
+    /// The encoded records in the key's main index row (its head entry), without the `acked` flags that mark them as
+    /// committed. Empty once the records are stored in separate rows.
     pub encoded: Vec<RecordBytes>,
 }
 
@@ -183,7 +183,7 @@ pub fn read_versions<'a>(
     Some(versions)
 }
 
-/// Returns the records in a log entry as they were received, without flags that were set later.
+/// Returns the records in a log entry as the drive received them, without any flags that it set afterwards.
 pub(super) fn as_they_came(effect: &Effect) -> impl Iterator<Item = &EncodedRecord> {
     let (put, restated) = match effect {
         Effect::Put { record, .. } => (Some(record), &[][..]),
@@ -306,8 +306,8 @@ fn write_attempts<'a>(
     }
 }
 
-/// Decodes a head entry, or returns `None` if it is corrupt. For a key with many versions, it has only the newest and
-/// the null version.
+/// Decodes a key's main index row (its head entry), or returns `None` if it is corrupt. For a key with many versions,
+/// the result has only the newest version and the null version.
 pub fn read_head(mut value: &[u8], recent: &Recent) -> Option<IndexedKey> {
     let mut held = read_attempts(&mut value, |bytes, acked| recent.read(bytes, acked).ok())?;
     for _ in 0..count(&mut value)? {
@@ -317,12 +317,13 @@ pub fn read_head(mut value: &[u8], recent: &Recent) -> Option<IndexedKey> {
     value.is_empty().then_some(held)
 }
 
-/// Whether the key of this head entry stores its records in separate rows.
+/// Whether this main index row (head entry) belongs to a key whose records are stored in separate rows.
 pub fn is_spread(head: &[u8]) -> bool {
     head.first() == Some(&SPREAD)
 }
 
-/// Decodes one version from a head entry that holds all versions of its key. Returns `None` if the entry is corrupt.
+/// Decodes one version from a key's main index row (its head entry), which must hold all versions of the key. Returns
+/// `None` if the row is corrupt.
 pub fn read_version(head: &[u8], id: VersionId) -> Option<VersionState> {
     let (rest, mut state) = (&mut head.strip_prefix(&[WHOLE])?, VersionState::empty(id));
     for _ in 0..count(rest)? {

@@ -96,7 +96,7 @@ impl LsmTree {
         LsmTree::with_sizes(disk, SIZES, slot)
     }
 
-    /// Like [`open`](Self::open), but with custom sizes, for simulations.
+    /// Opens or creates the index of a drive with custom memtable and SSTable sizes. Used by simulations.
     pub fn with_sizes(disk: Arc<dyn Disk>, sizes: Sizes, slot: usize) -> Result<Self, Error> {
         let files = SsTables::new(disk);
         let (manifest, runs) = manifest::load(&files)?;

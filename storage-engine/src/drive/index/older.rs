@@ -19,8 +19,8 @@ pub struct OlderVersions {
     /// The full state of the versions in this page. Its `rest` field is set if the key has versions that are not
     /// included.
     pub view: KeyView,
-    /// The creation time back to which this page includes every version that is not known to be deleted. `None` if no
-    /// older versions remain.
+    /// The oldest creation time that this page covers. The page includes every version back to that time, except those
+    /// known to be deleted. `None` if no older versions remain.
     pub through: Option<Hlc>,
 }
 

@@ -47,7 +47,7 @@ pub fn read_applied(value: &[u8]) -> Option<Lsn> {
     }
 }
 
-/// The kinds of row that a key with many versions has in addition to its head entry.
+/// The kinds of index row that a key with many versions has in addition to its main row (head entry).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IndexRow {
     /// A row that holds an encoded record, without its `acked` flag.
@@ -105,8 +105,8 @@ pub fn name(prefix: &[u8], row: IndexRow) -> Vec<u8> {
     name
 }
 
-/// Returns the common prefix of an object key's rows other than its head entry. They are in a separate key range, so
-/// that listings only read head entries.
+/// Returns the common prefix of all index rows of an object key except its main row (head entry). These rows are in a
+/// separate key range, so that listings only read the main rows.
 pub fn below(prefix: &[u8]) -> Vec<u8> {
     let mut name = Vec::with_capacity(prefix.len() + 26);
     name.push(b'v');
@@ -139,7 +139,8 @@ pub fn records_of(prefix: &[u8], version: VersionId) -> Vec<u8> {
     [&self::version(prefix, version)[..], b"r"].concat()
 }
 
-/// Returns the row key of an object key's head entry. Its other rows have a similar prefix; see [`below`].
+/// Returns the row key of an object key's main index row (its head entry). [`below`] returns the prefix of its other
+/// rows.
 pub fn key_prefix(bucket: BucketId, key: &str) -> Vec<u8> {
     let mut name = prefix_of_keys(bucket, key);
     name.extend_from_slice(&[0, 1]);
@@ -169,7 +170,8 @@ pub fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     end
 }
 
-/// Returns the prefix of a row key that Bloom filters hash. `None` for rows that are only scanned or rarely looked up.
+/// Returns the part of a row key that Bloom filters hash. Returns `None` for rows that are only scanned or rarely
+/// looked up.
 pub fn stem(name: &[u8]) -> Option<&[u8]> {
     match name.first()? {
         b'f' | b'd' => None,
@@ -246,7 +248,8 @@ impl BlobRow {
     }
 }
 
-/// Returns the key of the row that locates an inline shard. It is a prefix of the blob's other row keys.
+/// Returns the key of the row that locates a shard stored inline in the log. All other row keys of the blob begin with
+/// this key.
 pub fn shard(blob: Uuid) -> Vec<u8> {
     [&b"s"[..], blob.as_bytes()].concat()
 }

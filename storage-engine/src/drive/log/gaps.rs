@@ -73,8 +73,8 @@ impl Gaps {
         lsn
     }
 
-    /// Returns the end of a segment's LSN range, given its first LSN and the first LSN of the next existing segment. A
-    /// gap in between is excluded.
+    /// Returns the end of the LSN range of the segment that starts at `first`. That is `end`, the first LSN of the next
+    /// existing segment, unless a freed range starts earlier.
     pub fn cut(&self, first: Lsn, end: Lsn) -> Lsn {
         self.0.iter().map(|gap| gap.records.start).filter(|start| *start >= first).fold(end, Lsn::min)
     }

@@ -143,8 +143,8 @@ impl SegmentReader {
 /// Checks of a segment that compaction may disturb before it is left to the next pass.
 const CHECKS_MAX: usize = 8;
 
-/// Verifies the segment that contains LSN `after + 1`, if it ends at or before `through`, and returns its last LSN.
-/// Another thread may append records and free segments concurrently.
+/// Checks the log segment that contains LSN `after + 1` for corruption, and returns the segment's last LSN. The segment
+/// is only checked if it ends at or before `through`. Another thread may append records and free segments concurrently.
 ///
 /// # Errors
 /// [`Error::Fault`] if the segment is corrupt, or an I/O error.

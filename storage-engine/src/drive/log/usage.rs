@@ -1,5 +1,5 @@
-//! [`SegmentUsage`]: tracks the dead bytes in each log segment, so that compaction starts where it frees the most
-//! space.
+//! [`SegmentUsage`]: tracks the dead (obsolete) bytes in each log segment, so that compaction starts where it frees the
+//! most space.
 use super::Lsn;
 use super::segment::LogEntry;
 use crate::quorum::participant::Effect;
@@ -62,8 +62,9 @@ impl SegmentUsage {
         segments.news.insert(segment);
     }
 
-    /// Accounts for the bytes that a new entry in `segment` makes dead: the entry that it replaces, which is assumed to
-    /// have the same size, and the new entry itself if it only sets a flag. `bytes` is its size without shards.
+    /// Counts the log bytes that become obsolete (dead) when `entry` is written to `segment`. `bytes` is the entry's
+    /// size without shards. The entry at LSN `replaced` becomes obsolete, and is assumed to have the same size. An
+    /// entry that only sets a flag is itself obsolete at once.
     pub fn count(&self, segment: u64, entry: &LogEntry, bytes: u64, replaced: Option<Lsn>) {
         let only_flags = match &entry.effect {
             Effect::Ack { .. } => true,
@@ -85,8 +86,8 @@ impl SegmentUsage {
         news.into_iter().filter_map(|segment| Some((segment, *segments.dead.get(&segment)?))).collect()
     }
 
-    /// Returns the segment with the most dead bytes and their number, if there are at least `least`. The active segment
-    /// is excluded.
+    /// Returns the segment with the most obsolete (dead) bytes, together with that byte count, if the count is at least
+    /// `least`. The segment that is being appended to is never returned.
     pub fn most_dead(&self, least: u64) -> Option<(u64, u64)> {
         let segments = self.lock();
         let newest = segments.records.keys().next_back().copied();

@@ -9,7 +9,8 @@ use std::sync::Arc;
 /// Small, so that a few dozen objects make checkpoints and merges.
 const SIZES: Sizes = Sizes { layer_bytes: 32 << 10, file_bytes: 8 << 10 };
 
-/// Where a simulated drive stores its index. Real drives recover in both ways, and the results must be identical.
+/// Where a simulated drive stores its index. A real drive can rebuild its index from the log or resume from a
+/// checkpoint, and both must give the same result.
 #[derive(Clone, Copy, Debug)]
 pub enum SimulatedTable {
     /// The index is kept in memory, so every start rebuilds it from the log.

@@ -85,7 +85,8 @@ pub(super) fn customer_place(key: &str, plain: u64) -> Vec<u8> {
     [b"customer", &plain.to_be_bytes()[..], key.as_bytes()].concat()
 }
 
-/// The plaintext and stored sizes of a section of an object that is either encrypted with one data key or unencrypted.
+/// The plaintext size and the stored size of one section of an object. A section is either unencrypted or encrypted
+/// with a single data key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
     pub(crate) plain: u64,

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// The maximum number of buckets in this cache and in the caches of bucket configurations. It also limits the tracked
-/// changes with an unknown outcome. Further buckets are read from the drives.
+/// The maximum number of buckets in the bucket metadata cache and in each cache of bucket configurations. Further
+/// buckets are read from the drives. The same limit applies to the list of bucket changes whose outcome is unknown.
 pub(crate) const CACHED_BUCKETS_MAX: usize = 16_384;
 
 /// A cache of bucket metadata, keyed by bucket name.
@@ -39,15 +39,15 @@ pub(crate) struct PendingChange<'c> {
 }
 
 impl BucketCache {
-    /// Returns the cached bucket. On a miss, returns the generation to pass to [`learn`](BucketCache::learn) after
-    /// reading it.
+    /// Returns the cached bucket. On a miss, returns the cache's generation (a change counter) as the error. Read the
+    /// bucket from the drives, and pass it to [`learn`](BucketCache::learn) with that generation.
     pub(crate) fn get(&self, name: &str) -> Result<StoredBucket, u64> {
         let known = self.lock();
         known.buckets.get(name).cloned().ok_or(known.generation)
     }
 
-    /// Caches a bucket that was read from the drives, unless a change has happened since the read began or may still
-    /// happen.
+    /// Caches a bucket that was read from the drives. Does nothing if any bucket has changed since the cache was at
+    /// `generation`, or if a change to this bucket has an unknown outcome and may still take effect.
     pub(crate) fn learn(&self, generation: u64, held: &StoredBucket) {
         let mut known = self.lock();
         let name = &held.bucket.name;
@@ -80,7 +80,8 @@ impl BucketCache {
 }
 
 impl PendingChange<'_> {
-    /// Marks the change as decided. Earlier changes with an unknown outcome can then no longer take effect.
+    /// Records that the outcome of this bucket change is known. Earlier changes of the bucket whose outcome was unknown
+    /// can then no longer take effect.
     pub(crate) fn end(mut self) {
         self.has_ended = true;
     }

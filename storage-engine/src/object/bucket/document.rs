@@ -165,8 +165,8 @@ impl Objects {
         self.0.change_document(bucket, kind, &write).await.map(|_| ())
     }
 
-    /// Merges a bucket configuration from another site, where the last writer wins. Returns whether it is now in
-    /// effect.
+    /// Merges a bucket configuration from another site with the local one: the last writer wins. Returns whether the
+    /// other site's configuration is now in effect.
     ///
     /// # Errors
     /// As [`Objects::set_bucket_document`].

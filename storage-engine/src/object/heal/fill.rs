@@ -34,7 +34,8 @@ pub(super) struct Target {
     pub(super) votes: bool,
     /// Set if the drive failed to store a record.
     pub(super) lacks_records: AtomicBool,
-    /// Set if too few shards were readable to reconstruct one for this drive. They may be readable later.
+    /// Set if a shard for this drive could not be reconstructed, because too few of the other shards were readable. A
+    /// later attempt may succeed.
     pub(super) lacks_shards: AtomicBool,
     /// The drive's count of missed writes when this round of healing began.
     pub(super) missed: u64,
@@ -68,8 +69,9 @@ struct Stretch<'a> {
 }
 
 impl Healer {
-    /// Copies everything in the logs between `from` and `heads` to the target drives. `note` receives the fraction that
-    /// is done and, if the targets are complete so far, the positions reached.
+    /// Copies everything that the drives have logged between `from` and `heads` to the target drives. `note` reports
+    /// progress. It receives the log positions reached, or `None` if a target lacks something, and the fraction that is
+    /// done.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if too few drives answer, or a write cannot be resolved now.

@@ -80,14 +80,15 @@ impl Forgetting {
 }
 
 impl Healer {
-    /// Lets replicated buckets with Object Lock free the data of versions that were permanently deleted at least `time`
-    /// ago. A lock that arrives from another site after that finds no data here.
+    /// Allows replicated buckets with Object Lock to free the data of versions that were permanently deleted at least
+    /// `time` ago. If a retention or legal hold arrives from another site after that, the data is already gone from
+    /// this store.
     pub fn free_locked_after(&self, time: Duration) {
         self.forgetting.state().locked_for = Some(time);
     }
 
-    /// Runs the next step of tombstone garbage collection. Call it after [`heal`](Healer::heal). Returns how many
-    /// versions one of the drives dropped.
+    /// Runs the next step of tombstone garbage collection. Call it after [`heal`](Healer::heal). Returns the number of
+    /// versions dropped, as counted on a single drive.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if a drive does not answer. Tombstones that were already dropped stay dropped.
@@ -95,10 +96,11 @@ impl Healer {
         self.forget_after(RAISE_EVERY, AGAIN_EVERY).await
     }
 
-    /// Like [`Healer::forget`], but with custom intervals.
+    /// Runs the next step of tombstone garbage collection, with custom intervals in place of those that
+    /// [`Healer::forget`] uses.
     ///
     /// # Errors
-    /// As [`Healer::forget`].
+    /// [`Error::Unavailable`] if a drive does not answer. Tombstones that were already dropped stay dropped.
     pub async fn forget_after(&self, raise: Duration, again: Duration) -> Result<usize, Error> {
         let Some(drives) = self.whole_drives() else { return Ok(0) };
         let state = || self.forgetting.state();
@@ -139,7 +141,8 @@ impl Healer {
         Ok(count)
     }
 
-    /// Returns the highest garbage collection floor among the drives that count towards quorum.
+    /// Returns the highest garbage collection floor among the drives that count towards quorum. The floor is the ballot
+    /// up to which a drive may drop tombstones.
     pub(super) async fn floor_of_voters(&self) -> Ballot {
         let voters = self.voters();
         let views = join_all(voters.iter().map(|drive| drive.read_newest(BucketId::SYSTEM, "", &[]))).await;

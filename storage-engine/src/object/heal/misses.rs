@@ -39,8 +39,8 @@ impl Misses {
         WriteWatch { drives: self.drives.clone(), has_ended: false, _period: period }
     }
 
-    /// Waits for the writes that have started so far to finish, so that all their misses are recorded. If the call is
-    /// cancelled, the next one waits for them.
+    /// Waits for all writes that have started so far to finish, so that every drive that missed one is recorded. If
+    /// this call is cancelled, the next call waits for those writes.
     pub(super) async fn settle(&self) {
         let earlier = || self.earlier.lock().unwrap_or_else(PoisonError::into_inner);
         let period = std::mem::take(&mut *self.period.lock().unwrap_or_else(PoisonError::into_inner));

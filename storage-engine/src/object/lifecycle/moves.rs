@@ -10,8 +10,9 @@ use tokio::time::Instant;
 const AT_ONCE: usize = 4;
 
 impl Inner {
-    /// Moves these versions to their storage tiers. Returns `false` if the bucket's time slice ended first. The next
-    /// time slice reads the same keys again, so postponed versions are only counted at the end.
+    /// Moves these versions to their storage tiers. Returns `false` if the bucket's time slice ends before all are
+    /// handled. Postponed versions are then not counted in `pass`, because the next time slice reads the same keys
+    /// again.
     pub(super) async fn move_all(
         &self,
         bucket: &Bucket,

@@ -41,7 +41,7 @@ pub struct LifecyclePass {
     pub moved: u64,
     /// The number of due versions that a retention period or legal hold blocked.
     pub guarded: u64,
-    /// The number of due versions that were skipped because a change feed consumer has not received them, by consumer.
+    /// For each change feed consumer, the number of due versions that were skipped because it has not received them.
     pub lacking: BTreeMap<String, u64>,
     /// The earliest start of the next scan after the rules have changed, in Unix milliseconds.
     #[serde(skip)]
@@ -70,8 +70,9 @@ impl LifecyclePass {
 
     /// Records the bucket's current rules, and returns whether they are new to this store.
     ///
-    /// Old rules that were never applied were either stored by a release that ignored them, or come from another site.
-    /// They only take effect at the next midnight, so that an operator can review what they would remove.
+    /// Rules set over an hour ago, in a bucket that was never scanned here, only take effect at the next midnight.
+    /// This gives an operator time to review what they would remove. Such rules come from another site, or were stored
+    /// by a release that ignored them.
     pub(super) fn notes(&mut self, bucket: BucketId, rules: &Stamp, now_millis: u64) -> bool {
         if self.rules_set == rules.hlc {
             return false;

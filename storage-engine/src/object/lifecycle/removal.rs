@@ -184,7 +184,8 @@ impl Inner {
         if due.fate == Fate::Purge { self.check_purge(bucket, rules, due).await } else { Ok(Removed::Marker) }
     }
 
-    /// Checks that a version was still due when it was permanently deleted, and restores it if not.
+    /// After a permanent delete, checks that the lifecycle rules still called for deleting the version. Restores the
+    /// version if they did not.
     pub(in crate::object) async fn check_purge(
         &self,
         bucket: BucketId,

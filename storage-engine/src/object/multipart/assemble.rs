@@ -25,7 +25,8 @@ const OBJECT_BYTES_MAX: u64 = 5 << 40;
 /// started.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct AssembledObject {
-    /// The version's ID and order. They are fixed here, so that repeating the completion creates only one version.
+    /// The version's ID and its position among the key's versions. Both are chosen once, so that repeating the
+    /// completion creates only one version.
     pub(super) order: Order,
     pub(super) base: Option<Order>,
     pub(super) conditions: Conditions,

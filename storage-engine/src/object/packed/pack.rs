@@ -9,15 +9,15 @@ use std::io::{self, Read, Write};
 /// A pack of more than twice this size, before compression, is split into packs of this size. A split that was cut off is
 /// repeated and must give the same packs, so this is part of the format.
 const SPLIT_BYTES: usize = 48 << 10;
-/// A sort key that follows those of all tombstones.
+/// A sort key that is greater than the sort key of every tombstone.
 pub const END: &str = "z";
 
-/// Returns a sort key that directly precedes those of all versions of `key`.
+/// Returns a sort key just below the sort keys of all versions of the object `key`.
 pub fn before_key(key: &str) -> String {
     format!("k{}", key.replace('\0', "\0\x7f"))
 }
 
-/// Returns a sort key that directly follows those of all versions of `key`.
+/// Returns a sort key just above the sort keys of all versions of the object `key`.
 pub fn behind_key(key: &str) -> String {
     before_key(key) + "\0\x01"
 }

@@ -3,7 +3,7 @@ use std::ops::Range;
 
 /// The minimum size of a transfer chunk, except for the last one.
 pub const PIECE_BYTES_MIN: u64 = 1 << 20;
-/// The maximum number of transfer chunks per version. Its record references one blob for each.
+/// The maximum number of transfer chunks per version. The version's record references one blob per chunk.
 pub const PIECES_MAX: u64 = 10_000;
 
 /// How a version is split into transfer chunks. All have the same size, except the last, which holds the remainder.

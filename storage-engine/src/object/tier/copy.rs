@@ -8,8 +8,8 @@ use crate::version::{Order, VersionId};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Identifies the data of one version in a storage tier. It is derived from the random blob IDs, so a null version
-/// keeps it when tagged and gets a new one when overwritten.
+/// Identifies the data of one version in a storage tier. The ID is derived from the data's random blob IDs. It
+/// therefore stays the same when a null version is tagged, and changes when a null version is overwritten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ColdId(pub(super) u128);
 
@@ -49,7 +49,7 @@ pub struct ColdCopy {
     pub(super) restore_until: Option<u64>,
     /// The blobs of the restored copy, once it exists.
     pub(super) restored: BlobSet,
-    /// When the daily sweep first found the version deleted.
+    /// When the daily check of all tiered versions first found that this version was deleted.
     pub(super) deleted_at: Option<u64>,
     /// The state of the system object when it was read, for compare-and-set.
     pub(super) seen: Option<Order>,

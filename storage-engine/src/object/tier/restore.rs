@@ -28,8 +28,8 @@ impl RestoreQueue {
 }
 
 impl Objects {
-    /// Requests a restored copy on the drives until the midnight after `days` days. An existing copy gets the new
-    /// expiry.
+    /// Requests a temporary copy of tiered data on the local drives. The copy expires after `days` days, rounded up to
+    /// midnight. If a copy already exists, only its expiry changes.
     ///
     /// # Errors
     /// [`Error::Unavailable`] or [`Error::Full`]. The request may still take effect.

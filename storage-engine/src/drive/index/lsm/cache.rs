@@ -2,7 +2,7 @@
 //! needed.
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A cache key: the number of an SSTable, and of a block or page in it.
+/// A cache key: the file number of an SSTable, and the number of a block or index page in that file.
 pub type PieceId = (u64, u64);
 
 pub struct Cache<T> {

@@ -13,8 +13,8 @@ pub struct Place {
 
 /// A non-empty index of blocks or pages.
 ///
-/// Every lookup searches two of these per run, and the cost is dominated by CPU cache misses. A search therefore
-/// compares a dense array of 8 bytes per key, and only compares full keys on a tie.
+/// Every lookup searches two of these indexes per sorted run, and CPU cache misses dominate the cost. A search
+/// therefore compares a dense array of 8 bytes per key, and only compares full keys on a tie.
 pub struct Contents {
     /// How many bytes all names begin with.
     shared: usize,

@@ -30,8 +30,9 @@ impl Merge {
         self.0.end + 1
     }
 
-    /// Moves the next rows to the output run, in SSTable `number` of about `file_bytes`. Returns `true` once the
-    /// compaction is complete and the input runs are removed. After an error, the runs are unchanged.
+    /// Runs one compaction step: moves the next rows into a new SSTable of the output run. The SSTable gets the file
+    /// number `number` and holds about `file_bytes`. Returns `true` once the compaction is complete and the input runs
+    /// are removed. After an error, the runs are unchanged.
     pub fn step(&self, runs: &mut Vec<Run>, files: &SsTables, number: u64, file_bytes: usize) -> Result<bool, Error> {
         // Nothing older is left to hide.
         let drops_removed = self.0.start == 0;

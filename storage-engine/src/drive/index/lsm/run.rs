@@ -103,7 +103,7 @@ impl<'a> Merged<'a> {
         (reader.file.row.name() == file.first_name && is_alone()).then_some(file)
     }
 
-    /// Moves to the first key after the [`lone_file`](Self::lone_file).
+    /// Skips the SSTable that [`lone_file`](Self::lone_file) returned, and moves to the first key after it.
     pub fn skip_file(&mut self) -> Result<(), Error> {
         self.next_file(0)
     }
