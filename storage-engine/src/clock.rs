@@ -46,7 +46,8 @@ impl Clock for ManualClock {
     }
 }
 
-/// A wall clock that shows less was never set: this program is younger than that. 2026-01-01.
+/// 2026-01-01 in Unix milliseconds. This program is newer than that, so a wall clock that shows an earlier time was
+/// never set.
 const SET_MILLIS: u64 = 1_767_225_600_000;
 /// The maximum tolerated clock skew between two machines. Up to this limit, a store's hybrid logical clock advances to
 /// match the machine whose clock is ahead.

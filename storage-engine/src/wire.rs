@@ -22,7 +22,7 @@ use std::ops::Range;
 /// bytes, before anything else could refuse them.
 const FIELDS_MAX: usize = 4096;
 
-/// Room that a new map gets, so that most never grow.
+/// The initial capacity of a map, chosen so that most maps never grow.
 const USUAL_FIELDS: usize = 12;
 const USUAL_BYTES: usize = 384;
 
@@ -54,8 +54,8 @@ pub struct Fields(Option<Box<Values>>);
 struct Values {
     /// Encoded values, one after another; a field that was taken or replaced leaves a gap.
     bytes: Vec<u8>,
-    /// Number of each field and the place of its value, numbers ascending. Readers take from the front, writers add
-    /// at the back.
+    /// Each field's number and the byte range of its value, by ascending number. Readers take from the front, and
+    /// writers add at the back.
     places: VecDeque<(u32, Range<usize>)>,
 }
 
@@ -209,7 +209,7 @@ impl Values {
     }
 }
 
-/// Shows each field of the one map that fills `bytes`, with the place of its value.
+/// Calls `see` with the number and value range of each field of the map that takes up all of `bytes`.
 fn visit(bytes: &[u8], mut see: impl FnMut(u32, Range<usize>)) -> Result<(), Error> {
     let mut d = Decoder::new(bytes);
     let count = d.map()?.ok_or_else(|| Error::Malformed("indefinite-length CBOR maps are not supported".into()))?;

@@ -44,7 +44,7 @@ const ACK_FLUSH: Duration = Duration::from_millis(100);
 /// The ceiling is persisted this far above a promise, so that it costs at most one superblock write in this time.
 /// After a crash the clock of the drive starts up to this far ahead.
 const HEADROOM_MILLIS: u64 = 3_000;
-/// How often the committer looks whether the directory still holds the drive, also while nobody asks anything.
+/// How often the committer checks that the directory still contains the drive, even when there are no requests.
 const FOLDER_CHECK: Duration = Duration::from_secs(2);
 /// Records of hot keys that are kept decoded, per generation of the cache; about 2 KiB each.
 const CACHED_RECORDS: usize = 512;
@@ -209,7 +209,8 @@ impl Committer {
     }
 
     fn stand(&mut self, standing: Membership, answer: oneshot::Sender<Result<(), Error>>) {
-        // How far a whole drive is whole may be written later: an earlier place only costs a longer check.
+        // The catch-up position of a voting drive may be written later: losing it only makes the next comparison
+        // longer.
         let can_wait = standing.joins_above.is_none() && standing.filled == self.superblock.standing.filled;
         self.superblock.standing = standing;
         self.has_news = true;
@@ -253,7 +254,7 @@ impl Committer {
         }
         let epoch = jobs.iter().map(|j| j.request.epoch).max().unwrap_or(0);
         if epoch > self.superblock.epoch {
-            // A newer epoch must be durable before anything is judged under it.
+            // A newer epoch must be durable before any request is evaluated under it.
             self.superblock.epoch = epoch;
             if self.store_superblock().is_err() {
                 return self.commit(jobs);
@@ -280,7 +281,7 @@ impl Committer {
         }
     }
 
-    /// Judges the requests one by one; nothing is written yet.
+    /// Evaluates the requests one by one, without writing anything yet.
     fn judge(&mut self, jobs: Vec<CommitJob>) -> CommitBatch {
         let copied = jobs.iter().map(|job| weight(&job.request)).filter(|bytes| *bytes < LARGE_SHARD_BYTES);
         let mut batch = CommitBatch::with_room_for(jobs.len(), copied.sum());
@@ -477,8 +478,8 @@ fn grows(request: &DriveRequest) -> bool {
     }
 }
 
-/// Whether the request is about an attempt above this ballot. The drive before the one that is being filled was gone
-/// before such an attempt began, so what this one answers counts.
+/// Whether the request is about a write attempt above this ballot. Such an attempt began after the slot's previous
+/// drive was gone, so the reply of the drive that is being rebuilt counts towards quorum.
 fn began_above(request: &DriveRequest, floor: Ballot) -> bool {
     match &request.op {
         DriveOp::Accept { record, .. } | DriveOp::Forward { record, .. } => record.ballot > floor,

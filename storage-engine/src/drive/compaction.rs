@@ -93,7 +93,8 @@ impl Compaction {
                 }
                 if reader.is_at_end() { Step::Checkpoint } else { Step::Read(reader) }
             }
-            // A start goes on from the last checkpoint. Were that older than the segment, it would miss the deletes in it.
+            // Startup resumes from the last checkpoint. If that were older than the segment, the segment's deletes
+            // would be lost.
             Step::Checkpoint => {
                 if !planted::has(Planted::NoCheckpoint) {
                     let index = drive.index().clone();

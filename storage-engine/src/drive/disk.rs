@@ -238,7 +238,8 @@ impl Disk for Directory {
     #[cfg(target_os = "linux")]
     fn read_cached(&self, name: &str, offset: u64, len: usize) -> Option<Vec<u8>> {
         use rustix::io::{ReadWriteFlags, preadv2};
-        // This call needs zeroed memory, which is dear for long reads. Their last byte stands for all, as files are read ahead.
+        // This call needs zeroed memory, which is expensive for long reads. Because of readahead, probing their last
+        // byte is enough.
         let asked = if len <= SHORT_READ_BYTES { len } else { 1 };
         let (file, mut bytes, at) = (self.handle(name, false).ok()?, vec![0; asked], offset + (len - asked) as u64);
         match preadv2(&*file, &mut [io::IoSliceMut::new(&mut bytes)], at, ReadWriteFlags::NOWAIT) {

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 /// The file whose lock says that a process uses the drive.
 const LOCK: &str = "lock";
-/// Where the files of a drive go that is damaged, until the new one in its place is whole.
+/// The subdirectory that keeps the files of a damaged drive until its replacement has been rebuilt.
 const SET_ASIDE: &str = "replaced";
 /// What a drive consists of. Its superblocks come last, so that files which are set aside halfway are still a drive.
 const FILES: [&str; 5] = ["index", "data", "log", "superblock.a", "superblock.b"];

@@ -126,7 +126,7 @@ impl Index {
         let (prefix, damaged) =
             (rows::key_prefix(entry.bucket, &entry.key), || Error::Damaged("a version timestamp entry".into()));
         let (mut from, end) = (rows::births(&prefix), rows::after_prefix(&rows::births(&prefix)));
-        // Of those born at the same time the order decides.
+        // Versions with the same timestamp are ranked by their full `Order`.
         let mut next: Option<Hlc> = None;
         loop {
             let page = self.table.range(&from, &end, BIRTHS_AT_ONCE)?;

@@ -35,7 +35,8 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::task::yield_now;
 use uuid::Uuid;
 
-/// Room in the queue to the committer, in units of 4 KiB and one per request: at most 4 MiB of shards wait per drive.
+/// The capacity of the committer's queue, in units of 4 KiB and one per request. At most 4 MiB of shards wait per
+/// drive.
 const QUEUE_ROOM: u32 = 1_024;
 const ROOM_BYTES: usize = 4 << 10;
 /// Reads up to this size run on the async thread if the kernel has the bytes in memory: a piece of a stripe over four data

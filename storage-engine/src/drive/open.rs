@@ -86,7 +86,7 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Whether the configuration does not fit the drive, which itself is whole.
+    /// Whether the drive is intact but does not match the configuration.
     fn is_mismatch(&self) -> bool {
         matches!(self, OpenError::OtherStore { .. } | OpenError::WrongSlot { .. } | OpenError::OtherLayout { .. })
     }

@@ -26,7 +26,7 @@ pub struct Inbox {
 
 #[derive(Default)]
 struct Bell {
-    /// The committer sleeps, and nobody has taken on to wake it.
+    /// Whether the committer is asleep and no wake-up has been scheduled.
     needs_ringing: Mutex<bool>,
     rung: Condvar,
 }

@@ -217,7 +217,7 @@ impl Occupant {
             Ok(drive) if drive.standing().joins_above.is_some() && !planted::has(Planted::BlankVotes) => {
                 Occupant::Joining { drive, healing: Healing::begun(HealingStage::Filled) }
             }
-            // Nobody knows yet what it missed before.
+            // It is not known yet which writes the drive has missed.
             Ok(drive) => Occupant::Voting { drive, healing: Some(Healing::default()) },
             Err(error) => Occupant::Nobody { why: error.reason() },
         }
@@ -250,7 +250,7 @@ impl Drive for DriveSlot {
     async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardSink>, Error> {
         self.writer()?.create_shard(blob).await
     }
-    /// Also of a drive that is being filled: every block proves itself.
+    /// This also reads from a drive that is being rebuilt, which is safe because every block has a checksum.
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error> {
         self.writer()?.read_shard(blob, range).await
     }

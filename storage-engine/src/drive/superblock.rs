@@ -15,7 +15,8 @@ use uuid::Uuid;
 
 /// The format of a drive that votes.
 const FORMAT_VERSION: u32 = 1;
-/// The format of a drive that is being filled: the same, but programs that know only the first would let it vote.
+/// The format version of a drive that is being rebuilt. The layout is unchanged, but releases that only know version 1
+/// would count the drive towards quorum.
 const JOINING_VERSION: u32 = 2;
 /// The format of a drive whose log was compacted: earlier programs would miss the segments that were freed.
 const COMPACTED_VERSION: u32 = 3;
@@ -267,7 +268,7 @@ impl Superblock {
     }
 }
 
-/// Writes places as two fields: the incarnations at `key`, the positions at the next one.
+/// Writes log positions as two fields: the incarnations at `key`, and the LSNs at the next field number.
 fn put_places(f: &mut Fields, key: u32, places: Option<&LogPlaces>) {
     let Some(places) = places else { return };
     f.put(key, &places.iter().map(|(drive, _)| ByteVec::from(drive.as_bytes().to_vec())).collect::<Vec<_>>());

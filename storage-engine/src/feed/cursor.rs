@@ -15,7 +15,7 @@ use uuid::Uuid;
 /// Format of the cursors written here; cursors of other formats count as expired.
 const FORMAT: u32 = 1;
 
-/// Stands for a log that the reader does not follow.
+/// The placeholder for a log that the reader does not follow.
 const NOT_READ: (Uuid, Lsn) = (Uuid::nil(), 0);
 
 /// The error for a cursor that is invalid or belongs to another store.
@@ -78,7 +78,7 @@ impl Position {
         let found = Self::from_bytes(&cursor.0).map_err(|_| Foreign)?;
         let pairs = || found.places.iter().zip(logs.drives).filter_map(|(held, log)| Some((held.0, log.as_ref()?)));
         let knows_one = pairs().any(|(held, log)| held == log.incarnation);
-        // A reader that began while a drive was away says nothing about it.
+        // A cursor that was created while a drive was offline has no position for that drive.
         let knows_another = found.places.is_empty() || pairs().any(|(held, _)| held != NOT_READ.0);
         if (knows_another && !knows_one) || found.epoch > logs.epoch {
             return Err(Foreign);

@@ -26,7 +26,7 @@ pub struct Reach<'a> {
 }
 
 impl Reach<'_> {
-    /// Everything that is older is dealt with once the logs are dealt with up to `places`.
+    /// Returns the timestamp before which all changes have been processed, once the logs are processed up to `places`.
     fn through(&self, tails: &[DriveTail], places: &BTreeMap<usize, Lsn>) -> Hlc {
         let end = |tail: &DriveTail| {
             let place = places.get(&tail.slot).copied().unwrap_or(0);

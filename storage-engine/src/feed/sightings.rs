@@ -19,9 +19,9 @@ type VersionName = (BucketId, String, VersionId);
 /// The log positions of recently delivered changes, used to suppress duplicates.
 #[derive(Debug, Default)]
 pub struct Sightings {
-    /// The incarnations of the drives that the places refer to.
+    /// The incarnations of the drives that the log positions refer to.
     incarnations: Vec<Uuid>,
-    /// The hash of the state and, by slot, its place in the log.
+    /// The hash of the state, and its position in the log of each slot.
     seen: BTreeMap<VersionName, (u64, BTreeMap<usize, Lsn>)>,
     /// Oldest first: the next to be forgotten.
     order: VecDeque<VersionName>,

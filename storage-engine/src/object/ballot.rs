@@ -349,7 +349,7 @@ impl Inner {
         self.ask_all_in(self.epoch(), bucket, key, op)
     }
 
-    /// The same for an operation that began in this epoch.
+    /// Sends one request to every drive, for an operation that began in `epoch`.
     fn ask_all_in(&self, epoch: u64, bucket: BucketId, key: &str, op: impl Fn(usize) -> DriveOp) -> Fanout {
         self.ask_some(epoch, bucket, key, |_| true, op)
     }

@@ -32,8 +32,8 @@ const GATHER: Duration = Duration::from_millis(5);
 /// How long a quiet feed waits before it checks whether enough drives still answer.
 const RECHECK: Duration = Duration::from_secs(5);
 
-/// How long a quiet feed delays the news that its position has moved without a change to show. Usually drives that log
-/// later than others cause this, and one answer then covers many such moves.
+/// How long an idle feed waits before it reports that its cursor has advanced without a change to deliver. Slower
+/// drives usually cause this, and one response then covers many such advances.
 const REPORT_DELAY: Duration = Duration::from_millis(50);
 
 /// Attempts resolved at the same time.

@@ -11,7 +11,7 @@ use super::{Bucket, Conditions, Error, Inner, Objects, Versioning};
 use crate::record::Record;
 use crate::version::{Ballot, Guards, Hlc, Order, Purges, Version, VersionId};
 
-/// How often the purge of a null version is tried again because somebody wrote it in between.
+/// The maximum number of attempts to permanently delete a null version that is being written concurrently.
 const RACES_MAX: u32 = 16;
 
 /// The result of a DELETE.
@@ -114,7 +114,8 @@ impl Inner {
         Ok(Deleted { version_id: Some(id), delete_marker: is_marker })
     }
 
-    /// Checks whether the purge just written is in effect: somebody may have set a guard in the meantime.
+    /// Checks that the permanent delete just written is in effect. A retention or legal hold may have been set
+    /// meanwhile.
     async fn confirm_purge(&self, bucket: &Bucket, key: &str, id: VersionId) -> Result<(), Error> {
         match self.read_one(bucket.id, key, id).await? {
             Some((now, _)) if now.version.has_void_purge() => {
@@ -181,8 +182,8 @@ impl Inner {
         Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
     }
 
-    /// Lifts the governance retention of the null version first, because drives judge its purge by their own record.
-    /// `false`: somebody wrote the null version in the meantime.
+    /// Removes the governance retention of the null version first, because drives check its permanent delete against
+    /// their own record. Returns `false` if the null version was written concurrently.
     async fn lift_null_retention(
         &self,
         bucket: &Bucket,

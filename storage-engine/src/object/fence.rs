@@ -30,7 +30,7 @@ struct FenceState {
 #[derive(Debug)]
 struct BucketFence {
     drill: String,
-    /// Reads are turned away too.
+    /// Whether reads are rejected too.
     shuts_reads: bool,
     until: Instant,
 }

@@ -45,7 +45,7 @@ pub struct Healer {
     slots: Vec<Arc<DriveSlot>>,
     /// Requests of clients when they were last counted.
     requests: Mutex<u64>,
-    /// A drive is to be filled.
+    /// Notified when a new drive needs to be rebuilt.
     joined: Notify,
     /// Each new drive gets an epoch of its own.
     joins: tokio::sync::Mutex<()>,
@@ -284,7 +284,7 @@ impl Healer {
         for Target { drive, .. } in targets {
             if let Some(places) = &places {
                 let standing = Membership { whole_through: Some(places.clone()), ..drive.standing() };
-                // If it fails, the drive is offline, and filled from an earlier place when it is back.
+                // If this fails, the drive is offline. When it returns, its rebuild resumes from an earlier position.
                 drop(drive.stand(standing).await);
             }
             self.slots[drive.slot()].show(drive, (part * 1_000.0) as u32, seconds_left);
@@ -315,7 +315,7 @@ impl Healer {
         }
     }
 
-    /// Gives drives that vote what they missed. Then they are whole up to `mark`.
+    /// Copies missed writes to the drives that count towards quorum. They are then in sync up to `mark`.
     async fn catch_up(&self, mark: &LogPlaces) {
         let lagging = self.slots.iter().filter_map(|slot| {
             let missed = slot.missed();
@@ -343,7 +343,7 @@ impl Healer {
         }
     }
 
-    /// Drives that missed nothing are whole up to `mark`.
+    /// Records that the drives that missed nothing are in sync up to `mark`.
     async fn note_whole(&self, mark: &LogPlaces) {
         for drive in self.voters().into_iter().filter(|drive| self.slots[drive.slot()].lagging().is_none()) {
             let standing = drive.standing();
@@ -381,7 +381,7 @@ impl Progress {
     }
 }
 
-/// The places that are not after any of the marks.
+/// Returns log positions that are at or before all of the marks.
 fn earliest(marks: &[Option<LogPlaces>]) -> LogPlaces {
     let Some((Some(first), rest)) = marks.split_first() else { return LogPlaces::new() };
     let mut places = first.clone();

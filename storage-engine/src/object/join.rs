@@ -54,7 +54,8 @@ impl Inner {
         self.join_traced(bucket, version, passed, None).await.map(drop)
     }
 
-    /// The same with a traceparent. Returns how many drives had synced when it was acked.
+    /// Merges changes into a version and records a traceparent. Returns how many drives had synced them when they were
+    /// acknowledged.
     async fn join_traced(
         &self,
         bucket: BucketId,

@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 /// How often the buckets are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
-/// How long changed rules are left alone: somebody may still be looking at what they would take.
+/// The delay before changed rules are applied, so that an operator can review what they would remove.
 const SETTLE_MILLIS: u64 = 5 * 60_000;
 /// When what had to wait is looked at again.
 const AGAIN_MILLIS: u64 = 3_600_000;
@@ -43,7 +43,8 @@ const TURN: Duration = Duration::from_secs(60);
 const KEEP_EVERY: Duration = Duration::from_secs(20);
 /// Versions removed at the same time while nobody else uses the store, so that the drives write them together.
 const AT_ONCE: usize = 32;
-/// The same beside clients. Few at a time, but all the time, are felt less than many now and then.
+/// The number of versions removed concurrently while clients are active. A steady trickle affects clients less than
+/// occasional bursts.
 const BESIDE_CLIENTS: usize = 4;
 /// Versions removed one after the other before clients are looked for.
 const ROUNDS: usize = 16;
@@ -105,7 +106,7 @@ impl Expirer {
         Ok(is_busy)
     }
 
-    /// Begins a pass over the bucket if it is time for one, or goes on with it. Returns whether it is not at its end.
+    /// Starts a scan of the bucket if one is due, or resumes the current one. Returns whether the scan is unfinished.
     async fn tend(&self, bucket: &Bucket, turn: Duration) -> Result<bool, Error> {
         let inner = &self.objects.0;
         let Some(set) = inner.lifecycle_of(bucket).await? else { return Ok(false) };

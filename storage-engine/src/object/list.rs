@@ -120,7 +120,7 @@ impl Inner {
                 Some(Record { version: Version { birth: Some(birth), .. }, .. }) => {
                     self.take_versions(bucket, &key, Some(birth.order), &mut walk).await?;
                 }
-                // What was never born comes after all that was.
+                // Records without a `birth` sort after all others.
                 Some(_) => {}
             }
         }
@@ -222,7 +222,7 @@ impl ListWalk {
         after.is_some_and(|after| after.starts_with(under)).then(|| beyond(under))
     }
 
-    /// Rows that the page still has room for.
+    /// Returns how many more entries fit in the page.
     fn room(&self) -> usize {
         self.list.limit.saturating_sub(self.page.entries.len() + self.page.common_prefixes.len())
     }

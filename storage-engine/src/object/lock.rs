@@ -7,7 +7,7 @@ use super::{Error, Objects};
 use crate::version::guard::{GuardRefusal, Retention};
 use crate::version::{Guards, Hlc, Stamp, Version, VersionId};
 
-/// How often a guard of the null version is tried again because somebody wrote it in between.
+/// The maximum number of attempts to change the Object Lock state of a null version that is being written concurrently.
 const RACES_MAX: usize = 16;
 
 impl Objects {

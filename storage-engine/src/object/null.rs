@@ -10,7 +10,7 @@ use crate::record::Record;
 use crate::version::null::{Arrival, arrival};
 use crate::version::{Origin, Stamp, Version, VersionId, merge};
 
-/// How often the null version is compared again because somebody wrote it in between.
+/// The maximum number of attempts to compare and update a null version that is being written concurrently.
 const RACES_MAX: usize = 16;
 const RACE: &str = "null version unchanged since it was compared";
 

@@ -76,7 +76,7 @@ impl Inner {
             view.aborts.retain(|(id, _)| ids.contains(id));
         }
         let mut records = self.decide_views_for(ReadScope::All, bucket, key, views).await?;
-        // Where a null version was written anew meanwhile, its new place counts.
+        // If a null version was overwritten meanwhile, its new timestamp counts.
         let is_here = |at: Hlc| through.is_none_or(|through| at >= through);
         records.retain(|r| ids.contains(&r.id()) && r.version.birth.as_ref().is_some_and(|b| is_here(b.order.hlc)));
         Ok(VersionsPage { records, next: through.map(Hlc::before) })

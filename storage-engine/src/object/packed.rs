@@ -101,7 +101,7 @@ impl Inner {
         self.swap_document(&(documents_of(bucket) + &stored.range.end), stored.seen.as_ref(), Some(&content)).await
     }
 
-    /// The pack that covers a place.
+    /// Returns the pack whose range contains the sort key `place`.
     async fn pack_at(&self, bucket: BucketId, place: &str) -> Result<StoredPack, Error> {
         for _ in 0..RACES_MAX {
             let stored = self.first_pack_behind(bucket, place).await?;
@@ -133,7 +133,7 @@ impl Inner {
         Ok(StoredPack { pack: Pack::default(), range: String::new()..END.to_owned(), seen: None })
     }
 
-    /// Read anew, because packing may have begun since the caller read the bucket.
+    /// Reads the bucket's `packed_through` again, because packing may have begun since the caller read the bucket.
     async fn packed_through(&self, bucket: &Bucket) -> Result<Option<Hlc>, Error> {
         match self.bucket_by_name(&bucket.name).await? {
             now if now.id == bucket.id => Ok(now.packed_through),

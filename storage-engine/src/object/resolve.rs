@@ -23,8 +23,8 @@ use std::sync::atomic::Ordering;
 /// How often a read starts over because new components arrive; each time it writes some forward.
 const ROUNDS_MAX: usize = 32;
 
-/// How long a young undecided attempt is only watched before it is forced: its writer is most likely alive and about
-/// to finish, and a fence would make it start again.
+/// How long a reader waits for a recent undecided write attempt before forcing a decision. The writer is probably about
+/// to finish, and would have to start again if the drives refused its attempt.
 const WRITER_TIMEOUT_MILLIS: u64 = 100;
 
 /// Returns the newest version that is visible in S3, which may be a delete marker.

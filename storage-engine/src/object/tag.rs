@@ -6,7 +6,7 @@ use crate::record::Record;
 use crate::version::{AccessList, Hlc, Stamp, Tags, Version, VersionId};
 use std::collections::BTreeMap;
 
-/// How often a change of a null version is tried again because somebody wrote it in between.
+/// The maximum number of attempts to change a null version that is being written concurrently.
 const RACES_MAX: usize = 16;
 
 impl Objects {

@@ -74,7 +74,7 @@ impl Tiers {
         self.get(class)?.delete(name).await.map_err(|why| self.failed(class, &why))
     }
 
-    /// Notes the trouble, which stays until the keeper finds that the tier works.
+    /// Records a tier's error, which is kept until the `TierKeeper` finds that the tier works again.
     fn failed(&self, class: &str, why: &str) -> Error {
         let error = Error::Tier { class: class.to_owned(), why: why.to_owned() };
         self.troubles.note(class, Some(error.to_string()));

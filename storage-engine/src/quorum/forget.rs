@@ -37,7 +37,7 @@ impl KeyView {
             // A change with an old date may have come from another site just now.
 && held().all(|r| r.pending_since <= floor.millis())
 && self.aborts.iter().all(|(of, ballot)| *of != id || *ballot <= floor);
-        // A purge counts for all attempts at its version. Each null version stands for itself.
+        // A permanent delete applies to all write attempts of its version. Each null version is checked separately.
         let is_over = match id.is_null() {
             true => held().all(|r| is_deleted(bucket, &r.version)),
             false => held().next().is_none() || self.tombstoned(id),

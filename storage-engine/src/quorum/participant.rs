@@ -536,7 +536,7 @@ impl KeyView {
         self.tombstoned_with(id, &Guards::default())
     }
 
-    /// The same, considering `more` guards that just arrived.
+    /// Whether the version is permanently deleted, also considering the Object Lock state `more` that has just arrived.
     fn tombstoned_with(&self, id: VersionId, more: &Guards) -> bool {
         let held = || self.records.iter().filter(|r| r.id() == id);
         if id.is_null() || held().all(|r| r.version.purges.is_empty()) {

@@ -30,7 +30,7 @@ impl<'a> Borrowed<'a> {
             _ => is_usual = false,
         })?;
         if !is_usual {
-            // It has fields of a later format, or one stands twice, which is an error.
+            // The map has fields from a newer format, or a duplicate field, which is an error.
             map.unknown = Fields::parse(bytes)?;
             for key in 0..KNOWN as u32 {
                 map.unknown.remove(key, |_| Ok(()))?;

@@ -29,7 +29,7 @@ pub fn write(path: &Path, mut offset: u64, parts: &[Bytes]) -> Option<io::Result
     Some(Ok(()))
 }
 
-/// The same bytes in runs of whole sectors that are aligned in memory. Only those are copied that do not stand so already.
+/// Regroups the bytes into buffers of whole sectors that are aligned in memory. Only unaligned bytes are copied.
 fn aligned(parts: &[Bytes]) -> Vec<Bytes> {
     let (mut runs, mut loose, mut at) = (Vec::new(), Vec::<&[u8]>::new(), 0usize);
     for part in parts {

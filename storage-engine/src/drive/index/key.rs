@@ -243,8 +243,8 @@ impl AttemptsBefore {
     }
 }
 
-/// When the attempts at a version were born, unless a write quorum is known to hold that it is permanently deleted: until then
-/// readers have to meet it, so that they all say the same.
+/// Returns the creation times of a version's write attempts, unless a write quorum is known to have its permanent
+/// delete. Until then, readers must find the version, so that they all return the same result.
 fn born(view: &KeyView, id: VersionId) -> BTreeSet<Hlc> {
     let live = view.records.iter().filter(|r| r.id() == id && (!id.is_null() || r.version.is_live()));
     let born: BTreeSet<Hlc> = live.filter_map(|r| r.version.birth.as_ref()).map(|birth| birth.order.hlc).collect();

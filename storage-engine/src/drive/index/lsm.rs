@@ -46,9 +46,9 @@ pub struct Sizes {
 const SIZES: Sizes = Sizes { layer_bytes: 4 << 20, file_bytes: 8 << 20 };
 /// Drives that take turns in writing their memtables instead of all writing at the same moment.
 const STAGGERED: usize = 8;
-/// How many times its size a memtable may reach while the disk has no room for the one before.
+/// How many times its target size a memtable may reach while the disk is too full to flush the previous one.
 const OVERFULL: usize = 8;
-/// How soon the writer looks again whether there is room, or the last reader of a replaced file is done.
+/// How soon the writer checks again for free space, or whether the last reader of a replaced file has finished.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// A size-tiered LSM tree: memtables on top of sorted runs of SSTables.
@@ -79,7 +79,7 @@ struct RowState {
     /// The newest first.
     runs: Arc<[Run]>,
     memtables_flushed: u64,
-    /// The writer finds no room on the disk, and tries again and again.
+    /// The disk is full, and the writer keeps retrying.
     is_full: bool,
     /// Why no more rows are accepted.
     failed: Option<Error>,
@@ -139,7 +139,7 @@ impl LsmTree {
         self.noting_damage(found.unwrap_or(Ok(None)))
     }
 
-    /// Shows at most `most` rows from one snapshot. Returns how many, and where to go on if there may be more.
+    /// Visits at most `most` rows from one snapshot. Returns how many, and where to resume if there may be more.
     fn page(&self, from: &[u8], to: &[u8], most: usize, see: SeeRow<'_>) -> Result<(usize, Option<Vec<u8>>), Error> {
         // Only those memtables and runs are read that may have the stem, if all the names have the same.
         let stem = rows::stem_of_range(from, to).map(|stem| (stem, StemHash::of(stem)));
@@ -162,7 +162,7 @@ impl LsmTree {
                 see(name, value);
                 shown += 1;
             }
-            // The row of the files was shown, or a young one hides it.
+            // The SSTable row was visited, or a memtable row shadows it.
             if shown < most && (in_memory.is_none() || in_files.is_some_and(|(old, _)| old == name)) {
                 old.advance()?;
             }
@@ -171,7 +171,7 @@ impl LsmTree {
         Ok((shown, memtable.next))
     }
 
-    /// Damage ends the index, so that the drive goes offline and makes it anew when it is opened again.
+    /// Corruption makes the index fail, so that the drive goes offline and rebuilds the index when it is reopened.
     fn noting_damage<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
         if let Err(damaged @ Error::Damaged(_)) = &read {
             self.shared.fail(damaged.clone());

@@ -8,7 +8,7 @@ use crate::record::BucketId;
 use crate::version::{Hlc, VersionId};
 use std::collections::BTreeSet;
 
-/// Rows read first of versions that may stand side by side: a version has about three.
+/// The number of rows in the first read of versions that may be adjacent. A version has about three rows.
 const ROWS_AT_FIRST: usize = 16;
 /// Most rows that are read at a time.
 const PAGE_ROWS: usize = 256;
@@ -46,7 +46,8 @@ impl Index {
         Ok(OlderVersions { view, through })
     }
 
-    /// The ids of about `limit` versions born at this time or before, and the time from which on these are all.
+    /// Returns the IDs of about `limit` versions created at or before this time, and the time back to which the list is
+    /// complete.
     fn births(
         &self,
         prefix: &[u8],
@@ -63,7 +64,7 @@ impl Index {
                 let Some(IndexRow::Born(at, id)) = IndexRow::read(&name[prefix.len()..]) else {
                     return Err(Error::Damaged("a version timestamp entry".into()));
                 };
-                // Those born at the same time stay together: their order is not that of the rows.
+                // Versions with the same timestamp stay in one page, because their order differs from that of the rows.
                 if ids.len() >= limit && last.is_some_and(|last| at < last) {
                     return Ok((ids, last));
                 }
@@ -77,8 +78,8 @@ impl Index {
         }
     }
 
-    /// These versions of a spread key. Most of them stand side by side, because ids rise with time, so that rows are read
-    /// in pages; a page is short where others stand between them.
+    /// Loads these versions of a key whose records are in separate rows. IDs increase with time, so most of the
+    /// versions are adjacent and rows are read in pages. A page is short where other versions lie between them.
     fn some_versions(&self, prefix: &[u8], ids: &BTreeSet<VersionId>) -> Result<Vec<VersionState>, Error> {
         let damaged = || Error::Damaged("a version entry of a key".into());
         let Some(last) = ids.last() else { return Ok(Vec::new()) };

@@ -168,7 +168,7 @@ fn check_one(disk: &dyn Disk, incarnation: Uuid, after: Lsn, through: Lsn) -> Re
         return Ok((begin <= through + 1).then_some(begin - 1));
     }
     let mut following = None;
-    // A shard that is mended while its segment is freed leaves a file behind.
+    // A shard that is repaired while its segment is being freed leaves a file behind.
     for number in numbers(disk)?.into_iter().rev().filter(|number| !gaps.has(*number)) {
         let header = disk.read_at(&name(number), 0, SEGMENT_HEADER as usize)?;
         let Some(first) = segment::read_segment_header(&header, incarnation) else {

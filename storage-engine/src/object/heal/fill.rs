@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Records of the logs that are dealt with before the drives note how far they are.
+/// The number of log records that are processed before the drives save their progress.
 const SPAN: Lsn = 10_000;
 /// Log entries read of each drive at a time.
 const PAGE: usize = 500;
@@ -137,7 +137,7 @@ impl Healer {
                     "too few drives are online to decide whether an interrupted write was committed".into(),
                 ));
             }
-            // Drives log the same change at different places, so it can be met several times.
+            // Drives log the same change at different positions, so it can be found several times.
             found.settled.retain(|change| seen.insert((change.event.version.id, change.event.version.state_hash())));
             let places = |tail: &DriveTail| {
                 let flagged = tail.entries.iter().filter(|logged| is_flagged(&logged.record));

@@ -104,7 +104,7 @@ impl Healer {
     pub async fn forget_after(&self, raise: Duration, again: Duration) -> Result<usize, Error> {
         let Some(drives) = self.whole_drives() else { return Ok(0) };
         let state = || self.forgetting.state();
-        // The floor counts once a heal has begun after the promises, and all drives are whole.
+        // The floor takes effect once a healing round has begun after the promises, and all drives are in sync.
         let refused = {
             let mut state = state();
             let whole = state.heals.1;
@@ -168,7 +168,7 @@ impl Healer {
                 (true, None) => continue,
             };
             match self.forget_from(source, bucket.id, floor, (!bucket.is_only_here).then_some(&bucket)).await {
-                // A pack needs room, which the other buckets may free.
+                // A tombstone pack needs free space, which processing the other buckets may provide.
                 Err(Error::Full | Error::NoSuchBucket(_)) => {}
                 forgotten => count += forgotten?.0,
             }
@@ -176,7 +176,8 @@ impl Healer {
         Ok(count + self.forget_former(floor).await?)
     }
 
-    /// Forgets what deleted buckets have left behind. Nobody can read it, and a bucket made again is another one.
+    /// Garbage-collects the tombstones of deleted buckets. They cannot be read, because a recreated bucket has a new
+    /// ID.
     async fn forget_former(&self, floor: Ballot) -> Result<usize, Error> {
         let mut count = 0;
         for document in self.inner().documents(FORMER).await? {
@@ -209,7 +210,7 @@ impl Healer {
         packs: Option<&Bucket>,
     ) -> Result<(usize, bool), Error> {
         let place = (bucket, source.slot());
-        // Every link and every receiver of events has to be told of a delete first.
+        // Every replication link and every notification target must receive a delete first.
         let read_by_all = self.inner().read_by_all(bucket, source.slot()).await?;
         let mut after = self.forgetting.state().places.get(&place).copied().unwrap_or(0);
         let (mut count, mut is_all) = (0, true);

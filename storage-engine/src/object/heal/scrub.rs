@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 /// How often a drive is looked at, whether it is time to read on.
 const TURN: Duration = Duration::from_secs(10);
-/// Log records between two notes of the place.
+/// The number of log records between two saves of the scrub position.
 const STEP: Lsn = 1_000;
 /// Changes read at a time.
 const PAGE: usize = 100;
@@ -26,7 +26,7 @@ const DAY_MILLIS: u64 = 86_400_000;
 enum Ended {
     /// Something does not answer. It is read later.
     Unreachable,
-    /// The drive cannot be mended in place.
+    /// The drive cannot be repaired in place.
     Damaged(String),
 }
 

@@ -138,7 +138,7 @@ impl LifecyclePass {
         DocumentContent { fields, ..DocumentContent::default() }
     }
 
-    /// What cannot be read counts as nothing: then the walk begins anew.
+    /// Fields that cannot be parsed are treated as absent, and the scan then starts from the beginning.
     fn from_document(bucket: BucketId, document: &SystemDocument) -> Self {
         let fields = &document.content.fields;
         let number = |name: &str| fields.get(name).and_then(|number| number.parse::<u64>().ok());

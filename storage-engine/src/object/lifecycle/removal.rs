@@ -22,13 +22,13 @@ const RACE: &str = "version unchanged since it became due";
 /// The outcome of expiring a version that was due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::object) enum Removed {
-    /// It expired: a marker hides it or, without versioning, it is deleted.
+    /// The version expired: a delete marker hides it or, without versioning, it was deleted.
     Expired,
-    /// It was permanently deleted.
+    /// The version was permanently deleted.
     Purged,
     /// A delete marker was removed.
     Marker,
-    /// It is not due any more: somebody changed it, or wrote a newer one.
+    /// The version is no longer due, because it was changed or a newer one was written.
     Changed,
     /// A retention or a legal hold forbids it.
     Guarded,
@@ -130,8 +130,8 @@ impl Inner {
         Ok(now.is_none_or(|(record, _)| rule.covers.has(&record.version)))
     }
 
-    /// Deletes the latest version as a client would: without versioning for good, with suspended versioning by a null
-    /// marker.
+    /// Deletes the latest version as a client would: permanently without versioning, or with a null delete marker if
+    /// versioning is suspended.
     async fn delete_unversioned(&self, bucket: &Bucket, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
         let key = due.version.key.as_str();
         let make = |hlc: Hlc, version_id, base| {
@@ -225,7 +225,8 @@ impl Inner {
         self.join(bucket, purge, version, None).await
     }
 
-    /// Makes the purge of a version void by a legal hold that is lifted at once: whoever purged it had not seen that.
+    /// Cancels the permanent delete of a version by setting a legal hold and removing it at once. The delete becomes
+    /// invalid because its author had not seen that hold.
     async fn revive(&self, bucket: BucketId, purged: &Version) -> Result<(), Error> {
         let stamp = self.stamp(self.clock.stamp(purged.max_hlc()));
         let mut later_guards = Guards::default().hold(true, &stamp);

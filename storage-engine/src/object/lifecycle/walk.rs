@@ -50,7 +50,7 @@ impl Inner {
     ) -> Result<DuePage, Error> {
         let mut page = DuePage { due: Vec::new(), moves: Vec::new(), keys: 0, is_cut: false, next: None };
         let mut prefixes = rules.prefixes().into_iter();
-        // The rules may have changed since the place was kept.
+        // The rules may have changed since the position was saved.
         let is_ahead = |prefix: &&str| place.is_none_or(|place| *prefix >= place.prefix.as_str());
         let Some(prefix) = prefixes.find(is_ahead) else { return Ok(page) };
         let after = place.filter(|place| place.prefix == prefix).and_then(|place| place.after.as_deref());

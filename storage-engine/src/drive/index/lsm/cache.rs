@@ -39,7 +39,7 @@ impl<T> Cache<T> {
     }
 
     fn slot(&self, (file, piece): PieceId) -> MutexGuard<'_, Slot<T>> {
-        // The pieces of one file stand side by side, so that they do not push each other out.
+        // The blocks of one file get consecutive slots, so that they do not evict each other.
         let at = (file.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) + piece;
         self.slots[at as usize % self.slots.len()].lock().unwrap_or_else(PoisonError::into_inner)
     }

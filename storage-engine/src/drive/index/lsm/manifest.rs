@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-/// The first bytes of a manifest. An index with others is made anew.
+/// The magic number of a manifest. An index with a different one is rebuilt.
 const MAGIC: &[u8] = b"ISTHMIX1";
 
 pub fn name(number: u64) -> String {

@@ -44,7 +44,7 @@ impl Run {
     }
 }
 
-/// Stands on one row of a run.
+/// A cursor over the rows of one run.
 struct RunReader<'a> {
     /// Of two rows with one name, that with the lower age counts.
     age: usize,
@@ -62,7 +62,7 @@ impl RunReader<'_> {
 /// A merging iterator over several runs. It visits keys in order and returns the newest row for each.
 pub struct Merged<'a> {
     files: &'a SsTables,
-    /// The runs that have rows left, by the row they stand on.
+    /// The runs that have rows left, ordered by their current row.
     #[allow(clippy::vec_box)] // they change places with many rows, and a pointer is less to move
     readers: Vec<Box<RunReader<'a>>>,
 }

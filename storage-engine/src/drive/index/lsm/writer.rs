@@ -23,7 +23,7 @@ pub struct IndexWriter {
     manifest: u64,
     /// The last number that a file or a manifest got.
     number: u64,
-    /// Merges under way. Each is about newer runs than the one before it, and ends before that goes on.
+    /// The compactions in progress. Each covers newer runs than the previous one, and finishes before that one resumes.
     merges: Vec<Merge>,
     /// The last step of a merge could not be written; it is tried again after the next memtable.
     is_stuck: bool,
@@ -60,7 +60,7 @@ impl IndexWriter {
         self.remove_replaced();
         if let Err(error) = ended {
             if let Error::Damaged(_) = error {
-                // Without a manifest the next open makes the index anew.
+                // Without a manifest, the index is rebuilt when it is next opened.
                 drop(self.files.disk.remove(&manifest::name(self.manifest)));
             }
             self.shared.fail(error);
@@ -90,7 +90,7 @@ impl IndexWriter {
                 _ => Ok(()),
             };
             match done {
-                // The drive must go on, because only it can free space.
+                // The drive must keep running, because only it can free space.
                 Err(Error::Full) if !is_closed => {
                     self.shared.state().is_full = true;
                     self.shared.changed.notify_all();
