@@ -44,7 +44,7 @@ const ACK_FLUSH: Duration = Duration::from_millis(100);
 /// The ceiling is persisted this far above a promise, so that it costs at most one superblock write in this time.
 /// After a crash the clock of the drive starts up to this far ahead.
 const HEADROOM_MILLIS: u64 = 3_000;
-/// How often the committer looks whether the directory still holds the drive, also while nobody asks anything.
+/// How often the committer checks that the directory still contains the drive, even when there are no requests.
 const FOLDER_CHECK: Duration = Duration::from_secs(2);
 /// Records of hot keys that are kept decoded, per generation of the cache; about 2 KiB each.
 const CACHED_RECORDS: usize = 512;
@@ -63,7 +63,7 @@ pub struct CommitJob {
     pub room: OwnedSemaphorePermit,
 }
 
-/// A message to the committer.
+/// A message to the committer, the thread that performs a drive's writes.
 pub enum CommitMessage {
     /// Evaluate and commit a request.
     Call(CommitJob),
@@ -97,7 +97,8 @@ pub struct Committer {
     pub buckets: BucketCounts,
     /// A cache of recently used keys.
     pub cache: KeyCache,
-    /// Buckets with changes that are not synced yet. Their change feed readers are notified after the sync.
+    /// The buckets that have changes which are not synced to disk yet. Their change feed readers are notified after the
+    /// sync.
     pub unannounced: BTreeSet<BucketId>,
     /// When the directory was last verified to still contain this drive.
     pub checked_at: Instant,
@@ -208,7 +209,8 @@ impl Committer {
     }
 
     fn stand(&mut self, standing: Membership, answer: oneshot::Sender<Result<(), Error>>) {
-        // How far a whole drive is whole may be written later: an earlier place only costs a longer check.
+        // The catch-up position of a voting drive may be written later: losing it only makes the next comparison
+        // longer.
         let can_wait = standing.joins_above.is_none() && standing.filled == self.superblock.standing.filled;
         self.superblock.standing = standing;
         self.has_news = true;
@@ -230,8 +232,9 @@ impl Committer {
         })
     }
 
-    /// Writes the superblock, after checking that the directory still contains this drive. Otherwise an emptied or
-    /// replaced directory would look like an intact drive at the next start, and would vote without its records.
+    /// Writes the superblock, after checking that the directory still contains this drive. Without that check, an
+    /// emptied or replaced directory would look like an intact drive at the next start, and would count towards quorum
+    /// although its records are gone.
     pub(super) fn store_superblock(&mut self) -> Result<(), Error> {
         self.state.check_online()?;
         self.check_folder()?;
@@ -251,7 +254,7 @@ impl Committer {
         }
         let epoch = jobs.iter().map(|j| j.request.epoch).max().unwrap_or(0);
         if epoch > self.superblock.epoch {
-            // A newer epoch must be durable before anything is judged under it.
+            // A newer epoch must be durable before any request is evaluated under it.
             self.superblock.epoch = epoch;
             if self.store_superblock().is_err() {
                 return self.commit(jobs);
@@ -278,7 +281,7 @@ impl Committer {
         }
     }
 
-    /// Judges the requests one by one; nothing is written yet.
+    /// Evaluates the requests one by one, without writing anything yet.
     fn judge(&mut self, jobs: Vec<CommitJob>) -> CommitBatch {
         let copied = jobs.iter().map(|job| weight(&job.request)).filter(|bytes| *bytes < LARGE_SHARD_BYTES);
         let mut batch = CommitBatch::with_room_for(jobs.len(), copied.sum());
@@ -414,7 +417,7 @@ impl Committer {
         if is_raised { self.store_superblock() } else { Ok(()) }
     }
 
-    /// Applies rows to the index, which is then up to date with the log.
+    /// Writes rows to the index, and records that the index is up to date with the commit log.
     pub(super) fn apply(&self, mut rows: RowChanges) -> Result<(), Error> {
         Index::stage_counts(self.log.usage(), &self.buckets, &mut rows);
         let applied = self.index.commit(rows, self.log.next() - 1);
@@ -475,8 +478,8 @@ fn grows(request: &DriveRequest) -> bool {
     }
 }
 
-/// Whether the request is about an attempt above this ballot. The drive before the one that is being filled was gone
-/// before such an attempt began, so what this one answers counts.
+/// Whether the request is about a write attempt above this ballot. Such an attempt began after the slot's previous
+/// drive was gone, so the reply of the drive that is being rebuilt counts towards quorum.
 fn began_above(request: &DriveRequest, floor: Ballot) -> bool {
     match &request.op {
         DriveOp::Accept { record, .. } | DriveOp::Forward { record, .. } => record.ballot > floor,
@@ -503,8 +506,9 @@ fn answer(job: CommitJob, reply: Result<DriveReply, Error>) {
 
 type KeyName = (BucketId, String);
 
-/// The Paxos promises per key since startup: the ballot below which the drive refuses writes. When a key's entry is
-/// evicted, the promise for all keys is raised to cover it.
+/// The Paxos promises that a drive has made since startup. For each key, this is the ballot below which the drive
+/// refuses writes. When per-key entries are evicted, the promise that applies to all keys (`floor`) is raised to the
+/// highest of them.
 pub struct Promises {
     by_key: BTreeMap<KeyName, Ballot>,
     /// The ballot below which the drive refuses writes to any key.
@@ -568,8 +572,8 @@ impl KeyCache {
         }
         Ok(held)
     }
-    /// Evicts cold keys after `changes` were written. It must not be called within a batch, whose changes exist only in
-    /// the cache.
+    /// Evicts keys that were not used recently, after `changes` were written. Do not call it in the middle of a batch,
+    /// because the batch's changes exist only in this cache.
     pub fn trim(&mut self, changes: usize) {
         // Of a hot key more and more versions would be kept.
         for key in std::mem::take(&mut self.spread) {

@@ -35,7 +35,8 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::task::yield_now;
 use uuid::Uuid;
 
-/// Room in the queue to the committer, in units of 4 KiB and one per request: at most 4 MiB of shards wait per drive.
+/// The capacity of the committer's queue, in units of 4 KiB and one per request. At most 4 MiB of shards wait per
+/// drive.
 const QUEUE_ROOM: u32 = 1_024;
 const ROOM_BYTES: usize = 4 << 10;
 /// Reads up to this size run on the async thread if the kernel has the bytes in memory: a piece of a stripe over four data
@@ -81,7 +82,8 @@ pub struct SharedByDrives {
     pub recent: Recent,
     /// The maximum size of a log segment.
     pub segment_bytes: u64,
-    /// A lock that a drive holds while it compacts with its last free space, so that only one does so at a time.
+    /// A lock that a drive holds while it uses the last of its free space for compaction, so that only one drive does
+    /// so at a time.
     pub last_space: Arc<tokio::sync::Mutex<()>>,
 }
 impl Default for SharedByDrives {

@@ -15,7 +15,8 @@ use uuid::Uuid;
 
 /// The format of a drive that votes.
 const FORMAT_VERSION: u32 = 1;
-/// The format of a drive that is being filled: the same, but programs that know only the first would let it vote.
+/// The format version of a drive that is being rebuilt. The layout is unchanged, but releases that only know version 1
+/// would count the drive towards quorum.
 const JOINING_VERSION: u32 = 2;
 /// The format of a drive whose log was compacted: earlier programs would miss the segments that were freed.
 const COMPACTED_VERSION: u32 = 3;
@@ -63,8 +64,8 @@ pub struct Superblock {
     pub is_compacted: bool,
     /// Whether the log contains an encrypted version, or is about to.
     pub is_encrypted: bool,
-    /// Whether the log contains, or is about to contain, a record of tiered data or an archive of tombstones. Older
-    /// releases would overlook both.
+    /// Whether the log contains, or is about to contain, a record that locates data in a storage tier or archives
+    /// tombstones. Older releases would overlook such records.
     pub has_stand_ins: bool,
     /// Whether the log contains, or is about to contain, a record in the compact encoding (short form) that older
     /// releases cannot read.
@@ -209,7 +210,7 @@ impl Superblock {
         })
     }
 
-    /// Writes the next generation over the older copy and syncs it.
+    /// Writes the superblock with the next generation number over the older of its two copies, and syncs it.
     ///
     /// # Errors
     /// Any I/O error of the disk. The write may or may not have taken effect.
@@ -267,7 +268,7 @@ impl Superblock {
     }
 }
 
-/// Writes places as two fields: the incarnations at `key`, the positions at the next one.
+/// Writes log positions as two fields: the incarnations at `key`, and the LSNs at the next field number.
 fn put_places(f: &mut Fields, key: u32, places: Option<&LogPlaces>) {
     let Some(places) = places else { return };
     f.put(key, &places.iter().map(|(drive, _)| ByteVec::from(drive.as_bytes().to_vec())).collect::<Vec<_>>());

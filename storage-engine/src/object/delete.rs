@@ -11,7 +11,7 @@ use super::{Bucket, Conditions, Error, Inner, Objects, Versioning};
 use crate::record::Record;
 use crate::version::{Ballot, Guards, Hlc, Order, Purges, Version, VersionId};
 
-/// How often the purge of a null version is tried again because somebody wrote it in between.
+/// The maximum number of attempts to permanently delete a null version that is being written concurrently.
 const RACES_MAX: u32 = 16;
 
 /// The result of a DELETE.
@@ -56,7 +56,8 @@ impl Objects {
         self.delete_for(bucket, key, version, DeleteOptions { conditions, bypass, traceparent: None }).await
     }
 
-    /// Like [`Objects::delete`], but takes the full [`DeleteOptions`].
+    /// Deletes a key, or permanently deletes one version of it, with the given [`DeleteOptions`]. See
+    /// [`Objects::delete`] for the behaviour and errors.
     pub(crate) async fn delete_for(
         &self,
         bucket: &str,
@@ -113,7 +114,8 @@ impl Inner {
         Ok(Deleted { version_id: Some(id), delete_marker: is_marker })
     }
 
-    /// Checks whether the purge just written is in effect: somebody may have set a guard in the meantime.
+    /// Checks that the permanent delete just written is in effect. A retention or legal hold may have been set
+    /// meanwhile.
     async fn confirm_purge(&self, bucket: &Bucket, key: &str, id: VersionId) -> Result<(), Error> {
         match self.read_one(bucket.id, key, id).await? {
             Some((now, _)) if now.version.has_void_purge() => {
@@ -131,7 +133,7 @@ impl Inner {
         }
     }
 
-    /// Counts and logs a permanent delete that a retention or legal hold has cancelled.
+    /// Logs that a retention period or legal hold has cancelled a permanent delete, and counts it in the metrics.
     pub(super) fn report_void_purge(&self, version: &Version) {
         self.metrics.purge_voided();
         tracing::warn!(
@@ -180,8 +182,8 @@ impl Inner {
         Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
     }
 
-    /// Lifts the governance retention of the null version first, because drives judge its purge by their own record.
-    /// `false`: somebody wrote the null version in the meantime.
+    /// Removes the governance retention of the null version first, because drives check its permanent delete against
+    /// their own record. Returns `false` if the null version was written concurrently.
     async fn lift_null_retention(
         &self,
         bucket: &Bucket,

@@ -23,7 +23,8 @@ pub(crate) struct VersionsPage {
 }
 
 impl Objects {
-    /// Like [`Objects::versions`], but omits most versions that were created before `since`.
+    /// Returns the versions of a key that are visible in S3 and were created at or after `since`, newest first. The
+    /// result may also include some older versions. For `since: None`, it has all versions.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
@@ -75,7 +76,7 @@ impl Inner {
             view.aborts.retain(|(id, _)| ids.contains(id));
         }
         let mut records = self.decide_views_for(ReadScope::All, bucket, key, views).await?;
-        // Where a null version was written anew meanwhile, its new place counts.
+        // If a null version was overwritten meanwhile, its new timestamp counts.
         let is_here = |at: Hlc| through.is_none_or(|through| at >= through);
         records.retain(|r| ids.contains(&r.id()) && r.version.birth.as_ref().is_some_and(|b| is_here(b.order.hlc)));
         Ok(VersionsPage { records, next: through.map(Hlc::before) })

@@ -51,8 +51,8 @@ pub(super) fn joined(held: Option<Version>, packed: Option<Version>) -> Option<V
 }
 
 impl Inner {
-    /// Archives tombstones that are no newer than `floor` in packs. On return they are durable, and their records may
-    /// be dropped.
+    /// Writes tombstones that are no newer than `floor` to the bucket's tombstone archives (packs). On return they are
+    /// durable there, and their records may be dropped from the drives.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Full`]; it is safe to repeat.
@@ -101,7 +101,7 @@ impl Inner {
         self.swap_document(&(documents_of(bucket) + &stored.range.end), stored.seen.as_ref(), Some(&content)).await
     }
 
-    /// The pack that covers a place.
+    /// Returns the pack whose range contains the sort key `place`.
     async fn pack_at(&self, bucket: BucketId, place: &str) -> Result<StoredPack, Error> {
         for _ in 0..RACES_MAX {
             let stored = self.first_pack_behind(bucket, place).await?;
@@ -133,7 +133,7 @@ impl Inner {
         Ok(StoredPack { pack: Pack::default(), range: String::new()..END.to_owned(), seen: None })
     }
 
-    /// Read anew, because packing may have begun since the caller read the bucket.
+    /// Reads the bucket's `packed_through` again, because packing may have begun since the caller read the bucket.
     async fn packed_through(&self, bucket: &Bucket) -> Result<Option<Hlc>, Error> {
         match self.bucket_by_name(&bucket.name).await? {
             now if now.id == bucket.id => Ok(now.packed_through),
@@ -161,8 +161,8 @@ impl Inner {
         Ok(Box::pin(self.pack_at(bucket.id, &place)).await?.pack.0.remove(&place))
     }
 
-    /// Adds the archived (packed) tombstones to the result of a key range scan that started after `after`. The range is
-    /// cut short if there are more than `limit`.
+    /// Adds the archived (packed) tombstones to `stretch`, the result of scanning the keys after `after`. If its key
+    /// range has more than `limit` archived tombstones, the range is shortened.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::NoSuchBucket`].

@@ -143,8 +143,8 @@ impl SegmentReader {
 /// Checks of a segment that compaction may disturb before it is left to the next pass.
 const CHECKS_MAX: usize = 8;
 
-/// Verifies the segment that contains LSN `after + 1`, if it ends at or before `through`, and returns its last LSN.
-/// Another thread may append records and free segments concurrently.
+/// Checks the log segment that contains LSN `after + 1` for corruption, and returns the segment's last LSN. The segment
+/// is only checked if it ends at or before `through`. Another thread may append records and free segments concurrently.
 ///
 /// # Errors
 /// [`Error::Fault`] if the segment is corrupt, or an I/O error.
@@ -168,7 +168,7 @@ fn check_one(disk: &dyn Disk, incarnation: Uuid, after: Lsn, through: Lsn) -> Re
         return Ok((begin <= through + 1).then_some(begin - 1));
     }
     let mut following = None;
-    // A shard that is mended while its segment is freed leaves a file behind.
+    // A shard that is repaired while its segment is being freed leaves a file behind.
     for number in numbers(disk)?.into_iter().rev().filter(|number| !gaps.has(*number)) {
         let header = disk.read_at(&name(number), 0, SEGMENT_HEADER as usize)?;
         let Some(first) = segment::read_segment_header(&header, incarnation) else {

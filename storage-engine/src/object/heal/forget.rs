@@ -80,14 +80,15 @@ impl Forgetting {
 }
 
 impl Healer {
-    /// Lets replicated buckets with Object Lock free the data of versions that were permanently deleted at least `time`
-    /// ago. A lock that arrives from another site after that finds no data here.
+    /// Allows replicated buckets with Object Lock to free the data of versions that were permanently deleted at least
+    /// `time` ago. If a retention or legal hold arrives from another site after that, the data is already gone from
+    /// this store.
     pub fn free_locked_after(&self, time: Duration) {
         self.forgetting.state().locked_for = Some(time);
     }
 
-    /// Runs the next step of tombstone garbage collection. Call it after [`heal`](Healer::heal). Returns how many
-    /// versions one of the drives dropped.
+    /// Runs the next step of tombstone garbage collection. Call it after [`heal`](Healer::heal). Returns the number of
+    /// versions dropped, as counted on a single drive.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if a drive does not answer. Tombstones that were already dropped stay dropped.
@@ -95,14 +96,15 @@ impl Healer {
         self.forget_after(RAISE_EVERY, AGAIN_EVERY).await
     }
 
-    /// Like [`Healer::forget`], but with custom intervals.
+    /// Runs the next step of tombstone garbage collection, with custom intervals in place of those that
+    /// [`Healer::forget`] uses.
     ///
     /// # Errors
-    /// As [`Healer::forget`].
+    /// [`Error::Unavailable`] if a drive does not answer. Tombstones that were already dropped stay dropped.
     pub async fn forget_after(&self, raise: Duration, again: Duration) -> Result<usize, Error> {
         let Some(drives) = self.whole_drives() else { return Ok(0) };
         let state = || self.forgetting.state();
-        // The floor counts once a heal has begun after the promises, and all drives are whole.
+        // The floor takes effect once a healing round has begun after the promises, and all drives are in sync.
         let refused = {
             let mut state = state();
             let whole = state.heals.1;
@@ -139,7 +141,8 @@ impl Healer {
         Ok(count)
     }
 
-    /// Returns the highest garbage collection floor among the drives that count towards quorum.
+    /// Returns the highest garbage collection floor among the drives that count towards quorum. The floor is the ballot
+    /// up to which a drive may drop tombstones.
     pub(super) async fn floor_of_voters(&self) -> Ballot {
         let voters = self.voters();
         let views = join_all(voters.iter().map(|drive| drive.read_newest(BucketId::SYSTEM, "", &[]))).await;
@@ -165,7 +168,7 @@ impl Healer {
                 (true, None) => continue,
             };
             match self.forget_from(source, bucket.id, floor, (!bucket.is_only_here).then_some(&bucket)).await {
-                // A pack needs room, which the other buckets may free.
+                // A tombstone pack needs free space, which processing the other buckets may provide.
                 Err(Error::Full | Error::NoSuchBucket(_)) => {}
                 forgotten => count += forgotten?.0,
             }
@@ -173,7 +176,8 @@ impl Healer {
         Ok(count + self.forget_former(floor).await?)
     }
 
-    /// Forgets what deleted buckets have left behind. Nobody can read it, and a bucket made again is another one.
+    /// Garbage-collects the tombstones of deleted buckets. They cannot be read, because a recreated bucket has a new
+    /// ID.
     async fn forget_former(&self, floor: Ballot) -> Result<usize, Error> {
         let mut count = 0;
         for document in self.inner().documents(FORMER).await? {
@@ -206,7 +210,7 @@ impl Healer {
         packs: Option<&Bucket>,
     ) -> Result<(usize, bool), Error> {
         let place = (bucket, source.slot());
-        // Every link and every receiver of events has to be told of a delete first.
+        // Every replication link and every notification target must receive a delete first.
         let read_by_all = self.inner().read_by_all(bucket, source.slot()).await?;
         let mut after = self.forgetting.state().places.get(&place).copied().unwrap_or(0);
         let (mut count, mut is_all) = (0, true);
