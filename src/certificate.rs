@@ -8,8 +8,9 @@ use rcgen::{
 use std::net::IpAddr;
 use std::path::Path;
 
-/// Writes a CA and certificates to `dir`: `ca.crt`, and for every site `tls.crt`, `tls.key` and `ca.crt` in `<site>`
-/// for its replicator, in `<site>/store` for its store and in `<site>/s3` for its S3 listener.
+/// Generates a CA and site certificates in `dir`. The CA certificate is `ca.crt`. Each site gets three directories:
+/// `<site>` for its replicator, `<site>/store` for its store and `<site>/s3` for its S3 listener. Each of them holds
+/// `tls.crt`, `tls.key` and `ca.crt`.
 ///
 /// `sites` lists each siteID with the DNS names and IP addresses of its listeners. Keys are ECDSA P-256 and readable
 /// only by their owner. Replicator and store certificates work as client and server and have exactly one URI,

@@ -40,7 +40,7 @@ trait File: DeserializeOwned + JsonSchema {
 /// Reads and validates the configuration file of a site. Relative paths start at the file's directory.
 ///
 /// # Errors
-/// Every problem in the file.
+/// Returns every problem found in the file.
 pub fn site(path: &Path) -> Result<Site, Vec<Problem>> {
     load::<site::File>(path)
 }
@@ -48,7 +48,7 @@ pub fn site(path: &Path) -> Result<Site, Vec<Problem>> {
 /// Parses `text` as a site's configuration, without checking that the files it names exist.
 ///
 /// # Errors
-/// As [`site()`].
+/// Returns every problem found in the text.
 pub fn site_text(path: &Path, text: &str) -> Result<Site, Vec<Problem>> {
     parse::<site::File>(path, text).map(|(_, settings)| settings)
 }
@@ -56,7 +56,7 @@ pub fn site_text(path: &Path, text: &str) -> Result<Site, Vec<Problem>> {
 /// Reads and validates the configuration file of a standalone store.
 ///
 /// # Errors
-/// As [`site()`].
+/// Returns every problem found in the file.
 pub fn store(path: &Path) -> Result<Store, Vec<Problem>> {
     load::<store::File>(path)
 }
@@ -64,7 +64,7 @@ pub fn store(path: &Path) -> Result<Store, Vec<Problem>> {
 /// Parses `text` as a store's configuration, without checking that the files it names exist.
 ///
 /// # Errors
-/// As [`site()`].
+/// Returns every problem found in the text.
 pub fn store_text(path: &Path, text: &str) -> Result<Store, Vec<Problem>> {
     parse::<store::File>(path, text).map(|(_, settings)| settings)
 }
@@ -73,7 +73,7 @@ pub fn store_text(path: &Path, text: &str) -> Result<Store, Vec<Problem>> {
 /// With `kubeconfig`, resources come from that API server, whatever the file says.
 ///
 /// # Errors
-/// As [`site()`].
+/// Returns every problem found in the file.
 pub fn replicator(path: Option<&Path>, kubeconfig: Option<PathBuf>) -> Result<Replicator, Vec<Problem>> {
     let (root, mut settings) = match path {
         Some(path) => parse::<replicator::File>(path, &read(path)?)?,

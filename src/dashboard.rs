@@ -56,7 +56,7 @@ pub struct Panel {
     pub absent: Option<&'static str>,
     /// Value mappings: the text and colour to show in place of a value.
     pub words: Vec<(f64, &'static str, Colour)>,
-    /// A range mapping: the text to show in place of this value and all higher ones.
+    /// A Grafana range mapping: a threshold, and the text to show in place of any value at or above it.
     pub from_on: Option<(f64, &'static str)>,
     /// A time range such as `90d` that overrides the dashboard's.
     pub over: Option<&'static str>,

@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 use storage_engine::api::drill;
 pub use storage_engine::api::drill::{is_id, place};
 
-/// The name prefix of a drill's canary bucket, rule and rule UID. The drill ID follows it.
+/// The name prefix of a drill's temporary (canary) bucket, and of its rule's name and UID. The drill ID follows the prefix.
 pub const PREFIX: &str = drill::PREFIX;
 /// The maximum deadline of a drill, matching the limit on `spec.deadline` of FailoverDrill.
 pub const DEADLINE_MAX_MILLIS: u64 = 3_600_000;
 /// The minimum fault duration, long enough to span a few lag measurements.
 pub const DURATION_MIN_MILLIS: u64 = 1_000;
-/// The default time allowed for all steps other than the fault: preparing, catching up, comparing and cleaning up.
+/// The default time allowed for the steps before and after a drill's fault: preparing, catching up, comparing and cleaning up.
 pub const BESIDE_MILLIS: u64 = 120_000;
 /// The maximum number of writes in one drill. Each takes about 100 bytes of memory.
 pub const WRITES_MAX: u64 = 200_000;
@@ -93,7 +93,7 @@ impl Direction {
             Direction::Inbound => "inbound",
         }
     }
-    /// The traffic to block at this site. The peer blocks the mirror image.
+    /// Returns the traffic that this site blocks for a partition in this direction. The peer blocks the same traffic at its end.
     pub fn cut(self) -> Cut {
         Cut { outbound: self != Direction::Inbound, inbound: self != Direction::Outbound }
     }
@@ -155,8 +155,8 @@ impl Default for Load {
 /// The RPO and RTO that a drill must meet to pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Objectives {
-    /// The maximum age of an unreplicated write at the fault. With `None`, a planned drill allows no unreplicated
-    /// writes, and other drills allow the reported lag plus 1 s.
+    /// The recovery point objective: how old an unreplicated write may be when the fault is injected. With `None`, a
+    /// planned drill allows no unreplicated writes, and other drills allow the reported lag plus 1 s.
     pub rpo_millis: Option<u64>,
     /// The maximum time without service (RTO).
     pub rto_millis: u64,
@@ -179,9 +179,9 @@ pub struct Plan {
     /// The direction of a partition.
     #[serde(default)]
     pub direction: Direction,
-    /// How long the fault lasts, or how long the peer serves clients.
+    /// How long the injected fault lasts, or how long the peer serves clients in place of this site.
     pub duration_millis: u64,
-    /// The time after its start at which the drill is stopped unconditionally.
+    /// The drill's time limit, measured from its start. The drill is stopped when it is reached.
     pub deadline_millis: u64,
     /// The maximum time for the backlog to drain in a switchover, or `None` to wait until the drill's deadline.
     #[serde(default)]
@@ -191,7 +191,7 @@ pub struct Plan {
     pub fails_back: bool,
     pub load: Load,
     pub objectives: Objectives,
-    /// The rules whose links a live drill uses. Empty for a canary drill.
+    /// The rules that a live drill (a drill on real buckets) tests. Empty for a drill on a temporary canary bucket.
     #[serde(default)]
     pub rules: Vec<String>,
 }
@@ -276,7 +276,7 @@ fn default_true() -> bool {
     true
 }
 
-/// Checks that a live drill was confirmed: `given` must name the same rules as `asked`.
+/// Checks that the operator confirmed a live drill: the rule names in `given` must match the drill's rules in `asked`.
 ///
 /// # Errors
 /// Returns a message that lists the names to confirm.
@@ -288,7 +288,7 @@ pub fn confirmed(asked: &[String], given: &[String]) -> Result<(), String> {
     Err(format!("a live drill affects client traffic; confirm it by name: {}", asked.join(",")))
 }
 
-/// Returns the name of a drill's canary bucket, which is also the name and UID of its rule.
+/// Returns the name of a drill's temporary (canary) bucket. The bucket's rule uses the same text as its name and UID.
 pub fn canary(id: &str) -> String {
     format!("{PREFIX}{id}")
 }

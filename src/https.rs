@@ -1,8 +1,9 @@
 //! HTTP and TLS clients for servers that are not isthmus: external S3 targets, tiers, webhooks, Vault, token issuers and
 //! the trace collector.
 //!
-//! `transport` follows the proxy variables (`proxy`), and `client` calls a single URL with `credentials`. Peers and stores
-//! use mutual TLS instead (`storage-engine/src/identity.rs`).
+//! `transport` connects directly or through the proxy that `proxy` selects from the environment. `client` calls a
+//! single URL and authenticates with headers from `credentials`. Peers and stores use mutual TLS instead
+//! (`storage-engine/src/identity.rs`).
 pub mod client;
 pub mod credentials;
 mod proxy;

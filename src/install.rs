@@ -84,7 +84,7 @@ impl ClusterSite {
         Ok(all)
     }
 
-    /// Returns [`Self::files`] plus the CRDs, for a GitOps repository. Only the Secrets are left out.
+    /// Returns the files for a GitOps repository: the embedded manifests, this site's overlay and the CRDs. Secrets are left out.
     pub fn tree(&self) -> Files {
         let mut files = self.files();
         let definitions = crd::crds();

@@ -78,7 +78,8 @@ pub struct Joining {
     /// The secret of the token that this site is currently joining with. The inviting site must prove that it knows
     /// this secret when it connects back.
     pub expected: Mutex<Option<Secret>>,
-    /// Held while this site joins, or changes its grants, rules or consents, so that such changes do not interleave.
+    /// A lock that serializes joining and changes to this site's rules, peer write permissions (grants) and pending
+    /// `isthmus replicate` approvals (consents).
     pub turn: tokio::sync::Mutex<()>,
 }
 

@@ -31,7 +31,7 @@ pub struct LinkId {
     pub rule: String,
     /// The uuid of the bucket.
     pub bucket: String,
-    /// The destination: Peer name, site and bucket (`rule::plan::LinkView::far_end`).
+    /// The destination, as `<Peer name>@<site ID>/<bucket>`.
     pub peer: String,
 }
 
@@ -41,10 +41,10 @@ pub enum Error {
     /// The journal is unreachable or full, and nothing was written. The call can be retried.
     #[error("journal is unavailable: {0}")]
     Unavailable(String),
-    /// Another process acquired the link with a higher epoch. The caller must stop the link.
+    /// Another process has taken over the link, and has a higher epoch (fencing token). The caller must stop the link.
     #[error("another replicator took over the link: the current epoch is {current}, but this write used epoch {ours}")]
     Fenced { ours: u64, current: u64 },
-    /// A peer sent an epoch higher than any journal can hold: the peer is broken or hostile. Nothing was written.
+    /// A peer sent an epoch (fencing token) too large to store, so the peer is broken or hostile. Nothing was written.
     #[error("link epoch {epoch} exceeds the maximum of {EPOCH_MAX}")]
     EpochTooHigh { epoch: u64 },
     /// The journal belongs to another process, or holds data that cannot be read.
@@ -79,7 +79,7 @@ pub async fn open(settings: &Settings) -> Result<Arc<dyn Journal>, Error> {
     })
 }
 
-/// The maximum link epoch, limited by SQL's signed 64-bit integers.
+/// The maximum epoch (fencing token) of a link, limited by SQL's signed 64-bit integers.
 pub const EPOCH_MAX: u64 = i64::MAX as u64;
 
 /// The number of recent conflicts that the journal keeps. The metric counts all conflicts.
@@ -106,17 +106,17 @@ pub struct Conflict {
 /// The result of trying to acquire a link's lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// The lease was granted, and the caller owns the link under this epoch.
+    /// The lease was granted, and the caller owns the link. `epoch` is the fencing token for its writes.
     Owned { epoch: u64 },
-    /// The lease was not granted, because another process holds it (`Some`) or it has been free for less than
-    /// `patience`.
+    /// The lease was not granted. Either the process named in `by` holds it, or `by` is `None` and the lease has been
+    /// free for less than [`ClaimTerms::patience`].
     Held { by: Option<String> },
 }
 
 /// The parameters for acquiring a link's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClaimTerms {
-    /// The lowest epoch to grant. It must exceed any epoch that the receiver has seen.
+    /// The lowest epoch (fencing token) to grant. It must exceed every epoch that the peer has seen for this link.
     pub at_least: u64,
     /// How long the lease lasts without a renewal.
     pub lease: Duration,
@@ -142,7 +142,7 @@ pub struct Renewed {
 /// they use the link's current epoch.
 #[async_trait]
 pub trait Journal: Send + Sync + 'static {
-    /// Acquires the lease on a link unless another process holds it. Each acquisition increases the epoch.
+    /// Acquires the lease on a link unless another process holds it. Each acquisition increases the link's epoch (fencing token).
     async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error>;
     /// Renews a holder's leases, given as link and epoch. It also records that the holder is alive and can run
     /// `links_wanted` links, where 0 means that it is shutting down.
@@ -155,7 +155,7 @@ pub trait Journal: Send + Sync + 'static {
     ) -> Result<Renewed, Error>;
     /// Releases a link's lease, so that another process can acquire it immediately.
     async fn free(&self, link: &LinkId, epoch: u64) -> Result<(), Error>;
-    /// Loads a link's checkpoint and up to `limit` retry rows, earliest due first.
+    /// Loads a link's checkpoint and up to `limit` retry rows (records of failed versions), earliest due first.
     async fn load(&self, link: &LinkId, limit: usize) -> Result<(Option<Checkpoint>, Vec<Row>), Error>;
     /// Counts the link's parked versions.
     async fn parked(&self, link: &LinkId) -> Result<u64, Error>;
@@ -168,8 +168,8 @@ pub trait Journal: Send + Sync + 'static {
     /// Lists the links that have a checkpoint, with their checkpoints, optionally for one rule only.
     async fn links(&self, rule: Option<&str>) -> Result<Vec<(LinkId, Checkpoint)>, Error>;
 
-    /// Lists up to `limit` version ID mappings of an external S3 target for the keys `from..=upto`, ordered by key and
-    /// version.
+    /// Lists which version IDs an external S3 target assigned to the local versions of the keys `from..=upto`. Returns
+    /// up to `limit` mappings, ordered by key and version.
     async fn mapped(
         &self,
         link: &LinkId,
@@ -177,8 +177,8 @@ pub trait Journal: Send + Sync + 'static {
         upto: Option<&str>,
         limit: usize,
     ) -> Result<Vec<Mapped>, Error>;
-    /// Adds, replaces and deletes version ID mappings of an external S3 target. It is fenced like [`Journal::record`].
-    /// A version must not appear twice.
+    /// Adds, replaces and deletes version ID mappings of an external S3 target. A version must not appear twice. Fails
+    /// with [`Error::Fenced`] unless `epoch` is the link's current epoch (fencing token).
     async fn remap(
         &self,
         link: &LinkId,
@@ -188,8 +188,8 @@ pub trait Journal: Send + Sync + 'static {
     ) -> Result<(), Error>;
     /// Lists the link's incomplete multipart uploads at an external S3 target.
     async fn uploads(&self, link: &LinkId) -> Result<Vec<Upload>, Error>;
-    /// Saves a version's incomplete multipart upload, or deletes the record with `None`. It is fenced like
-    /// [`Journal::record`].
+    /// Saves a version's incomplete multipart upload, or deletes the record with `None`. Fails with [`Error::Fenced`]
+    /// unless `epoch` is the link's current epoch (fencing token).
     async fn set_upload(
         &self,
         link: &LinkId,
@@ -198,8 +198,8 @@ pub trait Journal: Send + Sync + 'static {
         upload_id: Option<&str>,
     ) -> Result<(), Error>;
 
-    /// Records an epoch seen on an incoming link (`peer site/rule/bucket`) and returns the highest one so far. Only a
-    /// new epoch is written, so passing 0 is a pure lookup.
+    /// Records the epoch (fencing token) that a peer sent for an incoming link, named `peer site/rule/bucket`. Returns
+    /// the highest epoch seen so far. Only a new epoch is written, so passing 0 is a pure lookup.
     async fn see_epoch(&self, incoming: &str, epoch: u64) -> Result<u64, Error>;
 
     /// Stores a conflict. A pair is stored once, and only the last [`CONFLICTS_MAX`] pairs are kept.

@@ -73,14 +73,15 @@ pub type PushId = u64;
 /// An input to the link's state machine.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// Changes were read from the change feed or found by a comparison. `cursor` is the position after the last one.
+    /// Changes were read from the change feed, or found by comparing with the peer. `cursor` is the position after the last one.
     Changed { changes: Vec<Change>, cursor: Cursor },
     /// The change feed has been read to its end.
     CaughtUp,
     /// The link's cursor has expired, so missed changes must be found by comparing with the peer. Reading continues
     /// from `head`.
     Expired { head: Cursor },
-    /// The backfill read these changes. `is_last` is true when it has finished reading.
+    /// The backfill (the scan for versions that predate the rule) read these changes. `is_last` means that it has
+    /// finished reading.
     Existing { changes: Vec<Change>, cursor: Cursor, is_last: bool },
     /// The peer acknowledged that the version is durable there.
     Pushed { id: PushId, outcome: Outcome },
@@ -150,17 +151,17 @@ impl Outcome {
 /// Why a push did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// A temporary failure. The version gets a retry row.
+    /// A temporary failure. The version is recorded in the journal and retried after a backoff.
     Retryable(Why),
-    /// The peer rejected the version. It is parked after a few attempts.
+    /// The peer rejected the version. After a few attempts it is parked, and then waits for an operator to retry it.
     Refused(Why),
-    /// Permission was denied, possibly only for some minutes. The version is parked after more attempts than for a
-    /// rejection.
+    /// Permission was denied, which may last only a few minutes. The version gets more attempts than a rejected one
+    /// before it is parked for an operator.
     Denied(Why),
     /// The version's timestamp is too far ahead of the peer's clock. It is retried after `after_ms`.
     ClockAhead { after_ms: u64 },
-    /// The connection was lost, which `PeerDown` also reports. This creates no retry row and does not count as an
-    /// attempt.
+    /// The connection was lost, which [`Event::PeerDown`] also reports. The version is not recorded as failed, and the
+    /// attempt is not counted.
     PeerGone,
 }
 
@@ -171,11 +172,12 @@ pub struct Settings {
     pub prefix: String,
     /// The tags that a version must have to be replicated. Empty means no tag filter.
     pub tags: std::collections::BTreeMap<String, String>,
-    /// This site's origin ID. Unless `forward_all` is set, only versions created or changed at this site are sent.
+    /// This site's ID, as recorded in the versions written here. Unless `forward_all` is set, only versions created or
+    /// changed at this site are sent.
     pub own_origin: storage_engine::version::Origin,
     /// Whether the link relays other sites' changes too, except those made only at the peer.
     pub forward_all: bool,
-    /// The peer site's origin ID.
+    /// The peer's site ID, as recorded in the versions written there.
     pub peer_origin: storage_engine::version::Origin,
     /// Whether delete markers are replicated.
     pub delete_markers: bool,
@@ -202,7 +204,7 @@ pub struct Settings {
     pub window_bytes: u64,
     /// The thresholds of the mass-delete brake, or `None` to disable it.
     pub brake: Option<BrakeTerms>,
-    /// A counter that releases the deletes held by the brake when it is increased.
+    /// The rule's `brakeRelease` counter. Increasing it releases the deletes held by the mass-delete brake.
     pub brake_release: u64,
     /// Whether the link is paused. It keeps its position in the change feed.
     pub suspend: bool,
@@ -213,9 +215,9 @@ pub struct Settings {
 pub enum Action {
     /// Send this version now.
     Push { id: PushId, change: Change },
-    /// Retry a failed version now, after reading its current record from the store. If it is no longer in scope
-    /// ([`Link::includes`]), for example because another site's change replaced ours, send nothing and report `Pushed`
-    /// with [`Outcome::Superseded`].
+    /// Retry a failed version now, after reading its current record from the store. The link may no longer replicate
+    /// that record ([`Link::includes`]), for example because another site's change replaced this site's. In that case,
+    /// send nothing and report `Pushed` with [`Outcome::Superseded`].
     PushRow { id: PushId, key: String, version_id: VersionId, pending_since: Millis, traceparent: Option<String> },
     /// Record in the metrics that a version is durable at the peer. `pending_since` is its local commit time.
     Done { outcome: Outcome, pending_since: Millis, bytes: u64 },
@@ -263,22 +265,23 @@ pub struct Record {
 /// A link's replication progress, as saved in the journal.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Checkpoint {
-    /// The feed position before which every change is replicated or has a retry row.
+    /// The change feed position before which every change is either replicated or recorded for retry.
     pub cursor: Option<Cursor>,
     /// The feed position before which every change is replicated. Failed and parked versions hold it back.
     pub floor: Option<Cursor>,
     /// The commit time, in Unix milliseconds, up to which everything has been replicated.
     pub committed_through: Millis,
-    /// The backfill state, or `None` if everything in the rule's scope is covered.
+    /// The state of replicating versions that predate the rule, or `None` if no such state has been saved yet.
     pub reach: Option<Reach>,
     /// The state of the mass-delete brake, or `None` if none has been saved for this link yet.
     pub brake: Option<BrakeState>,
 }
 
-/// A link's backfill state: which versions before its cursor have been replicated or are being replicated.
+/// Which of the versions that predate a link's rule have been replicated, and the progress of the scan (backfill) for the rest.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Reach {
-    /// The scope whose versions are all covered, or `None` if only changes since the rule's creation are.
+    /// The part of the bucket for which versions of any age are replicated, or `None` if only changes since the rule's
+    /// creation are.
     pub covered: Option<Scope>,
     /// When replication started, if `covered` is `None`.
     pub since: Option<Since>,
@@ -292,15 +295,15 @@ pub struct Since {
     pub at: Millis,
     /// The scope that has been replicated since the starting point.
     pub scope: Scope,
-    /// The rule's generation when its bucket was found to be recreated, if that happened. Objects already in the new
-    /// bucket are not replicated until an operator requests it.
+    /// Set if the link found that its bucket was deleted and recreated: the rule's generation at that time. Objects
+    /// that were already in the new bucket are not replicated until an operator requests it.
     pub remade: Option<u64>,
 }
 
-/// The progress of a backfill, as saved in the journal.
+/// The progress of a backfill (a scan for versions that predate the rule or were missed), as saved in the journal.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExistingPass {
-    /// The position before which every version is replicated or has a retry row.
+    /// The position before which every version found by the backfill is either replicated or recorded for retry.
     pub cursor: Option<Cursor>,
     /// The feed position at which the backfill ends.
     pub until: Cursor,
@@ -325,8 +328,8 @@ pub struct Row {
     /// The reason code of the last error.
     pub reason: Reason,
     pub state: RowState,
-    /// The change feed position before the batch that contained this change. The checkpoint's low-water mark (`floor`)
-    /// cannot pass it while the row exists.
+    /// The change feed position before the batch that contained this change. While this row exists, the checkpoint's
+    /// [`floor`](Checkpoint::floor) cannot advance past this position.
     pub floor: Option<Cursor>,
     /// W3C traceparent of the request that made the change.
     pub traceparent: Option<String>,
@@ -359,7 +362,7 @@ pub struct LinkFigures {
     pub pending_versions: u64,
     pub pending_bytes: u64,
     pub retry_versions: u64,
-    /// The number of pending versions that come from a backfill.
+    /// The number of pending versions that were found by the scan of existing objects (backfill).
     pub existing_versions: u64,
     pub existing_bytes: u64,
     pub parked_versions: u64,
@@ -379,7 +382,8 @@ pub struct LinkFigures {
     pub last_error: Option<String>,
 }
 
-/// The state machine that replicates one rule to one peer. See the module documentation.
+/// The state machine that replicates one rule to one peer. It performs no I/O: [`Link::step`] takes an event and
+/// returns the actions for the caller to perform.
 #[derive(Debug)]
 pub struct Link {
     settings: Settings,
@@ -387,7 +391,7 @@ pub struct Link {
     is_peer_up: bool,
     is_draining: bool,
     is_stopped: bool,
-    /// Whether the shell was last told to read the feed.
+    /// Whether the code that runs the link was last asked to read the change feed.
     is_reading: bool,
     is_caught_up: bool,
     queue: window::Queue,

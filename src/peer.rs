@@ -32,8 +32,8 @@ pub enum Portion {
     /// One chunk of the object data, which is split into chunks of `piece_bytes`. Clients at the receiver cannot see it
     /// until the version is assembled.
     Piece { piece_bytes: u64, number: u32, crc64nvme: u64 },
-    /// The version's metadata, with a request to assemble it from its chunks. If chunks are missing, the response lists
-    /// those that are present.
+    /// The version's metadata, with a request to assemble the version from the chunks sent earlier. If chunks are
+    /// missing, the response lists the chunks that the receiver already has.
     Assemble { piece_bytes: u64 },
 }
 
@@ -83,7 +83,7 @@ pub enum Ack {
     NeedsPieces {
         held: Vec<u32>,
     },
-    /// The peer's inbound grant does not allow the version, or the version is invalid. This needs manual action.
+    /// The version is invalid, or the receiver's Peer resource for the sender does not allow the write. This needs manual action.
     Refused(Why),
     /// A temporary failure. The sender should retry after the given delay.
     Retry {
@@ -100,8 +100,8 @@ pub enum Ack {
     },
 }
 
-/// Handles the requests that arrive at the peer listener: checks the peer's grants and applies versions.
-/// `replicator/receive.rs` implements it.
+/// Handles the requests that arrive at the peer listener: checks the peer's permissions and writes versions to the
+/// local store. `replicator/receive.rs` implements it.
 #[async_trait]
 pub trait Receiver: Send + Sync + 'static {
     /// Applies one version to this site's store, or says why not.
@@ -112,7 +112,7 @@ pub trait Receiver: Send + Sync + 'static {
     }
     /// Returns the highest epoch (fencing token) seen for a link from the peer `site`. It is reported in the Hello frame.
     async fn highest_epoch(&self, site: &str, link: &str) -> u64;
-    /// Serves a proxied read for a peer, if it is authorized. The default implementation refuses.
+    /// Reads a local version for a peer that does not have it yet, if the peer is authorized. The default implementation refuses.
     async fn lend(&self, _peer: &str, _read: ReadRequest) -> ReadAnswer {
         ReadAnswer::Refused("this site does not serve proxied reads".into())
     }
@@ -121,8 +121,8 @@ pub trait Receiver: Send + Sync + 'static {
     async fn answer(&self, _site: &str, _peer: &str, _question: Question) -> Answer {
         Answer::Refused("this site does not support comparisons".into())
     }
-    /// Returns a local bucket's settings and merges any bucket configuration in the request, as far as the peer is
-    /// authorized. The default implementation refuses.
+    /// Returns a local bucket's settings to a peer, and merges any bucket configuration that the request carries. Both
+    /// are limited by the peer's permissions. The default implementation refuses.
     async fn bucket(&self, _site: &str, _peer: &str, _ask: BucketAsk) -> Answer {
         Answer::Refused("this site does not support bucket requests".into())
     }

@@ -262,7 +262,7 @@ pub async fn user(verb: &UserVerb) -> u8 {
     }
 }
 
-/// Runs an `isthmus store group` subcommand. The exit codes are those of [`user()`].
+/// Runs an `isthmus store group` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
 pub async fn group(verb: &GroupVerb) -> u8 {
     let holder = |of: &GroupParts| (Holder::Group(of.name.clone()), of.policies.clone());
     match verb {
@@ -286,7 +286,7 @@ pub async fn group(verb: &GroupVerb) -> u8 {
     }
 }
 
-/// Runs an `isthmus store policy` subcommand. The exit codes are those of [`user()`].
+/// Runs an `isthmus store policy` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
 pub async fn policy(verb: &PolicyVerb) -> u8 {
     match verb {
         PolicyVerb::List(request) => list(request, print::policies).await,
@@ -306,7 +306,7 @@ pub async fn policy(verb: &PolicyVerb) -> u8 {
     }
 }
 
-/// Runs an `isthmus store key` subcommand. The exit codes are those of [`user()`].
+/// Runs an `isthmus store key` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
 pub async fn key(verb: &KeyVerb) -> u8 {
     let disable = |of: &Named, disabled| AccountRequest::DisableKey { access_key: of.name.clone(), disabled };
     match verb {

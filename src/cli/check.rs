@@ -198,7 +198,7 @@ fn read_stdin() -> std::io::Result<String> {
     text::decode(bytes).map_err(std::io::Error::other)
 }
 
-/// A problem with a whole file or folder.
+/// A problem with an entire file or directory.
 fn whole_file(path: &Path, reason: &str, message: String) -> Diagnostic {
     let (object, field) = Default::default();
     Diagnostic { file: path.display().to_string(), line: None, object, field, reason: reason.into(), message }
@@ -361,7 +361,7 @@ impl Report {
         }
     }
 
-    /// A row for each document that would be in force, and for the configuration if it is valid.
+    /// A row for each resource that would be accepted, and for the configuration if it is valid.
     fn valid(&self) -> Vec<Vec<String>> {
         let of_config = self.config.iter().filter(|c| self.checked.problems.iter().all(|f| f.file != c.file));
         let of_config = of_config.map(|c| vec!["√".into(), c.file.clone(), "-".into(), format!("role {}", c.role)]);

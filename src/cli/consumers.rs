@@ -22,7 +22,8 @@ pub struct DropArgs {
     confirm: Option<String>,
 }
 
-/// Lists the consumers. Exit code: 0 if a rule or a notification target uses each, 1 if one is unused, 2 if unknown.
+/// Lists the consumers of the store's change feeds. Exit code: 0 if each is used by a rule or a notification target, 1
+/// if one is unused, 2 if the store cannot be queried.
 pub async fn run(args: &heal::Args) -> u8 {
     let request = &args.request;
     let consumers: Vec<ConsumerReport> = match socket::ask(&request.socket, Method::GET, "/consumers").await {

@@ -61,7 +61,7 @@ struct Explained {
     why: String,
 }
 
-/// Somebody whose access is judged.
+/// The identity whose access is evaluated.
 struct Known {
     /// `None`: there is none of this name.
     user: Option<Arc<User>>,

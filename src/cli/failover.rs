@@ -63,7 +63,7 @@ struct Link {
     stuck: u64,
 }
 
-/// Runs [`plan`] for `isthmus failover --dry-run`.
+/// Runs `isthmus failover --dry-run`, which prints the failover plan and changes nothing. Returns the exit code of [`plan`].
 pub async fn run(args: &Args) -> u8 {
     plan(&args.plan).await
 }

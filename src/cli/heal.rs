@@ -35,7 +35,7 @@ pub async fn run(request: &RequestArgs) -> u8 {
     if store.drives.iter().all(is_whole) { exit::OK } else { exit::DEGRADED }
 }
 
-/// Reports that the store's state is unknown, with the reason, and returns the exit code.
+/// Prints that the store's state could not be determined, with the reason `why`, and returns the exit code.
 pub fn unknown(why: Option<String>) -> u8 {
     eprintln!("UNKNOWN  {}", why.unwrap_or("the store has not reported its state".into()));
     exit::UNKNOWN

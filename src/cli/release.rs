@@ -15,7 +15,8 @@ pub struct Args {
     rule: String,
 }
 
-/// Releases the deletes. Exit code: 0 on success or if none were held, 2 on failure, 64 if the rule does not exist.
+/// Lets the deletes held by a rule's mass-delete brake replicate. Exit code: 0 on success or if none were held, 2 on
+/// failure, 64 if the rule does not exist.
 pub async fn run(args: &Args) -> u8 {
     let path = socket::with_query("/release", &[("rule", &args.rule)]);
     let report: ReleaseReport = match socket::ask(&args.request.socket, Method::POST, &path).await {

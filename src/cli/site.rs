@@ -61,7 +61,7 @@ pub struct Args {
     bucket: Vec<String>,
 }
 
-/// A site that can be started.
+/// The configuration file and reserved ports of a site that is ready to start.
 pub struct Prepared {
     /// The site's configuration file.
     pub config: PathBuf,
@@ -247,7 +247,7 @@ fn new_drives(args: &Args, dir: &Path) -> Result<Vec<String>, String> {
     Ok(all)
 }
 
-/// The paths that `--drives` stands for, absolute.
+/// Expands `--drives` to absolute paths.
 fn given_drives(args: &Args) -> Result<Vec<PathBuf>, String> {
     let mut all = Vec::new();
     for pattern in &args.drives {
@@ -258,8 +258,8 @@ fn given_drives(args: &Args) -> Result<Vec<PathBuf>, String> {
     Ok(all)
 }
 
-/// Where a new site listens: for S3, for peers, and for people. That of S3 must be free, because clients are told it; the
-/// others take the next free port.
+/// Binds a new site's S3, peer and admin listeners. The S3 port must be free, because clients are configured with it.
+/// The other listeners take the next free port.
 fn ports(args: &Args, typed: &Typed) -> Result<[TcpListener; 3], String> {
     let s3 = match &args.listen {
         Some(text) => config::address::listen(text, S3_PORT).map_err(|e| format!("--listen: {e}"))?,

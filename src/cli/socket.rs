@@ -43,7 +43,8 @@ impl Error {
 /// File name of the admin socket in a site directory.
 pub const SOCKET: &str = "admin.sock";
 
-/// Resolves `--socket`. A directory means the site in it, or the only running site directly below it.
+/// Converts the value of `--socket` to the path of an admin socket. If the value is a directory, returns the socket of
+/// the site that runs in it, or else that of the only site that runs in one of its direct subdirectories.
 ///
 /// # Errors
 /// Fails if several sites are running there, and lists them.
@@ -79,10 +80,10 @@ pub async fn ask<T: DeserializeOwned>(socket: &Path, method: Method, path: &str)
     ask_within(socket, method, path, TIMEOUT).await
 }
 
-/// Sends a request like [`ask`], with a custom timeout.
+/// Sends a request without a body to the admin socket, and waits up to `timeout` for the JSON response.
 ///
 /// # Errors
-/// As [`ask`].
+/// Fails if the request is rejected or times out, or if the process is unreachable.
 pub async fn ask_within<T: DeserializeOwned>(
     socket: &Path,
     method: Method,

@@ -36,8 +36,8 @@ pub async fn suspend(args: &Args) -> u8 {
     exit::OK
 }
 
-/// Resumes replication. Exit code: 0 on success, 1 if something else still suspends a link, 2 on failure, 64 if the
-/// rule or peer does not exist.
+/// Resumes replication. Exit code: 0 on success, 1 if a link remains suspended for another reason, 2 on failure, 64 if
+/// the rule or peer does not exist.
 pub async fn resume(args: &Args) -> u8 {
     let links = match ask(args, "/resume").await {
         Ok(links) => links,

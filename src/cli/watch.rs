@@ -13,7 +13,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Runs `once` a single time, or repeatedly with `--watch`, and returns its last exit code.
+    /// Runs the command `once`, and repeats it until Ctrl-C if `--watch` was given. Returns the last exit code.
     pub async fn run(self, once: impl AsyncFn() -> u8) -> u8 {
         if !self.watch {
             return once().await;

@@ -73,7 +73,8 @@ pub(super) fn find(file: &Json) -> Vec<(String, String)> {
     found
 }
 
-/// Like [`find`], for the TLS keys of a PostgreSQL journal that is reached through a Unix socket.
+/// Returns the path of each PostgreSQL TLS key that is set, with a warning that it has no effect. Call it only if the
+/// journal is reached through a Unix socket, which is never encrypted.
 pub(super) fn with_postgres_socket(file: &Json) -> Vec<(String, String)> {
     let postgres = &file["journal"]["postgres"];
     // With `tls: off` the setting is accurate, and `find` reports a `ca_file`.

@@ -23,7 +23,7 @@ pub struct Settings {
     pub journal: crate::journal::Settings,
     /// The Unix socket that administrative commands connect to.
     pub admin_socket: PathBuf,
-    /// The file that holds a join token from `isthmus invite`, with which this site joins the issuing site.
+    /// The file that holds a join token from `isthmus invite`. This site uses the token to join the site that issued it.
     pub join_token_file: Option<PathBuf>,
     /// The address on which the replicator listens for peers.
     pub peer_listen: SocketAddr,
@@ -31,7 +31,7 @@ pub struct Settings {
     pub admin_listen: SocketAddr,
     /// The file with the status page's access token. Without one, the page needs no login and hides object keys.
     pub page_token_file: Option<PathBuf>,
-    /// The minimum pause between two passes of a link's background verification.
+    /// The minimum pause between two background comparisons of a link's bucket with the peer.
     pub proof_pause: Duration,
     /// The file that the listeners' actual addresses are written to, as JSON.
     pub ports_file: Option<PathBuf>,

@@ -1,4 +1,4 @@
-//! The configuration of a standalone store, and the `store` section that a site's configuration has too.
+//! The configuration file of a standalone store. A site's configuration file uses the same `store` section.
 mod services;
 
 use super::{Problems, admin_listen};

@@ -15,7 +15,7 @@ pub fn read(file: &Path) -> Result<String, String> {
 /// Reads a password or key from a file, without trailing whitespace.
 ///
 /// # Errors
-/// As [`read`].
+/// The file cannot be read or decoded. The message names the file.
 pub fn read_secret(file: &Path) -> anyhow::Result<String> {
     Ok(read(file).map_err(anyhow::Error::msg)?.trim_end().to_owned())
 }

@@ -12,7 +12,8 @@ const LATE_ONE_IN: u64 = 1_000;
 /// Counts of the versions replicated in one direction during a drill.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OneWayCost {
-    /// The versions that were acknowledged or became late between just before the fault and the end of catch-up.
+    /// The number of versions that reached the other site or missed the SLO's deadline. Counting starts just before the
+    /// fault and ends when the sites have caught up.
     pub versions: u64,
     /// The number of versions that had not reached the other site 60 s after their commit.
     pub late: u64,
@@ -33,7 +34,8 @@ pub struct Cost {
 }
 
 impl OneWayCost {
-    /// Returns the difference between two counter snapshots, or `None` if a link reset its counters in between.
+    /// Returns the counts accumulated between two snapshots of the SLO counters, or `None` if a link reset its counters
+    /// in between.
     pub fn between(before: Judged, after: Judged) -> Option<OneWayCost> {
         let late = after.late.checked_sub(before.late)?;
         let in_time = after.in_time.checked_sub(before.in_time)?;
@@ -49,14 +51,14 @@ impl Cost {
         Cost { from_here, from_there, longest_wait_seconds, late_allowed: versions as f64 / LATE_ONE_IN as f64 }
     }
 
-    /// Returns the sum of the known directions, or `None` if neither is known.
+    /// Returns the counts summed over both replication directions, skipping one that is unknown. `None` if both are unknown.
     pub fn known(&self) -> Option<OneWayCost> {
         let add =
             |a: OneWayCost, b: OneWayCost| OneWayCost { versions: a.versions + b.versions, late: a.late + b.late };
         [self.from_here, self.from_there].into_iter().flatten().reduce(add)
     }
 
-    /// Describes the cost in one sentence. `is_live` says whether the versions belonged to users.
+    /// Describes the drill's impact on the SLO in one sentence. `is_live` says whether the drill ran on users' buckets.
     pub fn sentence(&self, is_live: bool) -> String {
         let allowed_seconds = IN_TIME_MS / 1000;
         let way = |(way, from): (Option<OneWayCost>, &str)| match way {

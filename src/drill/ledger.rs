@@ -41,7 +41,7 @@ pub struct ClientCounts {
     pub failed: u64,
     /// The number of requests skipped because too many were in flight.
     pub skipped: u64,
-    /// The number of probes that the peer served successfully.
+    /// The number of test requests that the peer served successfully.
     pub served_there: u64,
     pub not_served_there: u64,
 }
@@ -85,7 +85,8 @@ impl Ledger {
         self.counted.clone()
     }
 
-    /// Picks the bucket and key of an acknowledged write by `number`. Returns `None` if there are no such writes.
+    /// Returns the bucket and key of the acknowledged write at index `number`, wrapping around at the end of the list.
+    /// Returns `None` if no write has been acknowledged.
     pub fn key(&self, number: usize) -> Option<(String, String)> {
         let puts = self.acked.len();
         (puts > 0).then(|| &self.acked[number % puts]).map(|acked| (acked.bucket.clone(), acked.key.clone()))

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
-    /// Create the canary bucket at both sites and wait for its links. A live drill selects existing links instead.
+    /// Create the temporary (canary) bucket at both sites and wait for its links. A drill on real buckets selects
+    /// existing links instead.
     Prepare,
     /// Run the test workload for a while before injecting the fault.
     Baseline,
@@ -116,8 +117,8 @@ pub enum Found {
     Served {
         at: u64,
     },
-    /// The fault has lasted for the planned duration. For a one-way partition, this includes how long the open
-    /// direction took to catch up.
+    /// The fault has lasted for the planned duration. For a one-way partition, this includes the time that the
+    /// unblocked direction took to catch up.
     Held {
         other_way_millis: Option<u64>,
     },
@@ -179,7 +180,7 @@ pub struct Figures {
     pub at_risk: Option<AtRisk>,
     /// The measured RTO: the time from the fault until the peer first accepted and returned a write.
     pub rto_seconds: Option<f64>,
-    /// For a one-way partition, how long the open direction took to catch up.
+    /// For a one-way partition, how long replication in the unblocked direction took to catch up.
     #[serde(default)]
     pub other_way_seconds: Option<f64>,
     /// The failback time: from rejecting writes at the peer until this site accepted and returned a write.

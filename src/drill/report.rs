@@ -332,7 +332,7 @@ fn checks(plan: &Plan, f: &Figures) -> Vec<Check> {
     all
 }
 
-/// What the drill cannot do or check, as tasks for a person.
+/// Returns the operator's manual tasks, which cover what the drill cannot do or check.
 fn remaining_tasks(plan: &Plan, machine: &Machine) -> Vec<String> {
     let mut all = Vec::new();
     if machine.went.last().is_some_and(|w| w.failure.is_some()) {

@@ -4,7 +4,7 @@ use base64::prelude::BASE64_STANDARD;
 use hyper::header::{HeaderValue, InvalidHeaderValue};
 use percent_encoding::percent_decode_str;
 
-/// Splits a URL into the URL without `user:password@`, and that part if it has one.
+/// Splits the credentials off a URL. Returns the URL without `user:password@`, and the credentials if there were any.
 pub fn split_user(url: &str) -> (String, Option<&str>) {
     let Some((scheme, rest)) = url.split_once("://") else { return (url.into(), None) };
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -23,7 +23,8 @@ pub fn basic(user: &str) -> HeaderValue {
     sensitive(&format!("Basic {}", BASE64_STANDARD.encode(pair))).expect("base64 is a valid header value")
 }
 
-/// The header for a token. As in MinIO, a token of two words already names its scheme and is sent unchanged.
+/// Builds the `Authorization` header for a token. As in MinIO, a token of two words already names its scheme and is
+/// sent unchanged.
 ///
 /// # Errors
 /// The token contains a line break or another control character.

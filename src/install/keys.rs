@@ -36,7 +36,7 @@ pub struct Keys {
 
 impl Keys {
     /// Reads a site's keys from a directory, and generates those that are missing. `host` is the site's external name.
-    /// Without `with_certificates`, cert-manager issues the certificates.
+    /// If `with_certificates` is false, no certificates are generated, because cert-manager issues them.
     ///
     /// # Errors
     /// A file cannot be read or written, or the directory belongs to another site.

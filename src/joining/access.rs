@@ -12,7 +12,7 @@ pub struct PeerAccess {
     pub is_suspended: bool,
     /// The buckets that the peer may write to, from the `inbound` entries of its Peer resource.
     pub writes: Vec<Writable>,
-    /// The keys that the peer may read: those that rules send to it, and those that it may write.
+    /// The objects that the peer may read: those that this site's rules send to it, and those that it may write.
     pub reads: Vec<Readable>,
     /// Whether the peer may fetch the users that were created with the CLI, with their secret keys.
     pub reads_users: bool,
@@ -50,7 +50,7 @@ pub struct PendingConsent {
     pub bucket: String,
     /// The command that the peer may run to finish setting up replication.
     pub command: String,
-    /// When the consent expires, in Unix milliseconds.
+    /// When the peer's permission to finish the setup expires, in Unix milliseconds.
     pub until_millis: u64,
 }
 

@@ -1,5 +1,5 @@
-//! Writes Peers, grants and rules to a Kubernetes API server. The peers' CAs are stored in one ConfigMap, because the
-//! replicator has no permission to write Secrets.
+//! Writes Peer resources, their `inbound` grants and replication rules to a Kubernetes API server. The peers' CAs are
+//! stored in one ConfigMap, because the replicator has no permission to write Secrets.
 use super::documents::{Documents, Mode, RuleChange};
 use super::message::Introduction;
 use crate::document;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// How long a consent stays valid. The peer's administrator, who must run the matching command, may work in another time zone.
+/// How long a peer has to run the matching `isthmus replicate` command. Its administrator may work in another time zone.
 pub const VALID_MILLIS: u64 = 24 * 3_600_000;
 /// How long a peer has to finish its `isthmus replicate` command after that command created a bucket at this site.
 pub const AFTER_CREATION_MILLIS: u64 = 120_000;
@@ -26,7 +26,7 @@ pub struct Consent {
     pub until_millis: u64,
 }
 
-/// The file that stores this site's pending consents.
+/// The file that stores this site's consents: single-use permissions for peers to finish setting up a bucket's replication.
 pub struct Consents(PathBuf);
 
 impl Consents {

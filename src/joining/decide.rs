@@ -46,7 +46,7 @@ pub fn decide(wanted: &Terms, here: &Side, theirs: Option<&BucketSettings>, may_
     }
 }
 
-/// Returns the `wanted` settings that `source` has and that are missing or different in `target`.
+/// Returns the bucket settings to copy: those in `wanted` that are set in `source` and are missing or different in `target`.
 pub fn to_copy(wanted: &BTreeSet<Copyable>, source: &BucketSettings, target: &BucketSettings) -> BTreeSet<Copyable> {
     let differs = |setting: &Copyable| {
         source.digests.get(setting.name()).is_some_and(|digest| target.digests.get(setting.name()) != Some(digest))
@@ -54,17 +54,17 @@ pub fn to_copy(wanted: &BTreeSet<Copyable>, source: &BucketSettings, target: &Bu
     wanted.iter().copied().filter(differs).collect()
 }
 
-/// Returns a copy of a bucket's settings that includes the contents of only the `kept` settings.
+/// Returns a copy of a bucket's settings in which only the `kept` settings retain their full text. All digests are retained.
 pub fn with_texts(settings: &BucketSettings, kept: &BTreeSet<Copyable>) -> BucketSettings {
     let mut settings = settings.clone();
     settings.texts.retain(|setting, _| kept.contains(setting));
     settings
 }
 
-/// Checks that the buckets of this name at two sites may be replicated with each other.
+/// Checks that two sites' buckets, both named `bucket`, can be replicated with each other.
 ///
 /// # Errors
-/// They have different owners, or only one has Object Lock.
+/// The buckets have different owners, or only one has Object Lock.
 pub fn check_compatible(bucket: &str, sites: [(&str, &BucketSettings); 2]) -> Result<(), String> {
     let [(first_site, first), (second_site, second)] = sites;
     if let (Some(a), Some(b)) = (&first.owner, &second.owner)

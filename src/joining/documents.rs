@@ -52,8 +52,8 @@ pub fn free_name(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
     std::iter::once(name.to_owned()).chain(numbered).find(|name| !is_taken(name)).expect("few names are taken")
 }
 
-/// Writes a site's Peer resources, inbound grants and replication rules. Methods that write return the names of the
-/// changed files or objects, for display.
+/// Writes a site's Peer resources, replication rules and inbound grants (a peer's permissions to write to local
+/// buckets). Methods that write return the names of the changed files or objects, for display.
 #[async_trait]
 pub trait Documents: Send + Sync {
     /// Checks that resources can be written, without changing any.

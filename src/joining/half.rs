@@ -59,7 +59,8 @@ impl Joining {
 }
 
 impl Half<'_> {
-    /// Reads the current state of the bucket, grant, rules and consent.
+    /// Reads this site's state for the bucket: its settings, the peer's write permission, the rules that send it, and
+    /// any `isthmus replicate` command that is waiting for the peer.
     pub async fn read(&self) -> Result<Side, String> {
         let Half { joining, bucket: name, .. } = *self;
         let read_millis = joining.clock.now_millis();
@@ -127,7 +128,7 @@ impl Half<'_> {
         self.joining.consents().remove(&self.peer.name, Some(self.bucket), self.joining.clock.now_millis())
     }
 
-    /// Checks that the bucket, the grant and the rule can be changed as `terms` requires, without changing them.
+    /// Checks that the bucket, the peer's write permission and the rule can be changed as `terms` requires. Nothing is changed.
     pub async fn check(&self, here: &Side, terms: &Terms, source: &BucketSettings) -> Result<(), String> {
         self.change_bucket(here, source, Mode::DryRun).await?;
         if !here.fulfils(terms) {
@@ -166,8 +167,8 @@ impl Half<'_> {
         }
     }
 
-    /// Adds or extends the peer's inbound grant if `terms` requires it, and waits until it is active. Returns the names
-    /// of the files or objects written.
+    /// Gives the peer permission to write to the bucket, or extends that permission, if `terms` requires it. Waits
+    /// until the change is active, and returns the names of the files or objects written.
     pub async fn change_grant(&self, here: &Side, terms: &Terms, mode: Mode) -> Result<Vec<String>, String> {
         let is_enough = |grant: &side::GrantState| grant.version_deletes || !terms.version_deletes;
         if !terms.receive || here.grant.as_ref().is_some_and(is_enough) {

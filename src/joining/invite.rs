@@ -196,7 +196,7 @@ impl Joining {
         ))
     }
 
-    /// Handles the callback from the site that this one is joining.
+    /// Handles the connection that the inviting site opens back to this site during a join, to check that this site is reachable.
     pub(super) fn here(&self, channel: &Channel, proven: &[u8]) -> Result<Answer, String> {
         let secret = *self.expected.lock().expect("no panic while held");
         match secret {

@@ -1,4 +1,5 @@
-//! `isthmus leave` at both sites: removes the Peer, the rules that send to it and its consents. No object is deleted.
+//! Runs `isthmus leave` at both sites. It removes the Peer resource, the rules that send to that peer, and any
+//! replication setup that is waiting for it. No object is deleted.
 use super::Joining;
 use super::message::{Answer, Question};
 use super::requests::LeaveReport;
@@ -18,8 +19,8 @@ impl Joining {
         Ok(LeaveReport { peer: doc.site_id, files, there, trouble, own: self.own()?.site_id })
     }
 
-    /// Handles a peer's request to leave by removing it here, provided that its Peer resource allows it to change
-    /// resources at this site.
+    /// Handles a peer's request to leave by removing its Peer resource here. The request is refused unless that
+    /// resource allows the peer to change resources at this site.
     pub(super) async fn let_go(&self, peer: &str) -> Result<Answer, String> {
         let doc = self.peer(peer)?;
         if !doc.offers {

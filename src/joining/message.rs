@@ -24,8 +24,8 @@ pub struct Introduction {
     pub ca: String,
 }
 
-/// The options of a peer's `isthmus replicate` command, with the settings of its bucket. Earlier releases neither send
-/// nor read it.
+/// The options of a peer's `isthmus replicate` command, with the settings of the peer's bucket. Earlier releases
+/// neither send nor read a proposal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Proposal {
@@ -42,7 +42,7 @@ pub enum Question {
     Join { proof: Vec<u8>, me: Introduction, clock_millis: u64 },
     /// The inviting site connects back to check that the joining site is reachable.
     Ring { proof: Vec<u8> },
-    /// A peer wants to send a bucket here, and asks for the bucket and a grant to be created.
+    /// A peer wants to send a bucket here, and asks this site to create the bucket and give it write access.
     Offer {
         bucket: String,
         object_lock: bool,
@@ -77,7 +77,7 @@ pub enum Answer {
     Users(ManagedAccounts),
     /// The response to `Describe`. It is `None` if the bucket does not exist or is not shared with the peer.
     Described(Option<Box<Side>>),
-    /// The response to `Compare`: the index of each fingerprint that differs.
+    /// The response to `Compare`: the position in the request of each account that differs here, and how it differs.
     Compared(Vec<(usize, Difference)>),
     /// The request needs the matching `isthmus replicate` command at the responding site. `known_as` is the name of its
     /// Peer resource for the requesting site.

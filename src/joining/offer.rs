@@ -15,8 +15,9 @@ use super::terms::Terms;
 use storage_engine::s3::provision::settings::BucketSettings;
 
 impl Joining {
-    /// Answers a peer's request for the state of a bucket's replication here, if a grant, a rule or a consent shares
-    /// the bucket with that peer.
+    /// Answers a peer's request for the state of a bucket's replication here. The state is disclosed only if the peer
+    /// may write to the bucket, a rule sends the bucket to it, or an `isthmus replicate` command here is waiting for
+    /// it.
     pub(super) async fn describe(&self, peer: &str, bucket: &str) -> Result<Answer, String> {
         let mut side = self.half(peer, bucket)?.read().await?;
         let is_shared = side.grant.is_some() || !side.rules.is_empty() || side.consent.is_some();
@@ -25,7 +26,7 @@ impl Joining {
         Ok(Answer::Described(is_shared.then(|| Box::new(side))))
     }
 
-    /// Answers a peer that wants to send a bucket here. Earlier versions send no proposal.
+    /// Answers a peer that wants to send a bucket here. Earlier releases send no proposal (the options of their command).
     pub(super) async fn take(
         &self,
         peer: &str,
@@ -67,7 +68,8 @@ impl Joining {
         Ok(Answer::Done { files })
     }
 
-    /// Answers a peer that wants this site to send a bucket to it. Earlier versions send no proposal.
+    /// Answers a peer that wants this site to send a bucket to it. Earlier releases send no proposal (the options of
+    /// their command).
     pub(super) async fn send_back(
         &self,
         peer: &str,

@@ -1,7 +1,7 @@
 //! Checks failover readiness: finds the buckets, bucket settings, users, groups, policies and keys that a peer is
 //! missing to take over from this site.
 //!
-//! Accounts are compared by salted digests, and the peer reports only which of the names it was sent differ there.
+//! Accounts are compared by salted digests. The peer receives a digest for each name, and reports only which ones differ.
 use super::Joining;
 use super::message::{Answer, Question};
 use super::side::{self, Remote};
@@ -133,8 +133,8 @@ impl Joining {
         Ok(answer.fingerprints)
     }
 
-    /// Answers a peer's request to compare accounts, reporting which of its digests differ here. The peer must have an
-    /// inbound grant.
+    /// Answers a peer's request to compare accounts, reporting which of its digests differ here. The request is refused
+    /// unless the peer's Peer resource has an `inbound` entry.
     pub(super) async fn compare(&self, peer: &str, salt: &str, asked: &[Fingerprint]) -> Result<Answer, String> {
         let (doc, site) = (self.peer(peer)?, self.own()?);
         if doc.inbound.is_empty() || doc.suspend || site.suspend {

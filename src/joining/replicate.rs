@@ -1,8 +1,8 @@
 //! Runs `isthmus replicate` at the local site: asks the peer to set up its side of the replication, and sets up this site's side.
 //!
 //! All local checks run before the peer is contacted, and the peer is contacted before anything changes here. The
-//! exception is `--from`, which grants access to the local bucket regardless of the peer's response. A grant is always
-//! active before the rule that needs it.
+//! exception is `--from`, which grants access to the local bucket regardless of the peer's response. The receiving site
+//! always allows the writes before the sending site's rule becomes active.
 use super::Joining;
 use super::consent::VALID_MILLIS;
 use super::decide::{check_compatible, to_copy, with_texts};

@@ -37,7 +37,7 @@ pub struct Joined {
 /// The answer to `isthmus replicate`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Replicated {
-    /// The name of the replication rule, or empty with `--from`.
+    /// The name of the rule that sends the bucket to the peer. Empty with `--from`, where this site only receives.
     pub rule: String,
     /// The buckets and resources created or changed at this site. `there` lists the changes at the peer.
     pub files: Vec<String>,
@@ -45,7 +45,8 @@ pub struct Replicated {
     /// The command that must still be run at the peer, if any.
     #[serde(default)]
     pub run_at_peer: Option<String>,
-    /// The error from asking the peer to send the bucket, unless the peer is only waiting for the matching command.
+    /// The error returned when the peer was asked to send the bucket. `None` if there was none, or if the peer is only
+    /// waiting for its administrator to run the matching command.
     #[serde(default)]
     pub peer_error: Option<String>,
 }

@@ -5,7 +5,7 @@ use crate::rule::{Destination, PeerDoc, Rule, RuleSet};
 use serde::{Deserialize, Serialize};
 use storage_engine::s3::provision::settings::BucketSettings;
 
-/// One site's side of a bucket's replication. It is sent to the peer, so every field has a default.
+/// The state of a bucket's replication at one site. It is sent to the peer, so every field has a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Side {
@@ -28,7 +28,7 @@ pub struct Side {
 #[serde(default)]
 pub struct GrantState {
     pub version_deletes: bool,
-    /// The restrictions that make the grant cover less than the whole bucket.
+    /// Descriptions of the restrictions, such as a prefix, that keep the peer from replicating the entire bucket to this site.
     pub limits: Vec<String>,
 }
 
@@ -66,7 +66,7 @@ pub enum LinkState {
 #[serde(rename_all = "snake_case")]
 pub enum Remote {
     Shared(Box<Side>),
-    /// The peer has no grant, rule or consent for the bucket, and does not say whether it exists.
+    /// The peer has not shared the bucket with this site, and does not reveal whether it exists.
     Unshared,
     /// The peer runs an older release that cannot report its replication state.
     Older,
@@ -90,7 +90,8 @@ impl Side {
         self.bucket.as_ref().is_some_and(|bucket| bucket.versioned)
     }
 
-    /// Whether an inbound grant accepts the peer's versions, including permanent deletes if `version_deletes` is set.
+    /// Whether the peer may write versions to the bucket. With `version_deletes`, it must also be allowed to delete
+    /// them permanently.
     pub fn receives(&self, version_deletes: bool) -> bool {
         self.is_versioned() && self.grant.as_ref().is_some_and(|grant| grant.version_deletes || !version_deletes)
     }
@@ -102,12 +103,13 @@ impl Side {
             && self.rules.iter().all(|rule| rule.version_deletes || !version_deletes)
     }
 
-    /// Whether this site has every grant and rule that `terms` requires.
+    /// Whether this site is set up to send and receive the bucket as `terms` requires.
     pub fn fulfils(&self, terms: &Terms) -> bool {
         (!terms.send || self.sends(terms.version_deletes)) && (!terms.receive || self.receives(terms.version_deletes))
     }
 
-    /// Returns the restrictions (such as a prefix filter) on the grant and rules that `terms` requires.
+    /// Describes the restrictions, such as a prefix filter, that limit replication to part of the bucket. Only the
+    /// directions that `terms` requests are considered.
     pub fn limits(&self, terms: &Terms) -> Vec<String> {
         let of_rules = self.rules.iter().filter(|_| terms.send).flat_map(|rule| &rule.limits);
         let of_grant = self.grant.iter().filter(|_| terms.receive).flat_map(|grant| &grant.limits);
@@ -115,7 +117,7 @@ impl Side {
     }
 }
 
-/// The peer's grant for a bucket.
+/// Returns the peer's permission to write to a bucket, or `None` if its Peer resource has no `inbound` entry for it.
 pub fn grant(peer: &PeerDoc, bucket: &str) -> Option<GrantState> {
     let grant = peer.inbound.iter().find(|grant| grant.bucket == bucket)?;
     let admits_peer = grant.origins.is_empty() || grant.origins.iter().any(|site| *site == peer.site_id || site == "*");

@@ -9,7 +9,7 @@ pub use storage_engine::s3::provision::settings::Copyable;
 pub struct Terms {
     /// Whether this site replicates the bucket to the peer, which requires a rule.
     pub send: bool,
-    /// Whether this site receives the bucket from the peer, which requires an inbound grant.
+    /// Whether this site receives the bucket from the peer, which requires an `inbound` entry in the Peer resource.
     pub receive: bool,
     /// Whether permanent deletes of versions are replicated.
     pub version_deletes: bool,

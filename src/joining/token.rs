@@ -61,8 +61,8 @@ impl Token {
     }
 }
 
-/// Computes an HMAC that proves knowledge of the secret and is bound to one TLS connection. `role` prevents reflection
-/// of the proof.
+/// Computes an HMAC that proves knowledge of the token's secret and is valid for one TLS connection only. `role` names
+/// the proving side, so that the other side cannot send the same proof back as its own.
 pub fn prove(secret: &Secret, role: &str, channel: &[u8]) -> Vec<u8> {
     mac(secret, role, channel).finalize().into_bytes().to_vec()
 }

@@ -17,15 +17,16 @@ pub struct ReadBack {
 /// The result of an `isthmus replicate` command, derived from the state of both sites.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Both sites have the required rules and grants, and their links have no backlog.
+    /// Both sites have the required rules and write permissions, and their links have no backlog.
     Replicated,
     /// This site's link has no backlog, but the peer runs an older release that cannot report its state.
     Sent,
     /// Links are still sending.
     Copying { versions: u64, bytes: u64 },
-    /// Existing rules or grants cover only a part of the bucket.
+    /// The existing rules or the peers' write permissions cover only a part of the bucket, for the listed reasons.
     Partial(Vec<String>),
-    /// A rule, grant or link is missing or cannot send. This may be temporary, for example while a link starts.
+    /// A rule, write permission or link is missing, or a link cannot send. This may be temporary, for example while a
+    /// link starts.
     Blocked(String),
     /// Versions were refused and stay parked until an operator acts.
     Parked(String),
@@ -58,7 +59,7 @@ impl ReadBack {
         (self.here.read_millis, self.there.side().map(|side| side.read_millis))
     }
 
-    /// The ways in which existing rules and grants at either site cover less than the whole bucket.
+    /// Describes the restrictions in either site's rules and write permissions that limit replication to part of the bucket.
     pub fn limits(&self, terms: &Terms) -> Vec<String> {
         let there = self.there.side().map(|side| side.limits(&terms.mirrored())).unwrap_or_default();
         let there = there.into_iter().map(|limit| format!("at {}, {limit}", self.peer));

@@ -15,7 +15,7 @@ pub struct Mapped {
     /// The version's creation time as a hybrid logical clock value, so that a key's newest version can be found without
     /// reading the store.
     pub born: u64,
-    /// A hash of the state that was sent, or 0 if the state is unknown and must be compared.
+    /// A hash of the version's state as last sent to the target, or 0 if that is unknown and the copy must be compared.
     pub state: u128,
 }
 

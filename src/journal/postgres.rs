@@ -231,7 +231,7 @@ fn address(options: &PgConnectOptions) -> String {
     )
 }
 
-/// Adds the server to an error from opening and, if a person must act, what to do.
+/// Adds the server to an error from opening the journal, and advice if the error needs manual action.
 fn open_error(options: &PgConnectOptions, e: sqlx::Error) -> Error {
     let hint = match code(&e).unwrap_or_default().as_str() {
         c if c.starts_with("28") => "; check the user and password in the URL file, and pg_hba.conf",

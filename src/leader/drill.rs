@@ -80,7 +80,7 @@ impl Leader {
         }
     }
 
-    /// Whether this process is not running a drill for this FailoverDrill resource.
+    /// Whether the drill of this FailoverDrill resource has ended in this process, or is unknown to it.
     pub(crate) async fn has_ended_drill(&self, object: &Object) -> bool {
         let report = self.replicator.drill_report(Some(&request::id(object))).await;
         report.is_none_or(|report| report.is_over())

@@ -54,7 +54,7 @@ struct WrittenStatus {
 /// Why a status is due, the most urgent reason first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
-    /// The spec has changed since the last status, and a person may be waiting.
+    /// The spec has changed since the last status, and an operator may be waiting for the result.
     Asked,
     /// A condition has changed, or nothing was written yet.
     Verdict,
@@ -120,7 +120,7 @@ impl Writer {
     /// Adds or removes the isthmus finalizer. Returns false if the caller should retry.
     pub async fn set_finalizer(&self, object: &Object, holds: bool) -> bool {
         let finalizers = if holds { vec![FINALIZER] } else { vec![] };
-        // With the uid, the patch cannot create an object anew that was deleted in the meantime.
+        // With the UID, the patch cannot recreate an object that was deleted in the meantime.
         let body = json!({"apiVersion": API_VERSION, "kind": object.kind,
             "metadata": {"name": object.name, "uid": object.uid, "finalizers": finalizers}});
         let how = PatchParams::apply("isthmus-finalizer").force();

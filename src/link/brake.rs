@@ -188,7 +188,7 @@ impl Brake {
     }
 
     /// Initializes the brake of a new link, or releases the held deletes if the rule's `brakeRelease` was increased.
-    /// Returns whether this disengaged the brake.
+    /// Returns whether an engaged brake was released.
     pub(super) fn begin(&mut self, now: Millis, release: u64) -> bool {
         match &mut self.state {
             None => {
@@ -230,7 +230,7 @@ impl Brake {
         Verdict::Goes
     }
 
-    /// Removes a delete from the count of queued deletes. With `counts`, the delete was new to the peer and is counted as sent.
+    /// Removes a delete from the count of queued deletes. Set `counts` if the delete was new to the peer, to count it as sent.
     pub(super) fn land(&mut self, terms: &Terms, change: &Change, counts: bool) {
         if self.is_released(change.pending_since) {
             return;
@@ -264,8 +264,8 @@ impl Brake {
     /// Decides whether the queued deletes may be sent, need a count of the bucket's versions first, or engage the brake.
     ///
     /// The count is requested once the deletes reach half of `versions_min`, so that they rarely have to wait for it. A
-    /// count is valid for one time window. An earlier count never engages the brake, because the bucket may have grown
-    /// since: the count must have been requested after the deletes had already reached the threshold.
+    /// count is valid for one time window. Only a count requested after the deletes reached the threshold can engage
+    /// the brake, because the bucket may have grown since an earlier count.
     pub(super) fn decide(&mut self, now: Millis, terms: &Terms) -> Decision {
         let peak = self.peak;
         if self.engaged_at().is_some() || peak.0 < terms.versions_min.div_ceil(2) {
@@ -281,7 +281,7 @@ impl Brake {
                 Decision::Engaged
             }
             Some(_) => {
-                // This peak has been judged. If it stayed, the bucket would be counted again in every window.
+                // This peak has been evaluated. If it were kept, the bucket would be counted again in every window.
                 self.peak = (0, 0);
                 Decision::Nothing
             }

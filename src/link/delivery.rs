@@ -25,7 +25,8 @@ impl Scope {
 }
 
 impl Link {
-    /// The time before which unchanged versions are not replicated, or `None` if existing versions are replicated.
+    /// Returns the cutoff time: versions last changed before it are not replicated. `None` if existing versions are
+    /// replicated too.
     pub fn copies_since(&self) -> Option<Millis> {
         self.existing.since()
     }

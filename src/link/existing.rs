@@ -31,7 +31,7 @@ pub(super) struct Existing {
     pub(super) pending: Pending,
     /// The number of backfill changes in flight.
     pub(super) flying: usize,
-    /// Whether the shell was last told to read for the pass.
+    /// Whether the code that runs the link was last asked to read for the backfill.
     is_reading: bool,
 }
 
@@ -73,8 +73,9 @@ impl Existing {
         Reach { covered, since, existing: self.pass.as_ref().map(saved) }
     }
 
-    /// Applies the rule's new `scope` from `now` on. If the scope widened and `is_wanted` is set, starts a backfill up
-    /// to `settled`, the link's cursor. The caller must first discard all changes that it has read.
+    /// Applies the rule's new `scope` from `now` on. If the scope widened and existing objects are to be replicated
+    /// (`is_wanted`), starts a backfill up to the link's cursor `settled`. The caller must first discard all changes
+    /// that it has read.
     pub(super) fn cover(&mut self, scope: Scope, settled: Option<Cursor>, is_wanted: bool, now: Millis) {
         if self.is_comparing() {
             return self.cover_comparing(scope, is_wanted);
@@ -140,15 +141,15 @@ impl Existing {
         self.has_compared = true;
     }
 
-    /// Records that the peer has every version in `held`, regardless of age. If that includes the rule's `scope`, the
-    /// objects found in a recreated bucket no longer count as unreplicated. This has no effect on a rule that does not
-    /// replicate existing objects.
+    /// Records that a comparison found all versions in the scope `held` at the peer, regardless of age. If the bucket
+    /// was recreated and `held` includes the rule's `scope`, the bucket's objects no longer count as unreplicated. This
+    /// has no effect on a rule that does not replicate existing objects.
     pub(super) fn covered_by(&mut self, held: &Scope, scope: Scope) {
         if self.remade().is_some() && self.pass.is_none() && scope.is_within(held) {
             (self.since, self.covered) = (None, Some(scope));
         }
     }
-    /// Returns the rule's generation at the time the link detected that its bucket was recreated, if it was.
+    /// If the link detected that its bucket was deleted and recreated, returns the rule's generation at that time.
     pub(super) fn remade(&self) -> Option<u64> {
         self.since.as_ref()?.remade
     }
@@ -157,7 +158,8 @@ impl Existing {
         self.pass.as_ref().is_some_and(|pass| pass.compares)
     }
 
-    /// Returns the time before which unchanged versions are not replicated, or `None` if existing versions are replicated.
+    /// Returns the cutoff time: versions last changed before it are not replicated. `None` if existing versions are
+    /// replicated too.
     pub(super) fn since(&self) -> Option<Millis> {
         self.since.as_ref().map(|since| since.at)
     }
@@ -165,7 +167,7 @@ impl Existing {
     pub(super) fn except(&self) -> Option<&Scope> {
         self.pass.as_ref()?.except.as_ref()
     }
-    /// Whether the backfill holds back the checkpoint's low-water mark, because it is still running or has retry rows.
+    /// Whether the backfill is still running or has failed versions. Either keeps the checkpoint's `floor` from advancing.
     pub(super) fn holds_floor(&self) -> bool {
         self.pass.is_some() || self.progress.has_holds()
     }
@@ -174,7 +176,7 @@ impl Existing {
     pub(super) fn floor(&self) -> Option<Cursor> {
         if self.has_compared { None } else { self.progress.floor() }
     }
-    /// Whether the link's driver has been told to read changes for the backfill.
+    /// Whether the code that runs the link has been asked to read changes for the backfill.
     pub(super) fn is_reading(&self) -> bool {
         self.is_reading
     }
@@ -192,7 +194,7 @@ impl Existing {
         }
     }
     /// Discards the backfill's unfinished changes so that they are read again. Returns the batch number that their
-    /// retry rows now belong to, and whether the link's driver must be told to stop reading.
+    /// retry rows now belong to, and whether the code that runs the link must stop reading for the backfill.
     pub(super) fn rewind(&mut self) -> (Option<u64>, bool) {
         (self.pending, self.flying) = (Pending::default(), 0);
         if let Some(pass) = &mut self.pass {
@@ -201,8 +203,8 @@ impl Existing {
         (self.progress.rewind(), std::mem::take(&mut self.is_reading))
     }
 
-    /// Returns `Some(Some(scan))` if the link's driver must start reading for the backfill, `Some(None)` if it must
-    /// stop, and `None` if nothing changes. `has_room` says whether the queue can accept more changes.
+    /// Decides whether reading for the backfill must start (`Some(Some(scan))`), stop (`Some(None)`) or stay as it is
+    /// (`None`). `has_room` says whether the queue can accept more changes.
     pub(super) fn steer(&mut self, has_room: bool) -> Option<Option<BackfillScan>> {
         let wanted = self.pass.as_ref().filter(|p| !p.is_read && has_room);
         if wanted.is_some() == self.is_reading {
@@ -220,8 +222,8 @@ impl Existing {
     fn survey_of(&self, pass: &Pass) -> BackfillScan {
         BackfillScan { cursor: self.progress.taken().cloned(), until: pass.until.clone(), compares: pass.compares }
     }
-    /// Returns the newest commit time that the backfill has completed: `Millis::MAX` if no backfill is running, and 0
-    /// if it compares keys.
+    /// Returns the commit time up to which the backfill is complete. It is `Millis::MAX` if no backfill is running, and
+    /// 0 if the backfill compares keys with the peer, because keys are not in commit order.
     pub(super) fn through(&self) -> Millis {
         match &self.pass {
             Some(pass) if pass.compares => 0,

@@ -268,8 +268,9 @@ impl Link {
         Checkpoint { cursor, floor, committed_through, reach, brake: self.brake.state() }
     }
 
-    /// Returns the checkpoint's low-water mark, combining live replication and the backfill. If both hold it back,
-    /// their positions cannot be ordered, so it is `None` (the start of the feed).
+    /// Returns the change feed position before which every change is replicated, by live replication and by the
+    /// backfill. If both have unfinished work that holds this position back, returns `None` (the start of the feed),
+    /// because their positions cannot be ordered.
     pub(super) fn floor(&self) -> Option<Cursor> {
         match (self.existing.holds_floor(), self.progress.has_holds()) {
             (false, _) => self.progress.floor(),

@@ -3,8 +3,8 @@ use super::Settings;
 use super::planted::{self, Planted};
 use storage_engine::version::{Guards, Origin, Version};
 
-/// Returns the parts of `version` to send, or `None` if there are none. A relay sends all parts, and other links only
-/// those written at this site. Parts that the rule excludes are removed.
+/// Returns the parts of `version` to send, or `None` if there are none. A link with `forward_all` sends the parts
+/// written at any site, and other links only those written at this site. Parts that the rule excludes are removed.
 pub fn to_send(settings: &Settings, version: &Version) -> Option<Version> {
     let all = settings.forward_all || planted::has(Planted::ReplicaResentAsOwn);
     let part = if all { Some(version.clone()) } else { own_part(version, &settings.own_origin) };
@@ -18,7 +18,7 @@ pub fn to_send(settings: &Settings, version: &Version) -> Option<Version> {
     }
     // Void purges too: the peer does not need what has no effect.
     part.purges.retain(|purge| settings.sends_purge(purge));
-    // Without its birth, `null` would not say which write of the null version is meant.
+    // Without the creation record, the ID `null` would not identify which write of the null version is meant.
     if part.birth.is_none() {
         part.id = version.displaced_id().unwrap_or(part.id);
     }
@@ -26,10 +26,11 @@ pub fn to_send(settings: &Settings, version: &Version) -> Option<Version> {
     (!is_empty).then_some(part)
 }
 
-/// Returns the parts of a version that were written at `origin`, plus all known Object Lock changes, or `None` if
-/// `origin` wrote none. The receiver merges the parts from all sites. If another site has permanently deleted the
-/// version, only Object Lock changes and permanent deletes remain, because the data is gone and that site sends its own
-/// delete.
+/// Returns the parts of a version that were written at the site `origin`, plus all known Object Lock changes. Returns
+/// `None` if `origin` wrote no part. The receiver merges the parts from all sites.
+///
+/// If another site has permanently deleted the version, the result holds only Object Lock changes and permanent
+/// deletes. The data is gone, and that site sends its own delete.
 pub(crate) fn own_part(version: &Version, origin: &Origin) -> Option<Version> {
     let mut part = version.clone();
     part.purges.retain(|p| p.origin == *origin);

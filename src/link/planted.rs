@@ -4,11 +4,11 @@
 /// An injected bug, named after its effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// A failed change gets no retry row, and the cursor passes it.
+    /// A failed change is not recorded for retry, and the link's cursor moves past it.
     CursorPastFailed,
-    /// The checkpoint's low-water mark ignores retry rows.
+    /// The checkpoint's `floor` moves past failed versions as if they were replicated.
     FloorFromCursor,
-    /// In-flight versions become retry rows when the peer goes down.
+    /// In-flight versions are recorded as failed when the peer goes down.
     RowForDownPeer,
     /// After a connection failure, reading continues without rewinding to the checkpoint.
     NoRewind,
@@ -30,9 +30,9 @@ pub enum Planted {
     SuspendedGoesOn,
     /// Retention and legal holds are not replicated.
     GuardsStayHere,
-    /// A row whose retry time is far off, because the clock was set back, is not brought forward.
+    /// A retry that is scheduled too far ahead, because the clock was set back, is not rescheduled.
     WaitsForOldClock,
-    /// A parked row stays parked even if the peer does not refuse a newer change of its version.
+    /// A parked version stays parked even after a newer change to it is sent and the peer does not refuse that change.
     ParkedForGood,
     /// A receiver accepts other sites' versions from a peer that may send only its own.
     ForeignOriginTaken,
@@ -46,7 +46,7 @@ pub enum Planted {
     HeldNullOverwritten,
     /// An older null version of another site is dropped.
     OlderNullDropped,
-    /// Overwriting or deleting a null version leaves no tombstone under the ID that the version gets when it is displaced.
+    /// Overwriting or deleting a null version leaves no tombstone for its derived ID, under which another site may have kept it.
     NullLeavesNoTombstone,
     /// An eighth of the flow-control credit is never returned.
     CreditLeaked,

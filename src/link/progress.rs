@@ -38,8 +38,8 @@ struct Hold {
 }
 
 impl Progress {
-    /// Restores progress from a checkpoint. The `rows` retry rows loaded with it hold back its low-water mark as one
-    /// group, because the order of their positions is unknown.
+    /// Restores progress from a checkpoint. `rows` is the number of retry rows loaded with it. Their order in the feed
+    /// is unknown, so the low-water mark stays at `floor` until all of them are resolved.
     pub(super) fn new(cursor: Option<Cursor>, floor: Option<Cursor>, committed_through: Millis, rows: usize) -> Self {
         let mut holds = BTreeMap::new();
         if rows > 0 {
@@ -61,16 +61,17 @@ impl Progress {
         Progress { next: first, ..Progress::new(cursor, None, 0, 0) }
     }
 
-    /// Restarts at the beginning of the change feed, and moves the positions held by retry rows there too. No changes
-    /// may be outstanding.
+    /// Restarts at the beginning of the change feed. Existing retry rows then keep the low-water mark at the beginning
+    /// too. Call it only when no changes are outstanding.
     pub(super) fn restart(&mut self) {
         debug_assert!(self.is_settled(), "no changes are outstanding");
         (self.taken, self.folded, self.newest_folded) = (None, None, 0);
         self.holds.values_mut().for_each(|hold| hold.before = None);
     }
 
-    /// Continues from `cursor` after the previous feed position expired. The positions held by retry rows are no longer
-    /// valid, so they move to the beginning of the feed. No changes may be outstanding.
+    /// Continues from `cursor` after the previous feed position expired. The positions of existing retry rows are no
+    /// longer valid, so those rows keep the low-water mark at the beginning of the feed. Call it only when no changes
+    /// are outstanding.
     pub(super) fn go_on_at(&mut self, cursor: Cursor) {
         debug_assert!(self.is_settled(), "no changes are outstanding");
         (self.taken, self.folded) = (Some(cursor.clone()), Some(cursor));

@@ -1,4 +1,4 @@
-//! Projects a version onto the parts that a rule replicates, and hashes the result for comparison with the peer.
+//! Reduces a version to the parts that a rule replicates (its projection), and hashes the result for comparison with the peer.
 //!
 //! Both sites apply the same projection, so anything that the rule excludes (by prefix, tags, type of delete or origin
 //! site) never counts as a difference. Drive-level state and the bucket's UUID are not part of a [`Version`] and do not
@@ -85,7 +85,8 @@ impl Projection {
         Some(Item { twin, ..item })
     }
 
-    /// Returns the comparison item of a version if `rule` excludes a part of it that this projection includes.
+    /// Returns a version's comparison item if this projection includes a part of the version that `rule` does not
+    /// replicate. Otherwise returns `None`.
     ///
     /// A version deleted here matches one deleted at the peer, regardless of who deleted it there.
     pub fn excluded_by(&self, rule: &Projection, version: &Version) -> Option<Item> {
@@ -97,21 +98,21 @@ impl Projection {
         Some(if version.purged().is_some() { Item { beside: Some(any_delete()), ..item } } else { item })
     }
 
-    /// Whether the link replicates this permanent delete, assuming that it comes from a site whose changes the link
-    /// sends.
+    /// Whether the link's delete options let it replicate this permanent delete. The site that made the delete is not checked.
     pub fn sends_purge(&self, purge: &Stamp) -> bool {
         sends_purge(self.delete_markers, self.version_deletes, purge)
     }
 
-    /// Returns a version's comparison item at the responding site. It lists all Object Lock changes and permanent
-    /// deletes, so that the requesting site can check that none is missing. For a version that is older than the rule
-    /// or outside its scope here, the state is included but left out of digests, because the requesting site may have
-    /// changed it since.
+    /// Returns a version's comparison item at the site that responds to a comparison. The item lists all Object Lock
+    /// changes and permanent deletes, so that the requesting site can check that none is missing.
+    ///
+    /// A version may be older than the rule, or outside its scope at this site. Its state is then left out of digests
+    /// but is still included in the item, because the requesting site may have changed the version since.
     pub fn answer(&self, version: &Version) -> Option<Item> {
         let (guards, purges) = (self.replicated_guards(version.guards()), version.purges.clone());
         let Some((core, item)) = self.projected(version) else {
-            // The link sends nothing of this version. Still, another site's version here may hold guards or purges
-            // that the link sent earlier.
+            // The link sends nothing of this version. Still, another site's version here may hold Object Lock changes
+            // or permanent deletes that the link sent earlier.
             let has_extras = version.key.starts_with(&self.prefix) && !(guards.is_empty() && purges.is_empty());
             let (key, version_id, beside) =
                 (version.key.clone(), version.id, Beside::with(Core::Absent, guards, purges));
@@ -142,8 +143,9 @@ impl Projection {
         Some((core, Item { key: version.key.clone(), version_id: version.id, hash, beside, purged_at, twin: None }))
     }
 
-    /// Whether a version's creation and its tags or ACL come from sites whose changes the source does not send. If the
-    /// peer still has the source's older values, the site that set the newer ones is responsible for sending them.
+    /// Whether a version was created, and had its tags or ACL last set, at sites whose changes this link does not send.
+    /// The peer may still have older tags or an older ACL from the link's source. The site that set the newer values
+    /// must send them.
     pub fn is_overwritten(&self, version: &Version) -> bool {
         let is_others = |origin: &Origin| !self.sends_from(origin);
         version.birth.as_ref().is_some_and(|b| is_others(&b.order.origin))
@@ -151,8 +153,9 @@ impl Projection {
                 || version.access.as_ref().is_some_and(|a| is_others(&a.stamp.origin)))
     }
 
-    /// Returns the part that is compared as a whole, and everything the link sends of the version, guards and purges
-    /// included. The second is `None` if the link sends nothing; the first still says what is held.
+    /// Returns the state that is compared for equality, and everything that the link sends of the version, including
+    /// Object Lock changes and permanent deletes. If the link sends nothing, the second value is `None` and the first
+    /// still describes the stored version.
     fn core_and_part(&self, version: &Version) -> Option<(Core, Option<Version>)> {
         let purges = self.purges(version);
         if let Some(purge) = version.purged() {
@@ -183,7 +186,7 @@ impl Projection {
         if self.is_too_old(&part) {
             return Some((state(), None));
         }
-        // There are no guards and purges, so the hash of the whole part is also the hash of the core.
+        // Without Object Lock changes and permanent deletes, the hash of the sent part is also the hash of the core.
         let core = if is_bare { Core::Settled } else { state() };
         if self.covers(version) {
             return Some((core, Some(part)));
@@ -232,9 +235,9 @@ impl Projection {
         if self.forward_all { *origin != self.target && !origin.is_lifecycle() } else { *origin == self.source }
     }
 
-    /// The guards the link sends: all that are known, because every site passes on guards it knows; those from a
-    /// version's birth go with the birth. Guards that the target set itself are left out. Whether a guard was set at
-    /// birth or later makes no difference.
+    /// Returns the Object Lock changes that the link sends. Every site forwards all changes that it knows, except those
+    /// set at the target. Locks set at a version's creation are included only if the link sends that creation. The
+    /// result does not distinguish them from later changes.
     fn guards(&self, version: &Version) -> Guards {
         let mut guards = version.later_guards.clone();
         if let Some(birth) = version.birth.as_ref().filter(|b| self.sends_from(&b.order.origin)) {

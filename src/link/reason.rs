@@ -6,7 +6,7 @@ use std::fmt;
 /// must never change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
-    /// The peer's `inbound` grants do not allow the write, or the peer has no Peer resource for this site.
+    /// The peer does not allow the write: it has no Peer resource for this site, or no `inbound` entry there permits the write.
     Grant,
     /// The bucket does not exist at the peer.
     Bucket,

@@ -30,14 +30,14 @@ pub struct Item {
     /// A hash of the version's key, ID and replicated state. `None` means that the version exists but the rule does not
     /// compare it, so it is left out of digests.
     pub hash: Option<u128>,
-    /// The version's Object Lock changes and permanent deletes, if any. These sets only grow, so a side that has a
-    /// superset is up to date.
+    /// The version's Object Lock changes and permanent deletes, if any. They are only ever added, so a site that has
+    /// all of the other site's entries is up to date.
     pub beside: Option<Box<Beside>>,
     /// When the version was permanently deleted, in Unix milliseconds. It is used only to count tombstones and is
     /// neither compared nor sent.
     pub purged_at: Option<u64>,
-    /// The same write under the other version ID that the peer may use for it ([`Version::twin`]). Only the requesting
-    /// side has this, and it is not sent.
+    /// The same write under the other version ID that the peer may use for it. A null version that lost a conflict is
+    /// kept under a derived ID ([`Version::twin`]). Only the requesting site sets this field, and it is not sent.
     pub twin: Option<Box<Item>>,
 }
 
@@ -55,7 +55,8 @@ pub enum Core {
     State(u128),
 }
 
-/// A version's Object Lock changes (guards) and permanent deletes (purges), with the core state they belong to.
+/// A version's Object Lock changes and permanent deletes, which are compared as sets, together with the rest of its
+/// state ([`Core`]), which is compared for equality.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Beside {
     pub core: Core,
@@ -65,13 +66,15 @@ pub struct Beside {
 }
 
 impl Beside {
-    /// Builds the value, or returns `None` if there are no Object Lock changes or permanent deletes.
+    /// Combines a version's state with its Object Lock changes (`guards`) and permanent deletes (`purges`). Returns
+    /// `None` if there are neither.
     pub fn of(core: Core, guards: Guards, purges: Purges) -> Option<Box<Beside>> {
         let is_nothing = guards.is_empty() && purges.is_empty();
         (!is_nothing).then(|| Beside::with(core, guards, purges))
     }
 
-    /// Builds the value even if there are no Object Lock changes or permanent deletes.
+    /// Combines a version's state with its Object Lock changes (`guards`) and permanent deletes (`purges`), even if
+    /// both are empty.
     pub fn with(core: Core, guards: Guards, purges: Purges) -> Box<Beside> {
         let gathered = Version { later_guards: guards, purges, ..Version::blank("", VersionId::NULL) };
         Box::new(Beside { core, gathered: gathered.to_bytes().into() })
@@ -98,7 +101,8 @@ pub struct Digest {
 pub enum RangeQuestion {
     /// Requests the digest of each range.
     Digests(Vec<KeyRange>),
-    /// Requests the items of a range after `behind`, ordered by key and version ID, up to the size of one response.
+    /// Requests the items of a range, ordered by key and version ID, as many as fit in one response. If `behind` is
+    /// set, the list starts after that key and version ID.
     Items { range: KeyRange, behind: Option<(String, VersionId)> },
 }
 
@@ -107,8 +111,8 @@ pub enum RangeQuestion {
 pub enum Difference {
     /// The version is missing at the other side. `state` is its local hash.
     OnlyHere { key: String, version_id: VersionId, state: u128 },
-    /// This side lacks the version, or has lost its own changes to it. `is_gone` means that the other side has it as
-    /// permanently deleted by this site.
+    /// This site lacks the version, or has lost its own changes to it. `is_gone` means that the peer's record shows
+    /// that this site permanently deleted the version.
     OnlyThere { key: String, version_id: VersionId, is_gone: bool },
     /// Both sides have the version, in different states. `state` is its local hash.
     Unlike { key: String, version_id: VersionId, state: u128 },
@@ -147,8 +151,8 @@ impl Item {
         is_core_there && self.has_gathered_within(there)
     }
 
-    /// Finds this write in `there` under its alternative version ID, with all of its local state. `there` must be
-    /// sorted by key and ID.
+    /// Looks for this write among the peer's items `there` under its other version ID (see the `twin` field). Returns
+    /// that ID if the peer's item contains all of the local state. `there` must be sorted by key and ID.
     pub fn twin_in(&self, there: &[Item]) -> Option<VersionId> {
         let twin = self.twin.as_deref()?;
         let theirs = twin.same_id_in(there)?;
@@ -207,7 +211,8 @@ impl Digest {
     }
 }
 
-/// The state of comparing one page. Send each request and pass in its response until [`Descent::ask`] returns `None`.
+/// The comparison of one page of local versions with the peer. Send each request from [`Descent::ask`] to the peer and
+/// pass in the response, until `ask` returns `None`.
 #[derive(Debug)]
 pub struct Descent {
     /// This side's items, ascending by key and id.

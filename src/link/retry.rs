@@ -23,7 +23,7 @@ const CLOCK_WAIT_MAX_MS: Millis = 60_000;
 const REFUSALS_MAX: u32 = 5;
 /// The same for missing rights, which may take a quarter of an hour to spread: about that long.
 const DENIALS_MAX: u32 = 16;
-/// `last_error` of a version that waits for the peer's clock.
+/// The text stored in `last_error` while a version's timestamp is too far ahead of the peer's clock.
 pub(super) const CLOCK_AHEAD: &str = "clock_ahead";
 
 /// `last_error` of a version that waits for an older one of its key.
@@ -103,8 +103,8 @@ impl Rows {
         let from = (key.to_string(), VersionId::from_bytes([0; 16]));
         self.rows.range(from..).map(|(_, entry)| entry).take_while(move |entry| entry.row.key == key)
     }
-    /// Makes a new retry row wait for the other retry rows of its key. A row that already has an error keeps that error
-    /// and its reason code.
+    /// Marks a new retry row as waiting for other failed versions of the same key. A row that already has an error
+    /// keeps that error and its reason code.
     pub(super) fn wait(&mut self, id: &RowId, now: Millis) {
         self.touched.insert(id.clone());
         self.alter(id, |e| {
@@ -249,7 +249,7 @@ impl Rows {
         let flying: Vec<RowId> = self.rows.iter().filter(|(_, e)| e.is_flying).map(|(id, _)| id.clone()).collect();
         flying.iter().for_each(|id| self.land(id));
     }
-    /// Reassigns the retry rows of the discarded batches `places` to the first batch of that range.
+    /// Moves the retry rows of discarded batches to the first of those batches. `places` is the range of their batch numbers.
     pub(super) fn move_back(&mut self, places: std::ops::Range<u64>) {
         let moved = self.rows.values_mut().filter(|e| places.contains(&e.place));
         moved.for_each(|e| e.place = places.start);

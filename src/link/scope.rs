@@ -52,11 +52,11 @@ pub struct Scope {
     pub yields_to: Vec<Filter>,
     pub delete_markers: bool,
     pub version_deletes: bool,
-    /// Whether tags are replicated. Older journals lack this field, and their releases always replicated tags.
+    /// Whether tags are replicated. Journals from older releases lack this field, and those releases always replicated tags.
     #[serde(default = "default_true")]
     pub object_tags: bool,
-    /// Whether retention and legal holds are replicated. Older journals lack this field, and their releases always
-    /// replicated them.
+    /// Whether retention and legal holds are replicated. Journals from older releases lack this field, and those
+    /// releases always replicated both.
     #[serde(default = "default_true")]
     pub object_lock: bool,
     pub forward_all: bool,
@@ -113,7 +113,7 @@ impl Scope {
             && is_ours_to_send(settings, self.forward_all, version)
     }
 
-    /// Whether a link with these settings sends `version` under this scope without omitting any part that it could send.
+    /// Whether a link with these settings sends `version` under this scope, and the scope excludes none of the version's parts.
     pub(super) fn sends_whole(&self, settings: &Settings, version: &Version) -> bool {
         self.includes(settings, version)
             && (self.object_tags || version.tags.is_none())
@@ -154,8 +154,9 @@ pub(super) fn why_not(settings: &Settings, version: &Version) -> Option<&'static
     })
 }
 
-/// A relay sends what was not made wholly at the peer; other links send what was made here, at least in part. Nobody sends
-/// what a lifecycle made: each site carries out its own rules.
+/// Whether the version's origin lets the link send it. A relay sends every version that was not written entirely at the
+/// peer. Other links send versions written at least partly at this site. Lifecycle changes are never sent, because each
+/// site applies its own lifecycle rules.
 fn is_ours_to_send(settings: &Settings, forward_all: bool, version: &Version) -> bool {
     if version.is_by_lifecycle() {
         return false;
@@ -185,7 +186,7 @@ pub fn weight_of(version: &Version) -> u64 {
     weight(body_bytes(version))
 }
 
-/// Returns the bytes that a change counts against the send window and bandwidth limits: its object data plus a fixed overhead.
+/// Returns the size that a change counts as for the in-flight and bandwidth limits: its object data plus a fixed overhead.
 pub(super) fn weight(body_bytes: u64) -> u64 {
     body_bytes.saturating_add(HEAD_BYTES)
 }
@@ -193,8 +194,8 @@ pub(super) fn weight(body_bytes: u64) -> u64 {
 /// A larger version is streamed at the peer's pace, and never takes more memory than this.
 const STREAMED_BYTES: u64 = 4 << 20;
 
-/// Returns the bytes of the send window that a change of this weight occupies. The value is capped, so that one large
-/// object cannot block all others.
+/// Returns how much of the link's limit on bytes in flight a change of `weight` bytes uses. The value is capped, so
+/// that one large object cannot block all others.
 pub(super) fn room(weight: u64) -> u64 {
     weight.min(STREAMED_BYTES)
 }
@@ -210,7 +211,7 @@ pub(super) fn is_altered(old: &Settings, new: &Settings) -> bool {
 pub(super) struct Item {
     pub(super) change: Change,
     pub(super) batch: u64,
-    /// The sequence number in which the change was read. It stays the same if the change is requeued.
+    /// The change's position in the order in which the link read its changes. It stays the same if the change is requeued.
     pub(super) ticket: u64,
 }
 

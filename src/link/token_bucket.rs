@@ -44,7 +44,8 @@ impl TokenBucket {
         self.rate.map(|rate| (rate / 10).max(1))
     }
 
-    /// Consumes `bytes` from the limit. `is_wanted` says whether an interactive link is waiting.
+    /// Charges `bytes` against the bandwidth limit, if they may be sent now. Set `is_wanted` if an interactive link is
+    /// waiting, so that bulk traffic yields to it.
     ///
     /// # Errors
     /// Returns the time at which to try again, on the same clock as `now_micros`.

@@ -28,8 +28,8 @@ impl Queue {
         self.len
     }
 
-    /// Adds a change to its key's queue, after live changes that were read earlier and before backfill changes. With
-    /// `by_arrival`, the key's changes are ordered by version age instead, oldest first.
+    /// Adds a change to its key's queue. Changes from the feed keep the order in which they were read, and go before
+    /// backfill changes. With `by_arrival`, the key's changes are ordered by version age instead, oldest first.
     pub(super) fn push(&mut self, item: Item, by_arrival: bool) {
         let (key, ticket) = (item.key().to_string(), item.ticket);
         let lane = self.lanes.entry(key.clone()).or_default();

@@ -33,8 +33,7 @@ use tokio_util::task::TaskTracker;
 
 /// How long a stopped connection may take to send its last frames.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
-/// The most pieces of large versions in flight on one connection: each is in memory as a whole, and has its own
-/// stream.
+/// The maximum number of chunks of large versions in flight on one connection. Each is held in memory and has its own stream.
 const PIECES_AT_ONCE: usize = 4;
 /// The most bytes of small bodies that are being read or wait for the outbox, on one connection.
 const READ_AHEAD_BYTES: usize = 8 << 20;
@@ -101,7 +100,7 @@ impl Error {
 /// Opens connections to peers. Simulations implement it to replace TCP.
 #[async_trait]
 pub trait Dial: Send + Sync + 'static {
-    /// Connects to a peer like [`PeerClient::connect`], but over the transport that the implementation provides.
+    /// Connects to a peer over this implementation's transport, authenticates both ends and exchanges Hello frames.
     async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, Error>;
 }
 
@@ -131,10 +130,10 @@ impl PeerClient {
         PeerClient::connect_over(tcp, target, identity, tasks).await
     }
 
-    /// Connects to a peer like [`PeerClient::connect`], but over the stream that `opening` returns.
+    /// Connects to a peer over the stream that `opening` returns, authenticates both ends and exchanges Hello frames.
     ///
     /// # Errors
-    /// The same errors as [`PeerClient::connect`].
+    /// [`Error::Unreachable`]: the connection failed. [`Error::WrongIdentity`]: the server is not the expected site.
     pub async fn connect_over<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         opening: impl Future<Output = std::io::Result<S>>,
         target: &Target,
@@ -246,9 +245,9 @@ struct Waiting {
 enum Waiter {
     /// A pushed version; its slot is returned with the ack.
     Push { slot: OwnedSemaphorePermit, credit: Arc<Semaphore>, ack: oneshot::Sender<(Ack, OwnedSemaphorePermit)> },
-    /// A question for epochs.
+    /// A request for link epochs.
     Hello(oneshot::Sender<Hello>),
-    /// A question; answered with the answer and the size of its frame in bytes.
+    /// A request that receives an [`Answer`] and the size of its frame in bytes.
     Answer(oneshot::Sender<(Answer, u64)>),
     /// A read of a version that is not here yet. Its permit is released with the answer, even if the caller has given
     /// up.
@@ -321,7 +320,7 @@ impl Connection {
         self.shared.abilities.encrypts
     }
 
-    /// Whether the peer accepts the removal of a delete marker without a grant for permanent deletes.
+    /// Whether the peer accepts the removal of a delete marker even if this site may not permanently delete versions there.
     pub fn undeletes(&self) -> bool {
         self.shared.abilities.undeletes
     }

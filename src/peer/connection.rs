@@ -298,8 +298,9 @@ impl Window {
         self.open.fetch_update(Ordering::AcqRel, Ordering::Acquire, spend).is_ok()
     }
 
-    /// Records consumed bytes, and returns flow-control credit for the sender once it has accumulated to an eighth of the
-    /// window. That threshold keeps the sender from stalling without sending many Credit frames.
+    /// Records that received bytes were consumed. Returns the flow-control credit to send back once an eighth of the
+    /// window has accumulated. That threshold keeps the sender from stalling, and keeps the number of Credit frames
+    /// low.
     pub fn consumed(&self, cost: usize) -> Option<u32> {
         let owed = self.owed.fetch_add(cost as u64, Ordering::AcqRel) + cost as u64;
         if owed < self.size / 8 {

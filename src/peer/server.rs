@@ -207,7 +207,7 @@ struct Authenticated<S> {
 /// Who called, after the TLS handshake.
 enum Caller<S> {
     Peer(Authenticated<S>),
-    /// Somebody with one question; `None`: without a certificate.
+    /// A client with a single join or setup request. The peer is `None` if the client sent no certificate.
     Visitor(TlsStream<S>, Option<KnownPeer>),
 }
 

@@ -25,7 +25,7 @@ use tokio_rustls::TlsConnector;
 pub const JOIN: &[u8] = b"isthmus-join/1";
 /// The ALPN protocol name for a single request from an authenticated peer.
 pub const ASK: &[u8] = b"isthmus-ask/1";
-/// Longest question, which anybody may send: an introduction with its CA has a few KiB.
+/// The maximum size of a request, which unauthenticated clients may send. A join request with its CA takes a few KiB.
 const QUESTION_BYTES_MAX: u32 = 64 << 10;
 /// Longest message: an answer may have all users of a store, 384 KiB.
 const MESSAGE_BYTES_MAX: u32 = 512 << 10;
@@ -83,8 +83,9 @@ pub fn settings_for_peers(listener: &ServerConfig) -> Arc<ServerConfig> {
     Arc::new(settings)
 }
 
-/// Returns the client TLS configuration for joining. With `roots`, the server's certificate must chain to them.
-/// Otherwise it is checked only after the server has proven that it knows the secret.
+/// Returns the client TLS configuration for joining. With `roots`, the server's certificate must chain to them. Without
+/// `roots`, the handshake accepts any certificate: the caller must verify it after the server has proven that it knows
+/// the join token's secret.
 pub fn settings_to_join(roots: Option<RootCertStore>) -> ClientConfig {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(&[&TLS13]);
@@ -157,7 +158,8 @@ pub fn check(
     verifier.verify_server_cert(leaf, between, &name, &[], now).map(drop).map_err(|e| e.to_string())
 }
 
-/// Connects to `endpoint` (`host:port`) and sends one request, which may depend on the connection's channel binding.
+/// Connects to `endpoint` (`host:port`) and sends one request. The request is built after the TLS handshake, so that it
+/// can include a proof bound to this connection.
 ///
 /// # Errors
 /// [`NoAnswer`]: the endpoint is unreachable, is not isthmus, or runs an older release.

@@ -151,7 +151,8 @@ impl Sites {
         }
     }
 
-    /// Stops the sites with SIGTERM. Their directory is removed only if `is_clean`, so that a failure can be examined.
+    /// Stops the sites with SIGTERM. Their directory is removed if the demo succeeded (`is_clean`), and is otherwise
+    /// kept for debugging.
     ///
     /// # Errors
     /// When a process cannot be waited for.
@@ -176,7 +177,7 @@ impl Sites {
     /// Leaves the sites running until Ctrl-C and prints how to reach them.
     ///
     /// # Errors
-    /// As [`stop`](Sites::stop).
+    /// Fails if the Ctrl-C handler cannot be installed or a site's process cannot be stopped.
     pub async fn keep(self, is_clean: bool) -> anyhow::Result<()> {
         for site in &self.sites {
             say_all!(site.how_to_reach() + "\n");

@@ -74,7 +74,7 @@ impl Access<'_> {
         let (user, secret) = (quoted(access_key), quoted(secret_key));
         let trust = ca.map(|ca| format!(" AWS_CA_BUNDLE={}", quoted(&ca.display().to_string()))).unwrap_or_default();
         let rclone_trust = ca.map(|ca| format!(" --ca-cert {}", quoted(&ca.display().to_string()))).unwrap_or_default();
-        // mc takes CAs from its own folder alone.
+        // mc reads CA certificates only from its own directory.
         let mc_trust = ca.map(|ca| format!("cp {} ~/.mc/certs/CAs/ && ", quoted(&ca.display().to_string())));
         let mc_trust = mc_trust.unwrap_or_default();
         vec![

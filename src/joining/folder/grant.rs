@@ -1,4 +1,5 @@
-//! Adds a grant to `inbound` by editing the text of a Peer manifest, which preserves its comments and field order.
+//! Lets a peer write to a bucket by adding an entry (a grant) to `inbound` in its Peer manifest. The manifest is edited
+//! as text, which preserves its comments and field order.
 use crate::document::{self, Node, Value};
 use crate::setup::documents::scalar;
 use serde_json::Value as Json;
@@ -9,8 +10,8 @@ pub fn entry(bucket: &str, version_deletes: bool) -> String {
     format!("- {{bucket: {}{deletes}}}", scalar(bucket))
 }
 
-/// Returns the manifest with the grant added, replacing a generated grant for the same bucket. Returns `None` if the
-/// text cannot be edited safely.
+/// Returns the Peer manifest with an `inbound` entry for `bucket`, which replaces an entry generated earlier for that
+/// bucket. Returns `None` if the text cannot be edited safely.
 pub fn put(text: &str, peer: &str, bucket: &str, version_deletes: bool) -> Option<String> {
     let before = document::parse(text).ok()?;
     let index = before.iter().position(|node| is_peer(node, peer))?;

@@ -165,7 +165,7 @@ pub async fn free(pool: &PgPool, link: &LinkId, epoch: u64) -> Result<(), Failur
     Err(fenced_error(&mut connection, link, epoch).await?.into())
 }
 
-/// The error for a write under an epoch that is not the link's current one.
+/// Builds the error for a write by a process whose epoch (fencing token) is not the link's current one.
 pub async fn fenced_error(db: &mut PgConnection, link: &LinkId, ours: u64) -> Result<Error, Failure> {
     let row = sqlx::query(
         "SELECT o.epoch FROM link_owner o JOIN link l ON l.id = o.link

@@ -142,7 +142,7 @@ fn id(args: &[&str]) -> Option<u32> {
     String::from_utf8(out.stdout).ok()?.trim().parse().ok()
 }
 
-/// Finds the folder of `initdb` and `postgres`: Debian's newest, else the first in PATH.
+/// Finds the directory of `initdb` and `postgres`: Debian's newest version, or else the first in `PATH`.
 fn binaries() -> Option<PathBuf> {
     let mut folders: Vec<PathBuf> = std::fs::read_dir("/usr/lib/postgresql")
         .into_iter()

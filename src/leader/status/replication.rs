@@ -213,7 +213,8 @@ impl View<'_> {
         }
     }
 
-    /// Whether this process writes a rule's status, which it does if it serves the rule's Site or if that Site does not exist.
+    /// Whether this process is responsible for a rule's status. It is if it serves the rule's Site, or if that Site
+    /// does not exist.
     pub fn is_ours(&self, rule: &Object) -> bool {
         let site = rule.spec["siteRef"]["name"].as_str().unwrap_or_default();
         site == self.site || !self.rules.sites.contains_key(site)

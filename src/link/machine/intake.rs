@@ -84,7 +84,8 @@ impl Link {
         }
     }
 
-    /// Starts or stops reading for the backfill, which continues only while at most one send window of its versions is waiting.
+    /// Starts or stops reading for the backfill. Reading stops when more backfill versions are waiting than the link
+    /// may have in flight at once.
     pub(super) fn set_survey(&mut self, out: &mut Vec<Action>) {
         let bound = self.settings.window_versions.max(1) as u64;
         let waiting = self.existing.pending.versions;

@@ -11,7 +11,7 @@ impl Link {
         self.progress.taken()
     }
 
-    /// The feed position before which every change is replicated or has a retry row.
+    /// The change feed position before which every change is either replicated or recorded for retry.
     pub fn place(&self) -> Option<Cursor> {
         self.progress.cursor()
     }
@@ -21,8 +21,8 @@ impl Link {
         self.existing.survey()
     }
 
-    /// The rule's generation when its bucket was found to be recreated, while the objects then in it remain
-    /// unreplicated.
+    /// If the bucket was deleted and recreated, returns the rule's generation at the time the link detected that.
+    /// Returns `None` once the objects found in the new bucket are replicated.
     pub fn remade(&self) -> Option<u64> {
         self.existing.remade()
     }

@@ -10,7 +10,7 @@ pub struct Drilling {
     pub any: bool,
     /// Whether the peer supports one-way partitions.
     pub one_way: bool,
-    /// Whether the peer supports live drills.
+    /// Whether the peer supports live drills, which run on real buckets.
     pub live: bool,
 }
 
@@ -33,13 +33,13 @@ pub(super) struct Abilities {
     pub(super) lends: bool,
     /// The optional kinds of drill that the peer supports.
     pub(super) drills: Drilling,
-    /// Whether the peer can return versions to their origin site, for a resync after data loss.
+    /// Whether the peer can send versions back to the site that wrote them, so that this site can resync after data loss.
     pub(super) returns: bool,
     /// Whether the peer returns hashes of object data, for content comparisons.
     pub(super) tells_of_contents: bool,
     /// Whether the peer encrypts or rejects versions that must be encrypted, instead of storing them as plaintext.
     pub(super) encrypts: bool,
-    /// Whether the peer's grants for delete markers also allow removing delete markers.
+    /// Whether a site that may write delete markers at the peer may also remove them there.
     pub(super) undeletes: bool,
     /// Whether the peer keeps both of two conflicting null versions, and applies its bucket defaults to replicas.
     pub(super) protects: bool,

@@ -92,7 +92,8 @@ impl Connection {
         self.shared.abilities.returns
     }
 
-    /// Reads a byte range of a version from the peer. An older peer refuses the read. Errors are as for `ask`.
+    /// Reads a byte range of a version from the peer. A peer whose release does not support this yields
+    /// [`ReadAnswer::Refused`]. Fails with [`Error::PeerGone`] if the connection ends.
     pub async fn read(&self, read: ReadRequest) -> Result<ReadAnswer, Error> {
         if !self.shared.abilities.lends {
             return Ok(ReadAnswer::Refused("the peer does not support proxied reads; upgrade it".into()));

@@ -14,7 +14,7 @@ const DOCUMENTS_MAX: usize = 16;
 /// A request for a bucket's settings, which may also carry bucket configuration to replicate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketAsk {
-    /// The name of the requesting link, as in a Put frame.
+    /// The name of the requesting link, as `rule uid/bucket uuid`.
     pub link: String,
     pub epoch: u64,
     /// The bucket name at the responding site.

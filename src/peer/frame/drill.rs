@@ -9,7 +9,7 @@ use storage_engine::wire::Fields;
 /// A request for a peer to perform one step of a drill.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DrillAsk {
-    /// The drill's id; the canary's name contains it.
+    /// The drill's ID, which is also part of the name of its temporary (canary) bucket.
     pub id: String,
     pub act: Act,
     /// Unknown fields from a newer release.
@@ -23,14 +23,15 @@ pub enum Act {
     Check,
     /// Create the canary bucket, which is removed after `ttl_millis` at the latest.
     Prepare { ttl_millis: u64 },
-    /// Inject a fault for at most `ttl_millis`, or remove it if neither `cut` nor `is_fenced` is set. `cut` is from the
-    /// responder's point of view. A one-way partition requires the feature `super::ONE_WAY_DRILLS`.
+    /// Inject a fault for at most `ttl_millis`. `cut` selects the replication traffic to block, from the responder's
+    /// point of view, and `is_fenced` makes the responder reject client writes. If neither is set, the fault is
+    /// removed. A one-way partition requires the feature `super::ONE_WAY_DRILLS`.
     Fault { cut: Cut, is_fenced: bool, ttl_millis: u64 },
     /// Write, read back, list and delete this key.
     Probe { key: String },
-    /// Report the state of the reverse link and of its comparison.
+    /// Report the state of replication from the responder to the drill's initiator, and the result of any comparison.
     Look,
-    /// Compare the two sites in the direction of the reverse link.
+    /// Compare the two sites, checking that the drill's initiator has everything that the responder replicates to it.
     Verify,
     /// Remove the canary bucket or the test objects of a live drill.
     End,
@@ -75,10 +76,11 @@ pub struct DrillState {
     pub now_millis: u64,
     /// The remaining lifetime of the responding site's certificate, if it was requested.
     pub certificate_millis: Option<u64>,
-    /// The lag of the reverse link, measured after the request arrived. `None` if unknown or if the peer is too old to
-    /// report it.
+    /// The replication lag from the responder to the drill's initiator, measured after the request arrived. `None` if
+    /// unknown or if the peer's release is too old to report it.
     pub lag_millis: Option<u64>,
-    /// The backlog of the reverse link, measured after the request arrived. `None` if unknown.
+    /// The number of versions that the responder has yet to replicate to the drill's initiator, measured after the
+    /// request arrived. `None` if unknown.
     pub backlog_versions: Option<u64>,
     /// The result of the drill's comparison of the two sites, or `None` if no comparison was started.
     pub verdict: Option<String>,
@@ -88,10 +90,11 @@ pub struct DrillState {
     pub is_gone: bool,
     /// The links that replicate in the opposite direction during a live drill, from the responder to the drill's initiator.
     pub links: Vec<LiveLink>,
-    /// The combined SLO counters of the reverse links. `None` if unknown or if the peer is too old to report them.
+    /// The numbers of versions that met and missed the SLO, summed over the links from the responder to the drill's
+    /// initiator. `None` if unknown or if the peer's release is too old to report them.
     pub judged: Option<Judged>,
-    /// The longest replication delay on the reverse links since the drill started. `None` if unknown or if the peer is
-    /// too old to report it.
+    /// The longest replication delay from the responder to the drill's initiator since the drill started. `None` if
+    /// unknown or if the peer's release is too old to report it.
     pub longest_wait_millis: Option<u64>,
 }
 

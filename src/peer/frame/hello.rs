@@ -18,13 +18,13 @@ pub const BUCKETS: &str = "buckets";
 pub const PIECES: &str = "pieces";
 /// Feature flag in Hello: the receiver serves proxied reads (Read frames).
 pub const READS: &str = "read";
-/// Feature flag in Hello: the receiver returns versions, including deleted ones, to their origin site for a resync.
+/// Feature flag in Hello: the receiver can send versions, including deleted ones, back to the site that wrote them, for a resync.
 pub const RETURNS: &str = "return";
 /// Feature flag in Hello: the receiver supports content comparisons (Contents frames).
 pub const CONTENTS: &str = "contents";
 /// Feature flag in Hello: the receiver encrypts or rejects versions that must be encrypted.
 pub const ENCRYPTS: &str = "encrypts";
-/// Feature flag in Hello: a grant for delete markers also allows removing them.
+/// Feature flag in Hello: a sender that may write delete markers at the receiver may also remove them.
 pub const UNDELETES: &str = "undeletes";
 /// Feature flag in Hello: the receiver keeps both of two conflicting null versions, and applies its bucket defaults to
 /// replicas.
@@ -36,7 +36,8 @@ pub const ONE_WAY_DRILLS: &str = "one-way-drills";
 /// Feature flag in Hello: the receiver supports live drills.
 pub const LIVE_DRILLS: &str = "live-drills";
 
-/// The first frame that each side sends, on stream 0. Later Hello frames request link epochs, each on its own stream.
+/// The first frame that each side sends, on stream 0. Later Hello frames, each on its own stream, request the epochs
+/// (fencing tokens) of links.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hello {
     /// The lowest and highest supported protocol version. In a response, both are the chosen version.
@@ -45,9 +46,9 @@ pub struct Hello {
     pub site: String,
     /// The names of the optional features that the sender supports.
     pub features: Vec<String>,
-    /// In a request, the links for which the receiver should report the highest epoch that it has seen.
+    /// In a request, the links for which the receiver should report the highest epoch (fencing token) that it has seen.
     pub links: Vec<String>,
-    /// In a response, the highest epoch seen for each requested link.
+    /// In a response, the highest epoch (fencing token) seen for each requested link.
     pub epochs: BTreeMap<String, u64>,
     /// In a response, the receiver's flow-control window sizes.
     pub windows: Option<Windows>,

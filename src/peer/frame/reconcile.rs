@@ -19,7 +19,7 @@ pub const RANGES_MAX: usize = 4096;
 /// The maximum number of versions listed in one comparison response. This is enough for the smallest key range that a
 /// comparison requests, unless the responder has far more versions in it.
 pub const ITEMS_MAX: usize = 1000;
-/// The most rules of higher priority in one question.
+/// The maximum number of higher-priority rule filters in one comparison request.
 const YIELDS_TO_MAX: usize = 1000;
 
 /// A comparison request for key ranges of a bucket.
@@ -40,7 +40,8 @@ pub enum Answer {
     Digests(Vec<Digest>),
     /// The items of a range, ordered by key and version ID. `is_last` means that the range has no more.
     Items { items: Vec<Item>, is_last: bool },
-    /// The request was rejected, usually because it is outside the grant. This needs manual action.
+    /// The request was rejected, usually because the requesting site lacks permission for the bucket or keys. This
+    /// needs manual action.
     Refused(String),
     /// The responding site is temporarily unable to answer.
     Unavailable(String),

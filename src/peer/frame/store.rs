@@ -8,7 +8,8 @@ use storage_engine::wire::Fields;
 /// The most bytes of a mark's end: those of a store on 255 drives fit twice.
 const END_BYTES_MAX: usize = 16 << 10;
 
-/// A high-water mark of a store's change feed. A store whose feed is behind one of its marks has lost data.
+/// A record of how far a store's change feed reached at some time (a high-water mark). If the feed later ends before
+/// that position, the store has lost data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreMark {
     /// When the store last lost data, in Unix milliseconds by its site's clock, or 0 if never. A later loss always has
@@ -27,7 +28,8 @@ pub struct StoreNews {
     pub own: Option<StoreMark>,
     /// The last change feed high-water mark that the sender recorded for the receiver's store.
     pub remembered: Option<StoreMark>,
-    /// In a request, identifies the receiver's most recent data loss for which this link has completed a full comparison.
+    /// In a request, the time ([`StoreMark::loss`]) of the receiver's latest data loss after which the sending link has
+    /// fully compared the two sites.
     pub compared_after: Option<u64>,
     /// In a response, whether the store has lost data and is being resynced.
     pub is_refilled: bool,

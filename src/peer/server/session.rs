@@ -27,10 +27,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How many questions are answered at once: each reads the store from its drives.
+/// The maximum number of comparison and similar requests served concurrently. Each reads from the store's drives.
 const QUESTIONS_AT_ONCE: usize = 2;
-/// The most questions of one connection that wait or are being answered; a well-behaved peer asks about a few pages
-/// at once.
+/// The maximum number of comparison and similar requests that are waiting or being served on one connection. A
+/// well-behaved peer requests only a few pages at once.
 const QUESTIONS_MAX: usize = 64;
 /// How many reads are answered at once, each with at most half a MiB in memory.
 const READS_AT_ONCE: usize = 4;
@@ -61,7 +61,7 @@ pub(super) struct Session {
     storing: Semaphore,
     questions: Semaphore,
     questions_waiting: AtomicUsize,
-    /// Separate from questions: a client waits for reads, while comparisons take their time.
+    /// A separate limit for proxied reads, so that a waiting S3 client is not delayed by slow comparisons.
     reads: Semaphore,
     reads_waiting: AtomicUsize,
     lifetime: Duration,
@@ -247,7 +247,7 @@ impl Session {
         }
     }
 
-    /// Answers a question for epochs, on its own task because the journal may have to be read.
+    /// Answers a request for link epochs, on its own task because the journal may have to be read.
     fn answer_hello(self: Arc<Self>, stream: u32, links: Vec<String>) {
         self.tasks.clone().spawn(async move {
             let Ok(_turn) = self.receives.acquire().await else { return };
@@ -256,7 +256,7 @@ impl Session {
         });
     }
 
-    /// Answers a question, on its own task that ends with the connection.
+    /// Answers a request on its own task, which ends with the connection.
     fn on_question(
         self: Arc<Self>,
         stream: u32,
