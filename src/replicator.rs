@@ -174,8 +174,8 @@ impl Replicator {
         self
     }
 
-    /// Records the end of the local change feed before this process accepts writes, so that new writes cannot hide data
-    /// loss.
+    /// Records the position at which the local change feed ended before this process accepted writes. Data loss is detected
+    /// from this position, because new writes would move the end forward and hide the loss.
     pub fn store_ended_at(&self, end: Cursor) {
         self.refill.store_ended_at(end);
     }
@@ -190,9 +190,9 @@ impl Replicator {
         &self.shared.store
     }
 
-    /// Applies each new rule set until `stop`, then drains the links while their connections are still open. A link
-    /// that has not drained after [`shutdown::DRAIN`] is logged and aborted. Its in-flight versions are resent after a
-    /// restart, as they are if this future is dropped.
+    /// Applies each new rule set until `stop` is cancelled, then drains the links while their connections are still open. A
+    /// link that has not drained after [`shutdown::DRAIN`] is logged and aborted. Its in-flight versions are resent after a
+    /// restart. Dropping this future aborts the links too.
     pub async fn run(&self, stop: CancellationToken) {
         let stopping = self.stopping.clone();
         tokio::join!(

@@ -29,8 +29,8 @@ use crate::report::ProblemReport;
 use std::collections::BTreeMap;
 use storage_engine::version::Origin;
 
-/// The maximum number of versions in flight on one link. At a 200 ms round trip this allows 20,000 per second, less the
-/// time spent in both stores.
+/// The maximum number of versions in flight on one link. At a 200 ms round trip this allows about 20,000 versions per second,
+/// or fewer if the stores are slow.
 pub const WINDOW_VERSIONS: usize = 4096;
 /// Maximum bytes in flight on one link: 1 Gbit/s at a round trip of 200 ms needs 25 MB.
 pub const WINDOW_BYTES: u64 = 32 << 20;
@@ -96,7 +96,8 @@ pub struct PeerDoc {
     pub inbound: Vec<Grant>,
     /// Whether the peer may run failover drills against this site.
     pub drills: bool,
-    /// Whether the peer may create buckets at this site and be given permission to replicate into them.
+    /// Whether `isthmus replicate` at the peer may create new buckets at this site, with permission for the peer to write to
+    /// them.
     pub offers: bool,
     /// Whether the peer may fetch the users created with the CLI at this site.
     pub give_users: bool,
@@ -363,11 +364,11 @@ impl RuleSet {
     }
 }
 
-/// Settings of the link from `rule` to `destination`.
+/// Returns the settings of the link from `rule` to `destination`.
 ///
-/// Limits that several links share (those of the rule, the peer and the site) are not included:
-/// `replicator/send/limits.rs` enforces them. A bulk link gets a quarter of the window, which leaves room for
-/// interactive links to the same peer.
+/// Limits that several links share (those of the rule, the peer and the site) are not included: `replicator/send/limits.rs`
+/// enforces them. A link of a bulk rule may have only a quarter as much in flight, which leaves bandwidth for interactive
+/// links to the same peer.
 ///
 /// `yields_to` is left empty: it depends on other rules ([`RuleSet::higher`]).
 pub fn link_settings(rule: &Rule, destination: &Destination, site: &SiteDoc, far: &FarDoc) -> link::Settings {

@@ -20,7 +20,8 @@ pub const CONFIGURATION: &str = "site.yaml";
 const UNFINISHED: &str = ".site.yaml.unfinished";
 /// The Secret with the site's own certificate.
 pub const OWN_TLS: &str = "own-tls";
-/// The default number of drives. Two of them can be lost or damaged, and each can be moved to its own disk later.
+/// The default number of drives of a new site. With four drives, the data survives the loss of two. Each drive is a directory
+/// that can be moved to its own disk later.
 pub const DRIVES: usize = 4;
 /// Entries that file systems and file managers create, and that an empty directory may therefore contain.
 const NOTHING: [&str; 3] = ["lost+found", ".DS_Store", ".directory"];

@@ -43,8 +43,8 @@ pub trait Store: Send + Sync + 'static {
     ) -> Result<Applied, Error>;
     /// Lists the versions of one key that are visible to S3 clients, newest first.
     async fn versions_of(&self, bucket: &str, key: &str) -> Result<Vec<Version>, Error>;
-    /// Like [`Store::versions_of`], but may omit versions created before `since`, so that a long history is cheap to
-    /// query.
+    /// Lists the versions of one key that are visible to S3 clients, newest first. Versions created before `since` may be
+    /// omitted, so that a key with a long history is cheap to query.
     async fn versions_since(&self, bucket: &str, key: &str, _since: Option<Hlc>) -> Result<Vec<Version>, Error> {
         self.versions_of(bucket, key).await
     }
@@ -59,14 +59,16 @@ pub trait Store: Send + Sync + 'static {
     /// Returns all records, including tombstones, of about `limit` keys that have `prefix` and come after `after`, in
     /// key order.
     async fn stretch(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error>;
-    /// Registers a change feed consumer, and returns its committed low-water mark (floor) if it was already registered.
-    /// With `keeps_versioning`, the bucket's versioning cannot be suspended while the consumer exists.
+    /// Registers a change feed consumer. If it was already registered, returns its last committed floor: the position up to
+    /// which all changes are durable at its destination. With `keeps_versioning`, the bucket's versioning cannot be suspended
+    /// while the consumer exists.
     async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error>;
     /// Commits a change feed consumer's read position (`cursor`) and the position up to which all changes are durable at its
     /// destination (`floor`).
     async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error>;
-    /// Reports a consumer's replication progress, and commits its read cursor and low-water mark (`place`) in the same write.
-    /// A store that does not support replication status returns [`Error::Invalid`] and commits nothing.
+    /// Reports a change feed consumer's replication progress and commits `place` in the same write. `place` holds the
+    /// consumer's read position, and the position up to which all changes are durable at its destination. A store that does
+    /// not support replication status returns [`Error::Invalid`] and commits nothing.
     async fn commit_progress(
         &self,
         _bucket: &str,
@@ -90,7 +92,7 @@ pub trait Store: Send + Sync + 'static {
     async fn lifecycle(&self, _question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error> {
         Err(Error::Invalid("this store does not support lifecycle queries".into()))
     }
-    /// Measures the changes after `cursor` that match `interest`.
+    /// Measures the backlog: the changes in a bucket's feed that come after `cursor` and match the filter `interest`.
     async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error>;
     /// Merges a bucket configuration written at another site, and returns whether it took effect. Only isthmus stores
     /// support this.
@@ -159,8 +161,8 @@ pub trait Pieces: Send + Sync {
     ) -> Result<(), Error>;
     /// Lists the numbers of the chunks that are durably stored.
     async fn held_pieces(&self, bucket: &str, id: VersionId, layout: PieceLayout) -> Result<Vec<u32>, Error>;
-    /// Like [`Store::apply_version`], with the object data taken from stored chunks. Returns `NeedsBody` if some are
-    /// missing.
+    /// Merges a version from another site into the store, taking its object data from the chunks stored earlier. Returns
+    /// `NeedsBody` if some chunks are missing.
     async fn apply_pieces(
         &self,
         bucket: &str,
@@ -177,8 +179,8 @@ pub trait Pieces: Send + Sync {
 /// replicator polls for requests.
 #[async_trait]
 pub trait Readers: Send + Sync {
-    /// Waits up to `wait` for a read that needs proxying in one of these buckets. It also tells the store whether a
-    /// resync after data loss is in progress.
+    /// Waits up to `wait` for a client read in one of `buckets` that must be proxied to a peer. `is_incomplete` tells the
+    /// store that it is still being resynced after data loss.
     async fn wanted(
         &self,
         buckets: Vec<String>,
@@ -217,8 +219,8 @@ pub trait Client: Send + Sync {
     async fn clear(&self, bucket: &str, prefix: &str) -> Result<(), Error> {
         self.drill(bucket, DrillRequest::Clear { prefix: prefix.into() }).await.map(drop)
     }
-    /// Makes the S3 listener reject a bucket's writes, and with `shuts_reads` its reads, for at most `ttl`. A `ttl` of
-    /// 0 removes the fence.
+    /// Makes the S3 listener reject writes to a bucket for at most `ttl`. With `shuts_reads`, reads are rejected too. A `ttl`
+    /// of 0 allows all requests again.
     async fn fence(&self, bucket: &str, drill: &str, shuts_reads: bool, ttl: Duration) -> Result<(), Error> {
         let ttl_millis = ttl.as_millis().try_into().unwrap_or(u64::MAX);
         self.drill(bucket, DrillRequest::Fence { drill: drill.into(), shuts_reads, ttl_millis }).await.map(drop)

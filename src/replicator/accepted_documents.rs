@@ -20,8 +20,8 @@ pub async fn restore(journal: &dyn Journal) -> Result<Vec<(u64, String)>, Error>
 pub struct AcceptedDocuments(BTreeMap<String, AcceptedSpec>);
 
 impl AcceptedDocuments {
-    /// Updates the journal to match `accepted`. Resources that this process has never seen belong to another process
-    /// and are left unchanged.
+    /// Saves the `accepted` resources in the journal and removes those that are no longer accepted. Journal entries that this
+    /// process has never seen belong to another process and are left unchanged.
     ///
     /// # Errors
     /// Returns the journal's errors; the next call writes what is missing.

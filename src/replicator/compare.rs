@@ -23,8 +23,9 @@ impl Replicator {
         self.verify_to(rule, None, repair, false)
     }
 
-    /// Starts a comparison like [`Replicator::verify`], limited to one peer if `peer` is given. With `existing`, it also
-    /// covers the existing versions that the rule skips.
+    /// Starts comparing a rule's bucket with its peers, or only with `peer` if given. With `repair`, missing versions are
+    /// resent. With `existing`, the comparison also covers the existing versions that the rule skips. Otherwise it behaves
+    /// like [`Replicator::verify`].
     pub(super) fn verify_to(
         &self,
         rule: &str,

@@ -113,7 +113,8 @@ impl Replicator {
         Ok(answer)
     }
 
-    /// Removes a change feed consumer permanently. If it has a backlog, `confirmed` must be the name of its bucket.
+    /// Removes a change feed consumer permanently. If the consumer has a backlog, the caller must confirm by passing the
+    /// bucket's name as `confirmed`.
     ///
     /// # Errors
     /// [`Refused`]; nothing is dropped then.

@@ -17,8 +17,8 @@ use storage_engine::feed::delivery::{Destination, Destinations};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How often a report that has not changed is sent again: the store may have been upgraded or restored, or another
-/// replicator may have sent an older one. The store writes nothing if it has the report already.
+/// How often an unchanged destination list or progress report is sent to the store again. The store may have been upgraded or
+/// restored since, or another replicator may have sent an older one. The store writes nothing if its copy is up to date.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// The pause before a report is sent again that the store could not take.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -51,14 +51,16 @@ fn destination(view: &LinkView) -> Destination {
     }
 }
 
-/// Returns a destination ID made from a link and its scope, so that progress made under an earlier scope is not credited to a
-/// wider one.
+/// Returns the ID under which the store tracks a link's progress. It is a hash of the rule's UID, the destination and
+/// `scope`, the set of changes that the link replicates. A wider scope gets a new ID, so it does not inherit the earlier
+/// progress.
 pub(super) fn id(rule_uid: &str, far_end: &str, scope: &Scope) -> String {
     let text = serde_json::to_string(&(rule_uid, far_end, scope)).expect("the value serializes to JSON");
     STANDARD_NO_PAD.encode(&Sha256::digest(text)[..16])
 }
 
-/// Sends each new list to the store, until this future is dropped. `None` means that the rules are not known yet.
+/// Sends each new list of replication destinations to the store, until this future is dropped. `lists` holds `None` while the
+/// rules are not known yet.
 pub(super) async fn publish(store: &dyn Store, mut lists: watch::Receiver<Option<Destinations>>) {
     loop {
         let list = lists.borrow_and_update().clone();

@@ -1,6 +1,6 @@
-//! Tracks the failover drills that involve this site, their injected faults and their deadlines. A canary drill adds a
-//! temporary in-memory rule and grant for one peer. A live drill uses existing links and changes no resource
-//! (`live.rs`).
+//! Tracks the failover drills that involve this site, their injected faults and their deadlines. A canary drill uses a
+//! temporary bucket, with an in-memory rule and write permission for one peer. A live drill uses existing buckets and links,
+//! and changes no resource (`live.rs`).
 //!
 //! Faults are held in memory with a deadline, so a restart also removes them. Whatever needs cleanup (the canary
 //! bucket, or test objects in user buckets) is recorded in the journal, and any of the site's processes removes it
@@ -104,7 +104,7 @@ pub struct Drills {
 }
 
 impl Drills {
-    /// Adds the temporary rules of canary drills to the rule set.
+    /// Adds to `set` the temporary rule of each canary drill, which replicates the drill's temporary bucket.
     pub(super) fn lay_over(&self, set: &mut RuleSet, site: &str) {
         let is_run = |part: &Part| part.live.is_none() && part.is_made_here && !part.is_ending;
         for (id, part) in self.parts().iter().filter(|(_, part)| is_run(part)) {
@@ -115,7 +115,8 @@ impl Drills {
         }
     }
 
-    /// Returns the Peer with an extra inbound grant for `bucket`, if that is the canary bucket of a drill with this peer.
+    /// Returns `peer` with permission to write to `bucket` added, if that is the temporary (canary) bucket of a drill with
+    /// this peer. Otherwise returns `peer` unchanged.
     pub(super) fn granting(&self, mut peer: PeerDoc, bucket: &str) -> PeerDoc {
         let granted = id_of(bucket)
             .is_some_and(|id| self.parts().get(id).is_some_and(|part| part.peer == peer.name && !part.is_ending));
@@ -155,8 +156,8 @@ impl Drills {
         self.parts().iter().any(|entry| entry.1.fault.cut.outbound && names_link(entry))
     }
 
-    /// Returns the ID of the live drill that has disconnected a link in either direction, if any. Proxied reads over such a
-    /// link are blocked too.
+    /// Returns the ID of the drill that has disconnected this link in either direction, if any. Only live drills, which act
+    /// on real buckets, are considered. Proxied reads over such a link are blocked too.
     pub(super) fn cut_by(&self, name: &LinkName) -> Option<String> {
         let names_link = |part: &Part| part.live.as_ref().is_some_and(|live| live.acts_on(name));
         let parts = self.parts();

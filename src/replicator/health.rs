@@ -71,7 +71,7 @@ impl Health {
 }
 
 impl Replicator {
-    /// Returns the certificates other than the peer listener's: those of this process and those that the store reports.
+    /// Returns every certificate that this process or its store uses, except that of the peer listener.
     pub(super) fn certificates_elsewhere(&self) -> Vec<OtherCertificate> {
         let of_store = self.health.store.get().map_or_else(Vec::new, |store| store.certificates);
         [(self.other_certificates)(), of_store].concat()

@@ -1,6 +1,7 @@
-//! Handles incoming replication by implementing the [`Receiver`] trait. For each version it checks the peer's grant,
-//! the link's epoch (fencing token) and the timestamp, and then merges the version into the local store. A rejected
-//! version is counted and logged, and nothing is stored.
+//! Handles incoming replication by implementing the [`Receiver`] trait. For each version it checks the peer's write
+//! permission and the version's timestamp. It also checks the link's epoch, which increases with each new owner of the link,
+//! so that a former owner cannot write. The version is then merged into the local store. A rejected version is counted and
+//! logged, and nothing is stored.
 mod bucket;
 pub mod stale_pieces;
 
@@ -53,7 +54,8 @@ pub struct SiteReceiver {
     pub drills: Arc<Drills>,
     /// The data loss and resync state of this site and its peers.
     pub refill: Arc<Refill>,
-    /// The highest epoch seen of each incoming link, and when the journal last confirmed it in Unix milliseconds.
+    /// For each incoming link: the highest epoch (ownership counter) seen, and the time in Unix milliseconds when the journal
+    /// last confirmed that epoch.
     pub epochs: Mutex<BTreeMap<String, (u64, u64)>>,
     /// The number of write conflicts detected since the process started.
     pub conflicts: AtomicU64,
@@ -349,8 +351,8 @@ pub(super) fn well_formed(version: &Version) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether permanently deleting `version` would remove object data from the store. Removing a null delete marker never does,
-/// because an object with the same version ID is displaced instead of deleted.
+/// Whether permanently deleting `version` would remove object data from the store, rather than only a delete marker. Always
+/// false for the `null` version ID: an object stored under that ID is kept under a derived ID instead of being deleted.
 pub(super) async fn deletes_data(store: &dyn Store, bucket: &str, version: &Version) -> Result<bool, Error> {
     if version.id.is_null() {
         return Ok(false);

@@ -95,7 +95,8 @@ impl MarkRow {
     }
 }
 
-/// Whether the journal's saved states include a high-water mark of the local store.
+/// Whether `states`, the key-value entries saved in the journal, record a change feed position of the local store. If so,
+/// this site has had a store before.
 pub fn knows_store(states: &[(String, String)]) -> bool {
     states.iter().any(|(subject, _)| subject.strip_prefix(ROOT) == Some("own"))
 }
@@ -107,14 +108,14 @@ impl Refill {
         Refill { store, journal, clock, memory, judging, is_started, last_loss }
     }
 
-    /// Records the end of the local change feed before the store accepted any writes, so that new writes cannot hide data
-    /// loss.
+    /// Records the position at which the local change feed ended before the store accepted writes. Data loss is detected from
+    /// this position, because new writes would move the end forward and hide the loss.
     pub(super) fn store_ended_at(&self, end: Cursor) {
         self.memory().first_end = Some((self.clock.now_millis(), end));
     }
 
-    /// Checks the local store for data loss at startup, by comparing the end of its change feed with the high-water mark in
-    /// the journal. The check is skipped if the feed's end at startup is unknown.
+    /// Checks the local store for data loss at startup. Data was lost if its change feed ends before the last position
+    /// recorded in the journal. The check is skipped if the feed's end at startup is unknown.
     pub(super) async fn judge_start(&self) {
         let _judging = self.judging.lock().await;
         let first_end = self.memory().first_end.clone();
@@ -166,7 +167,8 @@ impl Refill {
         self.show_loss(&memory);
     }
 
-    /// Returns the change feed high-water marks to include in a bucket request or response for a peer.
+    /// Returns the change feed positions to send to the peer `site` with a bucket check. The two sites use them to detect
+    /// that a store has lost data.
     pub(super) async fn news_for(&self, site: &str, bucket: &str) -> StoreNews {
         self.judge_store(bucket, None).await;
         let memory = self.memory();
@@ -178,8 +180,8 @@ impl Refill {
         }
     }
 
-    /// Processes the high-water marks that a peer sent: that of its own store, and the last one it recorded for this site's
-    /// store.
+    /// Checks for data loss using two change feed positions that a peer sent: the end of the peer's own feed, and the end of
+    /// this site's feed as the peer last saw it.
     pub(super) async fn hear(&self, site: &str, bucket: &str, news: &StoreNews) {
         // Only while no process ran could a store be replaced, so what one peer remembers counts once. A loss in the
         // future is none: it would hide all later ones.
@@ -201,14 +203,14 @@ impl Refill {
         }
     }
 
-    /// Records the most recent local data loss for which a peer's link has completed a full comparison. Older releases
-    /// neither report this nor run the comparison.
+    /// Records that a peer's link has compared all keys since this site lost data. `compared_after` is the time of that loss,
+    /// in Unix milliseconds. It is `None` for older releases, which do not run the comparison.
     pub(super) fn hear_link(&self, site: &str, link: &str, compared_after: Option<u64>) {
         let loss = compared_after.unwrap_or_default();
         self.memory().incoming.insert(format!("{site}/{link}"), (loss, Instant::now()));
     }
 
-    /// Returns the most recent data losses for which a link has completed a full comparison.
+    /// Returns the times of the latest data losses, at this site and at the peer, after which `link` has compared all keys.
     pub(super) fn compared(&self, link: &str) -> Losses {
         self.memory().compared.get(link).copied().unwrap_or_default()
     }

@@ -57,13 +57,14 @@ pub enum Ended {
     Drained,
     /// The link drained and has been removed from its rule.
     Removed,
-    /// The link drained so that another process can take it over.
+    /// The link drained because links are being rebalanced, and another replicator process will take it over.
     CalledBack,
     /// The source bucket was deleted or recreated.
     BucketGone,
     /// The link's lease was lost, so nothing more may be sent or recorded.
     Lost,
-    /// The peer or the journal reported a newer owner of the link, whose epoch is `highest`.
+    /// Another process has taken over the link. The peer or the journal reported that owner's epoch (ownership counter) as
+    /// `highest`.
     Fenced { highest: u64 },
 }
 

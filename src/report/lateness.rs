@@ -2,8 +2,9 @@
 //! the replication SLO.
 //!
 //! Each measurement needs only two numbers: the versions that are done and those that are pending. An outage therefore
-//! consumes the budget while it lasts, even for versions not yet read from the change feed. Versions are assumed to
-//! finish in commit order. If some overtake others, the count trails by that many until the others finish.
+//! consumes the budget while it lasts, even for versions not yet read from the change feed. Versions are assumed to finish in
+//! commit order. If newer versions finish before older ones, the late count is too low by that number until the older ones
+//! finish.
 //!
 //! Performs no I/O; `replicator/run/measure.rs` supplies the measurements.
 use serde::{Deserialize, Serialize};

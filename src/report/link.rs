@@ -53,7 +53,7 @@ pub struct LinkReport {
     /// When the brake engaged, in Unix milliseconds; absent if it has not.
     #[serde(default)]
     pub braked_since: Option<u64>,
-    /// The number of deletes within the mass-delete brake's time window that the brake did not hold.
+    /// The number of deletes that the mass-delete brake has let through within its time window.
     #[serde(default)]
     pub recent_deletes: u64,
     /// The rule skips versions last changed before this time, in Unix milliseconds; absent if it replicates everything.
@@ -62,7 +62,8 @@ pub struct LinkReport {
     /// Whether the link's change feed cursor has expired, so that every key is being compared with the peer.
     #[serde(default)]
     pub compares: bool,
-    /// How many versions met the SLO since this process took over the link; absent if it does not own the link.
+    /// The numbers of versions that reached the peer on time and late (the replication SLO) since this process took over the
+    /// link. Absent if this process does not own the link.
     #[serde(default)]
     pub judged: Option<Judged>,
     /// Result of the continuous comparison with the peer; absent if this process does not own the link.
@@ -166,8 +167,8 @@ impl LinkReport {
         lag(self).total_cmp(&lag(other))
     }
 
-    /// Builds the report from the link's own counters, the change feed entries after its cursor (`behind`), and the
-    /// existing versions that the backfill scan has not read yet (`unread`).
+    /// Builds a link's report from its own counters and two measurements. `behind` covers the change feed entries after the
+    /// link's cursor. `unread` covers the existing versions that the backfill has not read yet.
     pub fn new(
         labels: &LinkLabels,
         now: u64,

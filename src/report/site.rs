@@ -102,7 +102,8 @@ pub struct SiteReport {
     /// The identity (URI) in the peer listener's certificate; absent if it has none.
     #[serde(default)]
     pub certificate_uri: Option<String>,
-    /// The validity period of the peer listener's trusted CA bundle that expires first; absent if there is none.
+    /// The validity period of whichever CA bundle expires first, among those that the peer listener trusts. Absent if there
+    /// is none.
     #[serde(default)]
     pub authorities: Option<Validity>,
     /// All other certificates that this process or its store uses.
@@ -159,7 +160,8 @@ pub struct StoreReport {
 pub struct DeadReport {
     /// Bytes that are waiting for log compaction.
     pub log_bytes: u64,
-    /// Bytes of deleted versions that a concurrent Object Lock at another site could still restore.
+    /// Bytes of deleted versions that are kept because another site may have locked the version (Object Lock) before it
+    /// received the delete. Such a lock restores the version.
     pub lock_bytes: u64,
     /// Bytes of deleted versions that were still being read.
     pub reader_bytes: u64,
@@ -294,7 +296,7 @@ pub struct OtherCertificate {
     pub holds: Validity,
 }
 
-/// Returns the present certificates of this process, except the peer listener's.
+/// A function that returns the certificates that this process currently uses, except that of the peer listener.
 pub type OtherCertificates = Arc<dyn Fn() -> Vec<OtherCertificate> + Send + Sync>;
 
 /// The period in which a certificate is valid, in Unix milliseconds.

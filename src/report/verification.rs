@@ -36,8 +36,8 @@ pub struct LinkVerify {
     pub missing_here: u64,
     /// Versions that the link is still replicating.
     pub pending: u64,
-    /// Versions that differ at the peer because the rule excludes them or a change of them, such as a permanent delete. They
-    /// do not affect the verdict. Absent if they were not counted.
+    /// Versions that differ at the peer because the rule does not replicate them, or does not replicate a later change such
+    /// as their permanent delete. They do not affect the verdict. Absent if they were not counted.
     #[serde(default)]
     pub excluded: Option<u64>,
     /// Versions whose bytes were read and compared at both ends.

@@ -1,8 +1,9 @@
 //! Protects the files of a server process from other users of the machine.
 //!
-//! `main.rs` sets a umask that makes new files private. This module lists the paths that a role uses, allows group access if
-//! one of them is in a setgid directory, and restricts files that an earlier release or a restore left readable. Secret files
-//! that an administrator provides are only reported, because other programs may need to read them too.
+//! `main.rs` sets a umask that makes new files private. This module lists the paths that a role uses, and allows group access
+//! if one of them is in a setgid directory. It also tightens the permissions of files that an earlier release or a restore
+//! left readable. Secret files that an administrator provides only cause a warning, because other programs may need to read
+//! them too.
 use crate::config;
 use crate::journal;
 use std::fs;
@@ -24,7 +25,8 @@ pub(super) struct PrivateFiles {
 }
 
 impl PrivateFiles {
-    /// Lists the paths of a process and adjusts its umask to them. Call this before any of them is created.
+    /// Lists the paths that the process uses. If one that it writes to is shared with a group, relaxes the umask to allow
+    /// group access. Call this before any of the paths is created.
     pub(super) fn prepare(store: Option<&Settings>, replicator: Option<&config::Replicator>) -> PrivateFiles {
         let mut files = PrivateFiles::default();
         if let Some(store) = store {
@@ -84,8 +86,8 @@ impl PrivateFiles {
         }
     }
 
-    /// Restricts the files that exist, and logs a warning for each one that stays readable. Call this once they are open, so
-    /// that a mistyped path does not change the files of another program.
+    /// Removes other users' access to the process's existing files, and logs a warning for each file that stays readable.
+    /// Call this after the files have been opened, so that a mistyped path does not change the files of another program.
     pub(super) fn restrict(mut self) {
         let mut paths = self.state;
         for drive in &self.drives {

@@ -116,8 +116,8 @@ impl Replication {
         self.bind_reserved(Vec::new()).await
     }
 
-    /// Binds the listeners like [`Replication::bind`], but reuses any sockets in `reserved` that match the configured
-    /// addresses.
+    /// Binds the peer and admin listeners and the local socket. An already bound socket in `reserved` is reused if it matches
+    /// a configured address.
     pub(super) async fn bind_reserved(self, mut reserved: Vec<std::net::TcpListener>) -> anyhow::Result<Bound> {
         let peers = match take_reserved(&mut reserved, self.settings.peer_listen) {
             Some(listener) => listener,
@@ -167,13 +167,15 @@ impl Bound {
         self
     }
 
-    /// Records the end of the store's change feed before it accepted any requests, for detecting data loss.
+    /// Records the position at which the store's change feed ended before the store accepted requests. The replicator detects
+    /// data loss from this position.
     pub fn store_ended_at(mut self, end: Cursor) -> Self {
         self.store_end = Some(end);
         self
     }
 
-    /// Replicates until `stop` is cancelled, then drains the links. The health probes keep responding until `ended`.
+    /// Replicates until `stop` is cancelled, then drains the links. The health probes keep responding until `ended` is
+    /// cancelled.
     pub async fn run(
         self,
         store: Arc<dyn Store>,

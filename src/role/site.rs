@@ -28,8 +28,8 @@ pub async fn run(file: &Path, new_store: bool, listening: impl FnOnce(&serde_jso
     run_on(file, new_store, Vec::new(), listening).await
 }
 
-/// Like [`run`], with listeners that were bound when the ports of a new site were chosen. They stay bound throughout, so that
-/// another site that starts at the same time cannot choose the same ports.
+/// Runs the `site` role like [`run`], but on listeners that are already bound. A new site binds them when it chooses its
+/// ports and keeps them open, so that another site starting at the same time cannot choose the same ports.
 pub async fn run_on(
     file: &Path,
     new_store: bool,

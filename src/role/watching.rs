@@ -128,7 +128,8 @@ impl Watching {
         self.leadership.subscribe()
     }
 
-    /// Takes part in the leader election and, while elected, does the leader's work, until `drained`.
+    /// Takes part in the Kubernetes leader election until `drained` is cancelled. While elected, this process does the
+    /// leader's work, such as writing the status of resources.
     pub(super) fn lead(
         &self,
         process: String,

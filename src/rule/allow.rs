@@ -1,4 +1,5 @@
-//! Authorizes a peer's requests against the inbound grants of its Peer resource. Anything not granted is denied.
+//! Authorizes a peer's requests against its grants: the entries in the `inbound` list of its Peer resource, each of which
+//! allows writes to one local bucket. Anything not granted is denied.
 //!
 //! These pure functions are called for every incoming write, comparison and read. A denial is reported to the peer and
 //! counted, and the connection stays open. Site suspension, Object Lock and clock skew are checked elsewhere.
@@ -18,7 +19,7 @@ pub struct Facts<'a> {
     pub is_delete_marker: bool,
     /// Whether the version is permanently deleted.
     pub is_purge: bool,
-    /// Whether the frame is flagged as a relay or repair, which may carry other sites' changes.
+    /// Whether the sender flagged the write as a relay or repair. Only such a write may carry changes made at other sites.
     pub relayed: bool,
 }
 
@@ -28,25 +29,25 @@ pub enum Refusal {
     /// The peer is suspended at this site, and may retry later.
     #[error("the receiving site has suspended this peer")]
     Suspended,
-    /// The peer has no inbound grant for the bucket.
+    /// The `inbound` list of the Peer resource has no entry for the bucket.
     #[error(
         "the receiving site's Peer resource has no inbound entry for bucket {bucket}; add one to spec.replicator.inbound"
     )]
     Bucket { bucket: String },
-    /// The object key is outside the grant's prefix.
+    /// The object key is outside the prefix in the Peer's `inbound` entry for the bucket.
     #[error("the inbound entry for bucket {bucket} allows only keys with prefix {prefix:?}")]
     Prefix { bucket: String, prefix: String },
-    /// The grant does not allow delete markers.
+    /// The Peer's `inbound` entry for the bucket does not allow delete markers.
     #[error(
         "the inbound entry for bucket {bucket} does not allow deletes; set deletes: Enabled in it at the receiving site"
     )]
     Deletes { bucket: String },
-    /// The grant does not allow permanent deletes.
+    /// The Peer's `inbound` entry for the bucket does not allow permanent deletes.
     #[error(
         "the inbound entry for bucket {bucket} does not allow versionDeletes (permanent deletes); enable it at the receiver"
     )]
     VersionDeletes { bucket: String },
-    /// The grant does not allow bucket configuration.
+    /// The Peer's `inbound` entry for the bucket does not allow changes to the bucket configuration.
     #[error(
         "the inbound entry for bucket {bucket} does not allow bucket configuration; set documents: Enabled at the receiver"
     )]
@@ -54,16 +55,16 @@ pub enum Refusal {
     /// Bucket policies are never accepted from a peer.
     #[error("the policy of bucket {bucket} cannot be set by a peer; bucket policies are not replicated")]
     Policy { bucket: String },
-    /// The version's origin site is not allowed by the grant.
+    /// The version was written at a site that the Peer's `inbound` entry for the bucket does not allow.
     #[error("site {origin} is not among the allowed origins of the inbound entry for bucket {bucket}")]
     Origin { bucket: String, origin: String },
-    /// The version comes from another site and the frame is not flagged as relayed.
+    /// The version was written at a site other than the sender, and the sender did not flag it as relayed.
     #[error("the version was written at site {origin}, not at the sender, but is not marked as relayed")]
     NotRelayed { origin: String },
 }
 
 impl Refusal {
-    /// Whether a retry can succeed without a change to the peer's grants.
+    /// Whether a retry can succeed without a change to the `inbound` list of the Peer resource.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Refusal::Suspended)
     }
@@ -92,8 +93,9 @@ pub fn may(peer: &PeerDoc, facts: &Facts<'_>) -> Result<(), Refusal> {
     facts.origins.iter().try_for_each(|origin| may_bring(peer, grant, origin, facts.relayed))
 }
 
-/// Lists all sites that wrote a part of the version. Object Lock settings are not counted, because every site that knows them
-/// forwards them, and a sender gains nothing by attributing them to another site.
+/// Lists all sites that wrote a part of the version, such as its creation, its tags or its permanent delete. Sites that only
+/// changed Object Lock settings are not listed. Every site forwards those settings, so a sender gains nothing by attributing
+/// them to another site.
 pub(crate) fn origins(version: &Version) -> Vec<&str> {
     let birth = version.birth.as_ref().map(|b| b.order.origin.as_str());
     let tags = version.tags.as_ref().map(|t| t.stamp.origin.as_str());
@@ -127,7 +129,7 @@ pub enum Permission {
     IfMarker,
 }
 
-/// Whether `peer` may apply `version` to `bucket`. A grant for delete markers also covers their removal.
+/// Checks that `peer` may write `version` to `bucket`. A peer that may create delete markers may also remove them.
 ///
 /// # Errors
 /// [`Refusal`]; its text is sent to the peer.
@@ -145,8 +147,8 @@ pub fn may_apply(peer: &PeerDoc, bucket: &str, version: &Version, relayed: bool)
     }
 }
 
-/// Returns the Peer with its grants extended for a resync, so that it may also return versions written at `own_site`.
-/// Grants with an explicit `origins` list are not extended.
+/// Returns a copy of `peer` that may also send versions written at `own_site`, so that this site can get them back after data
+/// loss. `inbound` entries with an explicit `origins` list are left unchanged.
 pub fn returning(peer: &PeerDoc, own_site: &str) -> PeerDoc {
     let mut peer = peer.clone();
     for grant in peer.inbound.iter_mut().filter(|grant| grant.origins.is_empty()) {
@@ -155,8 +157,8 @@ pub fn returning(peer: &PeerDoc, own_site: &str) -> PeerDoc {
     peer
 }
 
-/// Checks that `peer` may set a bucket configuration written at `origin`. If `travels` is false, that kind of
-/// configuration is never accepted from a peer.
+/// Checks that `peer` may set a bucket configuration that was written at the site `origin`. `travels` says whether this kind
+/// of configuration is replicated at all; if it is false, the request is denied.
 ///
 /// # Errors
 /// [`Refusal`]; its text is sent to the peer.

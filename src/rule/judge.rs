@@ -81,8 +81,8 @@ impl ValidDocument {
     }
 }
 
-/// Validates a Site, Peer, ReplicationRule or StoreUser. `last` is its currently active version. Without a `generation`
-/// from the API server, the last generation is incremented if the resource has changed.
+/// Validates a Site, Peer, ReplicationRule or StoreUser. `last` is the resource's currently active version. If no API server
+/// supplied a `generation`, that of `last` is used, and is incremented if the resource has changed.
 ///
 /// # Errors
 /// Returns all schema violations or, if there are none, all failed CEL rules, or else the first unusable value.

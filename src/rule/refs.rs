@@ -27,7 +27,7 @@ pub struct TlsFiles {
     pub ca: PathBuf,
 }
 
-/// A name that is invalid because it could escape the directory.
+/// An invalid name of a Secret, ConfigMap or key: used in a path, it could escape `refs_dir`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a valid Secret, ConfigMap or key name: use letters, digits, `-`, `_` and `.`")]
 pub struct BadName(pub String);
@@ -56,7 +56,7 @@ impl Refs {
     /// Directory of a Secret or ConfigMap.
     ///
     /// # Errors
-    /// The same errors as [`Refs::file`].
+    /// [`BadName`]: the name could escape the directory.
     pub fn folder(&self, is_secret: bool, name: &str) -> Result<PathBuf, BadName> {
         let file = self.file(&FileRef { is_secret, name: name.into(), key: "key".into() })?;
         Ok(file.parent().expect("a key file has a parent directory").into())
@@ -65,7 +65,7 @@ impl Refs {
     /// Paths of a TLS Secret.
     ///
     /// # Errors
-    /// The same errors as [`Refs::file`].
+    /// [`BadName`]: the Secret's name could escape the directory.
     pub fn tls(&self, secret: &str) -> Result<TlsFiles, BadName> {
         let file = |key: &str| self.file(&FileRef { is_secret: true, name: secret.into(), key: key.into() });
         Ok(TlsFiles { certificate: file("tls.crt")?, key: file("tls.key")?, ca: file("ca.crt")? })
@@ -75,7 +75,7 @@ impl Refs {
     /// Secret.
     ///
     /// # Errors
-    /// The same errors as [`Refs::file`].
+    /// [`BadName`]: the Secret's name could escape the directory.
     pub fn identity(&self, secret: &str) -> Result<IdentityFiles, BadName> {
         let own = self.tls(secret)?;
         Ok(IdentityFiles { certificate: own.certificate, key: own.key, authorities: vec![own.ca.into()] })
@@ -85,7 +85,7 @@ impl Refs {
     /// chain to.
     ///
     /// # Errors
-    /// The same errors as [`Refs::file`].
+    /// [`BadName`]: a referenced name could escape the directory.
     pub fn towards(&self, site: &SiteDoc, peer: &PeerDoc) -> Result<IdentityFiles, BadName> {
         let own = self.tls(peer.client_secret.as_ref().unwrap_or(&site.tls_secret))?;
         Ok(IdentityFiles { certificate: own.certificate, key: own.key, authorities: vec![self.bundle(peer)?] })
@@ -94,7 +94,7 @@ impl Refs {
     /// The CA bundle that a peer's certificate must chain to, with its revocation lists.
     ///
     /// # Errors
-    /// The same errors as [`Refs::file`].
+    /// [`BadName`]: a referenced name could escape the directory.
     pub fn bundle(&self, peer: &PeerDoc) -> Result<CaBundle, BadName> {
         let revocations = peer.crl.as_ref().map(|list| self.file(list)).transpose()?;
         Ok(CaBundle { authorities: self.file(&peer.ca)?, revocations })
@@ -134,8 +134,8 @@ impl Refs {
 /// The reason codes of the problems that [`Refs::missing`] reports.
 pub const MISSING_REASONS: [&str; 2] = ["SecretNotFound", "ConfigMapNotFound"];
 
-/// Lists all Secrets (`true`) and ConfigMaps (`false`) that the resources refer to, including the client certificate
-/// for the local store.
+/// Lists all Secrets and ConfigMaps that the resources refer to, as `(is_secret, name)`. This includes the Secret with the
+/// client certificate for the local store.
 pub fn named(set: &RuleSet) -> BTreeSet<(bool, String)> {
     let of_store = set.sites.values().map(|site| secret(&site.api_secret, "tls.crt"));
     let all = set.sites.values().flat_map(of_site).chain(set.peers.values().flat_map(of_peer)).chain(of_store);
@@ -161,8 +161,8 @@ fn of_peer(peer: &PeerDoc) -> Vec<FileRef> {
     std::iter::once(peer.ca.clone()).chain(peer.crl.clone()).chain(own).collect()
 }
 
-/// Returns the reason code for an error in a peer's `files`, which says whether a revocation list or a certificate is
-/// at fault.
+/// Returns the reason code for an error in loading a peer's TLS `files`. The code says whether a revocation list or a
+/// certificate is at fault.
 pub fn unusable(files: &IdentityFiles, e: &identity::Error) -> &'static str {
     use identity::Error::{Pem, Read, Unusable};
     let (Read { path, .. } | Pem { path, .. } | Unusable { path, .. }) = e else { return "InvalidCertificate" };

@@ -54,7 +54,8 @@ pub fn validate(drafts: &[Draft], previous: Option<&RuleSet>) -> (RuleSet, Vec<P
     (set, problems)
 }
 
-/// Like [`validate`], for a known namespace. Each mismatch refers to its draft.
+/// Checks the resources of `namespace` against each other, like [`validate`]. Returns the consistent rule set, and each
+/// conflict with a reference to the resource that caused it.
 pub fn validate_in<'a>(
     drafts: &'a [Draft],
     namespace: &str,
@@ -284,7 +285,8 @@ impl<'a> Checker<'a, '_> {
     }
 }
 
-/// The uid of a resource that has none: 32 hexadecimal digits. Every process that reads the resource derives the same.
+/// Derives a UID of 32 hexadecimal digits for a resource that has none. Every process that reads the resource derives the
+/// same UID.
 pub fn derive_uid(site_id: &str, kind: &str, namespace: &str, name: &str) -> String {
     // None of them can contain a zero byte, so different documents never give the same text.
     let digest = Sha256::digest([site_id, kind, namespace, name].join("\0"));

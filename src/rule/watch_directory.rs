@@ -155,8 +155,8 @@ pub fn list(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Loads a rules directory. `previous` stays active for each file that cannot be read, or entirely if the directory
-/// cannot be listed.
+/// Loads a rules directory. If a file cannot be read, its resources from `previous` stay active. If the directory cannot be
+/// listed, all of `previous` stays active.
 pub fn read(dir: &Path, previous: Option<&LoadedFolder>) -> LoadedFolder {
     let paths = match list(dir) {
         Ok(paths) => paths,

@@ -59,7 +59,8 @@ pub struct Peer<'a> {
     pub secret: &'a str,
 }
 
-/// The Peer manifest of a site that has just joined. It may create new buckets here, but has no grants yet.
+/// Returns the Peer manifest of a site that has just joined. The peer may create new buckets here, but may not write to any
+/// existing bucket yet.
 pub fn peer(peer: &Peer<'_>) -> String {
     let Peer { site, endpoint, server_name, identity, secret } = peer;
     format!(

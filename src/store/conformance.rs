@@ -20,7 +20,7 @@ use storage_engine::version::{Origin, Purges, Version, VersionId, VersionKind};
 
 pub const BUCKET: &str = "orders";
 
-/// Awaits `fact` with a generous timeout.
+/// Awaits the future `fact` and returns its output. Panics if it does not finish within a generous timeout.
 pub async fn within<T>(fact: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(60), fact).await.expect("the fact within a minute")
 }

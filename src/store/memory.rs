@@ -245,7 +245,8 @@ impl MemoryStore {
         backlog
     }
 
-    /// Registers a change feed consumer and returns its committed low-water mark (floor).
+    /// Registers a change feed consumer. Returns the position up to which it has committed all changes as durable at its
+    /// destination, if any.
     pub fn register(&mut self, consumer: &str) -> Option<Cursor> {
         self.consumers.entry(consumer.to_string()).or_default().1.clone()
     }

@@ -44,8 +44,8 @@ pub fn escape_json(json: &str) -> Cow<'_, str> {
 
 /// Formats `message`, which was built from `template`, so that no interpolated value adds a line.
 ///
-/// The formatted text does not show which line break came from where. If it has more of them than the template, all are
-/// escaped except those that begin or end the template.
+/// The formatted text does not show whether a line break came from the template or from a value. So if the text has more line
+/// breaks than the template, all are escaped except those that begin or end the template.
 pub fn escape_values(template: &str, message: Arguments<'_>) -> String {
     let text = message.to_string();
     if text.matches('\n').count() == template.matches('\n').count() {

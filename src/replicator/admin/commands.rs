@@ -165,8 +165,8 @@ impl Replicator {
         all
     }
 
-    /// Lists up to `limit` deletes per link that the brake is holding, oldest first. Held deletes have no retry rows,
-    /// so they are read from the next [`DELETES_READ`] changes after the link's cursor.
+    /// Lists up to `limit` deletes per link that the mass-delete brake is holding, oldest first. The deletes are read from
+    /// the change feed, so only those among the next [`DELETES_READ`] changes after the link's cursor are found.
     pub async fn deletes(&self, limit: usize) -> Vec<DeleteReport> {
         let mut all = Vec::new();
         let Ok(named) = self.named(None, None) else { return all };

@@ -72,7 +72,7 @@ impl Subject {
 pub struct Suspensions(BTreeMap<Subject, u64>);
 
 impl Suspensions {
-    /// Extracts the suspensions from the journal's saved command states, ignoring all other entries.
+    /// Extracts the suspensions from `states`, the key-value entries saved in the journal. All other entries are ignored.
     pub fn of(states: &[(String, String)]) -> Self {
         let suspended = states.iter().filter_map(|(subject, state)| {
             let subject = Subject::parse(subject)?;

@@ -1,7 +1,7 @@
 //! Serves a peer's comparison requests for key ranges in local buckets. No state is kept between requests.
 //!
-//! A peer can see only versions that it is allowed to write: those within the bucket, prefix and origins of its grant.
-//! Unless it relays changes, it sees only its own.
+//! A peer can see only versions that it is allowed to write. Its grant (an `inbound` entry of its Peer resource) names the
+//! bucket, key prefix and origin sites. A peer that does not relay other sites' changes sees only the versions that it wrote.
 use super::reconcile::walk::{Project, Walk};
 use crate::link::project::Projection;
 use crate::link::reconcile::{Digest, Item, KeyRange, RangeQuestion};

@@ -2,8 +2,8 @@
 //! replicator runs the job for the links it owns (`carry`) and saves its progress there, and the leader merges the
 //! progress into one report. A job therefore survives a change of leader.
 //!
-//! Progress is stored with the link's ownership epoch, and the highest epoch wins. A replicator never reports progress
-//! for a link that another process owns.
+//! Progress is stored with the link's epoch, a number that increases with each new owner of the link. The progress with the
+//! highest epoch wins. A replicator never reports progress for a link that another process owns.
 mod carry;
 
 use crate::journal;
@@ -34,7 +34,7 @@ struct LinkProgress {
 pub(crate) struct Jobs(BTreeMap<String, String>);
 
 impl Jobs {
-    /// Extracts the job entries from the journal's saved command states.
+    /// Extracts the ReplicationJob entries from `states`, the key-value entries saved in the journal.
     pub(crate) fn of(states: &[(String, String)]) -> Self {
         Jobs(states.iter().filter(|(subject, _)| subject.starts_with(ROOT)).cloned().collect())
     }

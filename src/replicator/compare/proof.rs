@@ -21,7 +21,8 @@ pub struct Pace {
     pub page_items: usize,
     /// The minimum pause between two verification passes, and before retrying a page whose comparison failed.
     pub pause: Duration,
-    /// The minimum time between the end of one pass and the next, if it is longer than `pause`.
+    /// The minimum time between the end of one verification pass and the start of the next. The longer of this and `pause`
+    /// applies.
     pub after_pass: Duration,
     /// The pause after each page, as a multiple of the time that the page took. It is capped at one minute.
     pub rest: u32,

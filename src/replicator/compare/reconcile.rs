@@ -49,7 +49,8 @@ pub enum Error {
     Peer(#[from] client::Error),
     #[error("no usable response from the peer: {0}")]
     NoAnswer(String),
-    /// The peer rejected the request as outside its grant. This needs manual action.
+    /// The peer rejected the request, for example because its `inbound` list does not allow this site to write to the bucket.
+    /// This needs manual action.
     #[error("the peer rejected the request: {0}")]
     Refused(String),
     #[error("S3 target error: {0}")]
@@ -75,8 +76,8 @@ pub struct Sides {
     pub peer_bucket: String,
     pub projection: Arc<Projection>,
     pub line: Far,
-    /// The lease under which version IDs found at an external S3 target are saved. `None` if this process does not own
-    /// the link.
+    /// This process's lease on the link, which is required to save the version IDs found at an external S3 target. `None` if
+    /// this process does not own the link.
     pub claim: Option<Arc<LinkClaim>>,
     /// The total size of requests and responses so far, in bytes.
     pub wire_bytes: AtomicU64,
@@ -84,7 +85,7 @@ pub struct Sides {
     pub questions: AtomicU64,
 }
 
-/// The local comparison items for one key range.
+/// One page of a comparison: a key range, and one item (key, version ID and state hash) for each local version in it.
 pub struct Page {
     pub range: KeyRange,
     pub items: Vec<Item>,
@@ -113,7 +114,7 @@ impl Sides {
         })
     }
 
-    /// Reads a page of about `items_max` items after the key `after`, or the first page with `None`.
+    /// Reads a page of about `items_max` local versions, starting after the key `after`. With `None`, reads the first page.
     ///
     /// # Errors
     /// [`Error::Store`].
@@ -127,7 +128,7 @@ impl Sides {
         Reading { walk, after, carry: None, is_over: false, items_max }
     }
 
-    /// Reads the current local items of a key range.
+    /// Reads the local versions that are now in a key range, as a page to compare with the peer.
     ///
     /// # Errors
     /// [`Error::Store`].
@@ -216,7 +217,8 @@ impl Sides {
         }
     }
 
-    /// Asks the peer to hash byte ranges of versions, and returns one result per range. Retries like [`Sides::ask`].
+    /// Asks the peer to hash byte ranges of versions, and returns one result per range. The request is retried in the same
+    /// way as other comparison requests ([`Sides::ask`]).
     ///
     /// # Errors
     /// Any [`Error`]; no results are available then.

@@ -58,7 +58,8 @@ pub struct Comparison {
     pub content: bool,
     /// The job's bandwidth limit for reading and sending, or `None` if only the link's limits apply.
     pub limit: Option<Arc<JobLimit>>,
-    /// Pauses the comparison between pages or versions while it is true. `None` if it cannot be paused.
+    /// A flag that pauses the comparison, between pages or versions, while it is true. `None` if the comparison cannot be
+    /// paused.
     pub pause: Option<watch::Receiver<bool>>,
     /// Whether the rule replicates bucket configuration (`replicator/compare/buckets.rs`).
     pub documents: bool,
@@ -75,14 +76,14 @@ pub(crate) fn begun(rule: &str, repair: bool, links: &[Comparison]) -> VerifyRep
 
 /// The outcome for one version that differed between this site and the peer.
 pub(crate) enum Fate {
-    /// The difference remains, with the error if a repair failed.
+    /// The version still differs. The string is the error of a failed repair, if any.
     Stands(Difference, Option<String>),
     /// The difference is unconfirmed: the link may still send the version, the brake holds it, or the peer has not
     /// responded yet.
     Pending(Difference),
     Repaired(Difference),
-    /// No repair is needed: the version is gone locally, the peer has all of it, or another site will send the change
-    /// that replaced it.
+    /// No repair is needed, for one of three reasons. The version no longer exists at this site, or the peer already has it,
+    /// or it was overwritten by a change that another site will send.
     Covered,
 }
 

@@ -189,8 +189,8 @@ impl Replicator {
         drilled.iter().map(of).try_fold(Judged::default(), |sum, judged| Some(add(sum, judged?)))
     }
 
-    /// Records the current replication delay on each drill's links. A drill is skipped until the lag of all its links is
-    /// known.
+    /// Samples, for each drill, how long the oldest unreplicated change on its links has been waiting. A drill is skipped
+    /// until the lag of all its links is known.
     pub(super) fn note_waits(&self) {
         let ids: Vec<_> = self.drills.parts().keys().cloned().collect();
         for id in ids {

@@ -1,4 +1,4 @@
-//! Creates and cleans up a drill's local data: its canary bucket, or its test objects in user buckets.
+//! Creates and cleans up a drill's local data: its temporary (canary) bucket, or its test objects in user buckets.
 //!
 //! An intent record is written to the journal before anything is created and is deleted only after cleanup, so a
 //! restart leaves nothing behind. Names contain a random ID, and an existing bucket is never used as a canary.
@@ -159,7 +159,7 @@ impl Replicator {
         Ok(())
     }
 
-    /// Creates the canary bucket for a drill with a peer. The bucket is removed after `ttl` at the latest.
+    /// Creates the temporary (canary) bucket for a drill with a peer. The bucket is removed after `ttl` at the latest.
     pub(super) async fn make_canary(
         &self,
         id: &str,
@@ -181,8 +181,8 @@ impl Replicator {
         Ok(())
     }
 
-    /// Registers this site as a participant in a drill for `ttl`, unless it is already in a drill, and records in the journal
-    /// what must be cleaned up afterwards.
+    /// Registers this site as a participant in a drill for `ttl`, and records in the journal what must be cleaned up
+    /// afterwards. A site can take part in only one drill at a time.
     pub(super) async fn keep_part(
         &self,
         id: &str,
@@ -249,8 +249,8 @@ impl Replicator {
         Ok(())
     }
 
-    /// Deletes a live drill's test objects, repeating until the number of remaining versions stops changing. Those that
-    /// remain are protected by Object Lock.
+    /// Deletes a drill's test objects from user buckets. It repeats until no version remains or their number stops changing.
+    /// Versions that still remain are protected by Object Lock.
     pub(super) async fn clear_places(&self, places: &[DrillPrefix]) -> Result<(), Error> {
         let client = self.shared.store.client().ok_or(Error::NoClient)?;
         let mut before = None;

@@ -1,5 +1,6 @@
-//! The drill's test client: puts and deletes objects at a constant rate and records every result. It uses the store's
-//! client interface, does not wait for slow writes, and is rejected while the drill's write fence is active.
+//! The drill's test client: puts and deletes objects at a constant rate and records every result. It uses the store's client
+//! interface and does not wait for slow writes. While the drill blocks client writes at this site, the test client's writes
+//! are rejected too.
 use super::{DrillPrefix, Replicator};
 use crate::drill::ledger::{Acked, Ledger};
 use crate::drill::{Load, Plan};

@@ -183,7 +183,8 @@ impl Replicator {
         driven.as_ref().filter(|d| d.shown.borrow().plan.id == id).map(|d| d.abort.clone())
     }
 
-    /// Aborts the running drill. If none is running, cleans up an earlier process's drill at this site and its peer.
+    /// Aborts the running drill. If none is running, cleans up a drill that an earlier process left behind, both at this site
+    /// and at the drill's peer.
     ///
     /// # Errors
     /// [`Refused`]: there is no drill to end, or removing it failed.

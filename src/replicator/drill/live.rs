@@ -1,6 +1,6 @@
-//! Selects and checks the links of a live drill. At the initiating site these are the links of the named rules, and at
-//! the peer they are the reverse links between the same buckets. A rule is rejected if the drill would harm its clients
-//! or give meaningless results.
+//! Selects and checks the links of a live drill, which is a drill on real buckets. At the initiating site these are the links
+//! of the named rules. At the peer they are the reverse links between the same buckets. A rule is rejected if the drill would
+//! harm its clients or give meaningless results.
 use super::{DrillPrefix, DrilledLink, Replicator};
 use crate::drill::{Cut, Fence, LIVE_DELETES_MAX, Plan, place};
 use crate::peer::frame::drill::LiveLink;
@@ -138,8 +138,8 @@ impl Replicator {
         Ok(OwnLink { drilled: DrilledLink { name, rule: rule.clone() }, live_link })
     }
 
-    /// Checks that this site's inbound grants allow the drill's writes on one of the peer's links. Otherwise the rejected
-    /// versions would be parked at the peer until an operator retries them.
+    /// Checks that the `inbound` list of `peer` allows the drill's test writes, which arrive on the peer's `link`. Without
+    /// this check, this site would reject them and they would stay parked at the peer until an operator retries them.
     pub(super) async fn accepts(&self, peer: &PeerDoc, id: &str, link: &LiveLink) -> Result<(), String> {
         let (site, bucket) = (&self.site_id, &link.to);
         let grant = peer.inbound.iter().find(|grant| grant.bucket == *bucket);
@@ -218,11 +218,11 @@ impl Replicator {
         Ok(())
     }
 
-    /// Injects a drill's fault at this site and, for a live drill, fences its buckets against clients. Both expire after
-    /// `ttl`.
+    /// Injects a drill's fault at this site. `cut` selects the replication traffic to block. In a drill on real buckets,
+    /// `fence` selects the client requests that the store rejects. Both expire after `ttl`.
     ///
     /// # Errors
-    /// Returns a message if the drill is being stopped or the store cannot set the fence.
+    /// Returns a message if the drill is being stopped or the store cannot block client requests.
     pub(super) async fn inject(&self, id: &str, cut: Cut, fence: Fence, ttl: Duration) -> Result<(), String> {
         if !self.drills.set_fault(id, cut, fence, ttl) {
             return Err("the drill is being stopped".into());
@@ -230,7 +230,8 @@ impl Replicator {
         self.fence(id, fence, ttl).await
     }
 
-    /// Sets or removes the fences on a live drill's buckets. A fence makes the local store reject client requests.
+    /// Makes the local store reject the client requests that `fence` selects, on the real buckets that a drill uses, for at
+    /// most `ttl`. `Fence::None` allows all requests again.
     pub(super) async fn fence(&self, id: &str, fence: Fence, ttl: Duration) -> Result<(), String> {
         let (buckets, left) = {
             let mut parts = self.drills.parts();

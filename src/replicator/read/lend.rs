@@ -1,6 +1,6 @@
 //! Serves a peer's proxied reads. A peer may read versions that a local rule replicates to it, and versions that it is
-//! allowed to write. Deleted versions are not served, except that a peer resyncing after data loss gets back everything
-//! it wrote, including deletes.
+//! allowed to write. Deleted versions are normally not served. The exception is a peer that is resyncing after data loss: it
+//! gets back everything it wrote, including deletes.
 use crate::link::part::own_part;
 use crate::link::{Settings, includes};
 use crate::peer::frame::read::{ReadAnswer, ReadRequest};
@@ -27,7 +27,8 @@ pub async fn lend(store: &dyn Store, reader: Option<PeerReader>, peer: &str, rea
     }
 }
 
-/// A peer's read permissions, derived from its grants and the rules that replicate to it.
+/// A peer's read permissions at this site. They follow from the `inbound` list of its Peer resource and from the rules that
+/// replicate to it.
 pub struct PeerReader {
     own_site: String,
     peer: PeerDoc,

@@ -38,7 +38,7 @@ pub struct Neighbours {
 }
 
 impl Neighbours {
-    /// Starts proxying reads through `replicator`, as soon as it knows whether the store has lost data.
+    /// Starts proxying reads through `replicator`, once the replicator has checked the local store for data loss.
     pub async fn serve(&self, replicator: Arc<Replicator>) {
         replicator.refill.judged().await;
         self.replicator.send_replace(Some(Arc::downgrade(&replicator)));

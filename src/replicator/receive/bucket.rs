@@ -1,5 +1,5 @@
-//! Returns a local bucket's settings to a peer and applies the bucket configuration that the peer sends, as far as its
-//! grant allows. `replicator/compare/buckets.rs` is the requesting side.
+//! Returns a local bucket's settings to a peer, and applies the bucket configuration that the peer sends if the `inbound`
+//! list of its Peer resource allows that. `replicator/compare/buckets.rs` is the requesting side.
 use super::SiteReceiver;
 use crate::drill::is_canary;
 use crate::peer::Ack;

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::watch;
 
-/// Identifies the most recent data loss at each end of a link, with 0 for none.
+/// The time of the most recent data loss at this site (`here`) and at a link's peer (`there`), in Unix milliseconds. 0 means
+/// that no data was lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Losses {
     pub here: u64,
@@ -18,12 +19,12 @@ pub struct Losses {
 }
 
 impl Losses {
-    /// Whether these losses are at least as recent as those in `other`.
+    /// Whether the data loss at each end of the link is at least as recent in `self` as in `other`.
     pub fn includes(self, other: Losses) -> bool {
         self.here >= other.here && self.there >= other.there
     }
 
-    /// Merges two values, keeping the more recent loss for each end.
+    /// Returns the more recent data loss of `self` and `other` for each end of the link.
     pub fn join(self, other: Losses) -> Losses {
         Losses { here: self.here.max(other.here), there: self.there.max(other.there) }
     }
@@ -31,9 +32,10 @@ impl Losses {
 
 /// The data losses reported to a running link, and those that it has finished handling.
 pub struct LinkLosses {
-    /// The losses that require a full comparison, with the end of the local change feed when they were reported.
+    /// The data losses after which the link must compare all keys with the peer. The cursor is where the local change feed
+    /// ended when they were reported.
     pub heard: watch::Sender<Option<(Losses, Cursor)>>,
-    /// The losses after which the link has completed a full comparison.
+    /// The latest data losses after which the link has finished comparing all keys with the peer.
     pub compared: watch::Sender<Losses>,
     /// The link has just begun and sends everything anyway.
     is_new: AtomicBool,
@@ -52,15 +54,16 @@ impl LinkLosses {
         self.last_here.load(Ordering::Relaxed)
     }
 
-    /// Whether a version written at this time (Unix milliseconds) may have been restored from a peer.
+    /// Whether a version written at `written_at` (Unix milliseconds) predates the local store's last data loss, and so may
+    /// have been restored from a peer.
     pub fn may_have_returned(&self, written_at: u64) -> bool {
         written_at < self.last_here.load(Ordering::Relaxed)
     }
 }
 
 impl Refill {
-    /// Makes a link run one full comparison for each data loss at this site or at the peer (`there`).
-    /// [`Refill::compared`] reports completion.
+    /// Makes a link compare all keys with its peer, once after each data loss at either site. `there` is the time of the
+    /// peer's last data loss in Unix milliseconds, or 0 for none. [`Refill::compared`] reports completion.
     ///
     /// # Errors
     /// Fails if the end of the local change feed cannot be read. The call can be retried.

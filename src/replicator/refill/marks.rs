@@ -1,8 +1,9 @@
-//! Pure functions that detect data loss by comparing a store's change feed position with earlier high-water marks.
+//! Pure functions that detect data loss. A store has lost data if its change feed ends before a position that it had reached
+//! earlier (a high-water mark).
 use crate::peer::frame::store::StoreMark;
 use storage_engine::feed::Cursor;
 
-/// The local store's last change feed high-water mark and its resync state.
+/// The last recorded end of the local store's change feed, and whether the store is being resynced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OwnStore {
     pub mark: StoreMark,
@@ -20,16 +21,17 @@ pub(super) struct StoreEnds {
 }
 
 impl StoreEnds {
-    /// Whether the store has lost data that it had when `mark` was taken. A mark from an earlier process is compared
-    /// with the feed's end at startup, because new writes may since have hidden the gap.
+    /// Whether the store has lost data that it had when the change feed position `mark` was recorded. A mark from before this
+    /// process started is compared with the feed's end at startup, because new writes may since have hidden the gap.
     pub fn have_lost(&self, mark: &StoreMark) -> bool {
         let end = if mark.at < self.first_at { &self.first } else { &self.now };
         end.has_lost(&mark.end)
     }
 }
 
-/// Determines whether the local store has lost data, from the high-water marks recorded by this site (`known`) and by a peer
-/// (`told`). A new loss is recorded in `StoreMark::loss` with a timestamp later than any loss in those marks.
+/// Determines whether the local store has lost data, and returns its updated state. The change feed's end is compared with
+/// the positions recorded earlier by this site (`known`) and by a peer (`told`). For a new loss, `StoreMark::loss` is set to
+/// a time later than every loss recorded before.
 pub(super) fn judge(known: Option<&OwnStore>, told: Option<&StoreMark>, ends: &StoreEnds, now: u64) -> OwnStore {
     let marks = || known.map(|known| &known.mark).into_iter().chain(told);
     let last_loss = marks().map(|mark| mark.loss).max().unwrap_or_default();
@@ -44,8 +46,8 @@ pub(super) fn judge(known: Option<&OwnStore>, told: Option<&StoreMark>, ends: &S
     OwnStore { mark: StoreMark { loss, at: now, end: ends.now.clone() }, is_refilled }
 }
 
-/// Whether the high-water mark that a peer reports for its store should replace the recorded one. If the peer has lost data
-/// without noticing, the old mark is kept as evidence of the loss.
+/// Whether the change feed position that a peer reports for its store (`told`) should replace the recorded one (`known`). If
+/// the peer has lost data without noticing, the recorded position is kept as evidence of the loss.
 pub(super) fn is_newer(known: &StoreMark, told: &StoreMark) -> bool {
     told.loss > known.loss || told.loss == known.loss && told.end != known.end && told.end.has_passed(&known.end)
 }

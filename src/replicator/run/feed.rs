@@ -22,7 +22,7 @@ pub(super) type FeedRead = Result<FeedBatch, FeedTrouble>;
 pub(super) enum FeedTrouble {
     /// The source bucket was deleted or recreated.
     BucketGone,
-    /// The link's cursor has expired. `head` is the current end of the change feed.
+    /// The link's cursor has expired, so the change feed cannot be read from it. `head` is the current end of the feed.
     PlaceLost { head: Cursor },
     /// A store error. The read can be retried.
     Error(store::Error),
@@ -69,7 +69,8 @@ impl RunningLink<'_> {
         }
     }
 
-    /// Starts the next backfill read after a delay.
+    /// Starts the next read of the link's backfill, which sends versions that existed before the rule covered them. The read
+    /// begins after a delay.
     pub(super) fn survey(
         &self,
         survey: BackfillScan,

@@ -43,7 +43,8 @@ impl Measures {
         Measures { next_at: Instant::now(), done, lateness, is_idle: false, until_counted: 0 }
     }
 
-    /// Brings forward the next measurement of an idle link after activity.
+    /// Schedules the next backlog measurement sooner if the link was idle, because idle links are measured rarely. Call it
+    /// when the link becomes active.
     pub fn wake(&mut self) {
         if std::mem::take(&mut self.is_idle) {
             self.next_at = self.next_at.min(Instant::now() + EVERY_MIN);

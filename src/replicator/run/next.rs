@@ -32,7 +32,7 @@ pub(super) enum LinkInput {
     Read(FeedRead),
     /// A backfill read finished.
     Surveyed(Result<Surveyed, SurveyError>),
-    /// The approximate number of versions in the bucket.
+    /// The store finished counting the bucket's versions for the mass-delete brake. The count is approximate.
     Counted {
         versions: u64,
     },
@@ -44,9 +44,9 @@ pub(super) enum LinkInput {
     FarEndGone,
     /// The compatibility conditions of the source and destination buckets changed.
     Conditions,
-    /// A comparison found that the peer holds everything in this scope.
+    /// A comparison of all keys found that the peer has every change in this scope (a set of the bucket's changes).
     Covered(Option<Scope>),
-    /// One side lost data. The cursor is the end of the local change feed when this was detected.
+    /// This site or the peer lost data. The cursor is the end of the local change feed when the loss was detected.
     DataLost(Option<Cursor>),
     /// A command from the replicator, or `None` if the command channel is closed.
     Command(Option<Command>),

@@ -38,7 +38,7 @@ pub struct LinkPath {
     pub conditions: watch::Receiver<Vec<ConditionReport>>,
     /// When the local store last lost data.
     pub last_loss: Arc<AtomicU64>,
-    /// Tracks the data losses after which each link has completed a full comparison.
+    /// The site's data loss state, which records whether each link has compared all keys since the last loss.
     pub refill: Arc<Refill>,
 }
 

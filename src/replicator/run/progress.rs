@@ -43,7 +43,8 @@ impl ProgressReports {
         ProgressReports { refill, start: None, last: Arc::default() }
     }
 
-    /// Records the position at which the link starts sending. Call it after every step, before the cursor can advance.
+    /// Records the link's change feed position whenever the cutoff time before which it skips existing versions changes. Call
+    /// it after every step of the link, before the cursor can advance.
     pub fn observe(&mut self, link: &Link) {
         let since = link.copies_since();
         if since != self.start.as_ref().map(|start| start.millis) {
@@ -65,8 +66,8 @@ impl LastReport {
 }
 
 impl RunningLink<'_> {
-    /// Prepares the commit to the store that follows a checkpoint. `place` is the link's read cursor and its low-water mark
-    /// (floor), if it has both.
+    /// Returns a future that sends the link's progress and position to the store after a checkpoint. `place` holds two change
+    /// feed positions, if the link has both: how far it has read, and how far all changes are durable at the peer.
     pub(super) fn commit(&self, place: Option<(Cursor, Cursor)>) -> BoxFuture<'static, ()> {
         Box::pin(send(self.route.clone(), self.reports.last.clone(), place, self.progress()))
     }

@@ -22,8 +22,8 @@ pub(crate) fn former(known: &[(LinkId, Checkpoint)], id: &LinkId) -> Vec<LinkId>
     known.iter().map(|(other, _)| other).filter(is_former).cloned().collect()
 }
 
-/// Whether the rule still skips the objects found in a recreated bucket. It does so until the rule changes; `remade` is the
-/// rule's generation when the new bucket was detected.
+/// Whether the rule still skips the objects found in a recreated bucket, which it does until its spec changes. `remade` is
+/// the generation that the rule had when the new bucket was detected.
 pub(crate) fn is_withheld(rule: &Rule, remade: Option<u64>) -> bool {
     remade == Some(rule.generation)
 }
@@ -35,8 +35,8 @@ pub(crate) fn settings(view: &LinkView, remade: Option<u64>) -> Settings {
     settings
 }
 
-/// Returns the `BucketRecreated` condition if the link skips the objects that its recreated bucket held at time `at`, in Unix
-/// milliseconds.
+/// Returns the `BucketRecreated` condition if the link skips the objects found in its recreated bucket. `remade` is the
+/// rule's generation and `at` is the time in Unix milliseconds, both from when the new bucket was detected.
 pub(crate) fn condition(rule: &Rule, remade: Option<u64>, at: Option<u64>) -> Option<ConditionReport> {
     if !is_withheld(rule, remade) || !rule.replicate.existing_objects {
         return None;
@@ -56,8 +56,8 @@ pub(crate) fn condition_of(rule: &Rule, checkpoint: &Checkpoint) -> Option<Condi
     condition(rule, since.remade, Some(since.at))
 }
 
-/// Chooses the starting position of a link whose bucket was recreated, and saves it durably before the first read. `floor` is
-/// the link's position in the store, if an earlier start was interrupted.
+/// Chooses the starting position of a link whose bucket was recreated, and saves it durably before the first read. If an
+/// earlier start was interrupted, `floor` is the change feed position that it saved in the store.
 ///
 /// # Errors
 /// Returns the errors of the store and the journal. The call can be retried.

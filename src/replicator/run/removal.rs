@@ -28,7 +28,8 @@ pub(super) async fn give_up_uploads(far_end: &Far, epoch: u64) {
     }
 }
 
-/// Deletes the checkpoint and change feed consumer of a link that this process owns under `epoch`.
+/// Deletes the checkpoint and change feed consumer of a link that this process owns. `epoch` is the number of this process's
+/// lease on the link.
 ///
 /// # Errors
 /// Any [`Error`]; the cleanup may then be incomplete.

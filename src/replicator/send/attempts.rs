@@ -54,9 +54,9 @@ impl Attempts {
         self.begin(&way, under, bytes, tried)
     }
 
-    /// Starts tracing a retry of a failed version. `now` is in Unix milliseconds. For a version that failed before the
-    /// process started, `cause` gives the trace of its original request and the time since which it has been pending, from
-    /// the journal.
+    /// Starts tracing a retry of a failed version. `now` is in Unix milliseconds. `cause` is used if the version failed
+    /// before this process started. It comes from the journal and holds the original request's `traceparent` and the time
+    /// since which the version has been pending.
     pub(crate) fn again(
         self: &Arc<Self>,
         labels: &LinkLabels,

@@ -20,7 +20,7 @@ pub struct Terms {
     /// Time between renewals: a third of the lease, so that two of them may fail.
     pub renew: Duration,
     /// How long a process that already owns its fair share of links waits before it takes an unowned link. This must exceed
-    /// the retry interval of the other processes.
+    /// the interval at which the other processes try to take links, so that they get the link first.
     pub patience: Duration,
 }
 
@@ -60,7 +60,7 @@ impl LinkClaim {
         }
     }
 
-    /// Waits until the link must be drained and released for rebalancing.
+    /// Waits until this process is asked to hand the link over to another one, to balance the links between processes.
     pub async fn called_back(&self) {
         self.called_back.cancelled().await;
     }
@@ -77,8 +77,8 @@ fn millis(duration: Duration) -> u64 {
 /// The result of claiming a link.
 pub enum Claimed {
     Owned(Arc<LinkClaim>),
-    /// This process did not get the lease. The value names the owner, or is `None` while other processes get time to take the
-    /// link.
+    /// This process did not get the lease. The value names the link's owner. It is `None` if the link has no owner but this
+    /// process already has its fair share, so it lets other processes take the link first.
     Elsewhere(Option<String>),
 }
 
@@ -114,14 +114,15 @@ impl Claims {
         Claims { journal, holder, terms, began: Instant::now(), state: Mutex::default() }
     }
 
-    /// Registers a link that this process could run, for balancing links across processes, until the returned guard is
-    /// dropped.
+    /// Counts one more link that this process could run, until the returned guard is dropped. The count determines each
+    /// process's fair share of links.
     pub fn want(self: &Arc<Self>) -> WantedLink {
         self.state().wanted += 1;
         WantedLink(self.clone())
     }
 
-    /// Tries to acquire a link's lease with an epoch of at least `at_least`.
+    /// Tries to acquire a link's lease. The lease's epoch, a number that increases with each new owner, will be at least
+    /// `at_least`.
     ///
     /// # Errors
     /// Returns the journal's errors. If the future is dropped, the lease may have been acquired unnoticed, and then

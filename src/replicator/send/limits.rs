@@ -162,7 +162,7 @@ impl SiteLimits {
     }
 }
 
-/// Limits how many bytes one job may send per second, in addition to the limits of the links it uses.
+/// The bandwidth limit of one ReplicationJob. It applies in addition to the limits of the links that the job uses.
 #[derive(Default)]
 pub struct JobLimit(Limit);
 

@@ -21,7 +21,7 @@ const CHECK_BUCKET_AFTER: Duration = Duration::from_millis(100);
 
 /// The context shared by all transfers of a link.
 pub struct Route {
-    /// The link's ID, under which the receiver tracks its epoch.
+    /// The link's ID. The receiving site uses it to track which process currently owns the link.
     pub id: LinkId,
     /// This process's lease on the link. Nothing is sent after it ends.
     pub claim: Arc<LinkClaim>,
@@ -32,11 +32,12 @@ pub struct Route {
     pub store: Arc<dyn Store>,
     /// The rate limits that this link shares with others.
     pub limits: LinkLimits,
-    /// The changes that the link is currently holding back. Repairs that use its lease must hold them back too.
+    /// The changes that the link is holding back because it is suspended or stopping, or its mass-delete brake is engaged.
+    /// Repairs sent over the link must hold them back too.
     pub held: watch::Sender<Holdback>,
     /// Requests an immediate backlog measurement, because an idle link is rarely measured.
     pub measure: Notify,
-    /// The scope that a full comparison has confirmed to be complete at the peer.
+    /// The set of the bucket's changes that the peer is known to have, as confirmed by a comparison of all keys.
     pub covered: watch::Sender<Option<Scope>>,
     /// Tracks reports that either site lost stored data, which require a full comparison on this link.
     pub losses: LinkLosses,
@@ -80,12 +81,12 @@ impl Route {
 /// What the head of a version counts in bandwidth limits, in bytes: deletes are not free.
 const HEAD_BYTES: u64 = 256;
 
-/// The result of one push.
+/// The result of one attempt to send a version.
 #[derive(Debug)]
 pub enum Pushed {
     Done(Outcome),
     Failed(Failure),
-    /// The receiver has seen a higher epoch: this process no longer owns the link.
+    /// This process no longer owns the link: the receiving site has seen a newer owner, with a higher epoch.
     Fenced {
         highest: u64,
     },
@@ -202,7 +203,7 @@ fn push_error(e: Error) -> Pushed {
     }
 }
 
-/// Returns a link's name in the peer protocol. The receiver tracks the link's epoch under this name.
+/// Returns a link's name in the peer protocol. The receiving site tracks the link's current owner under this name.
 pub fn link_name(id: &LinkId) -> String {
     format!("{}/{}", id.rule, id.bucket)
 }

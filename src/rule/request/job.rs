@@ -47,7 +47,7 @@ pub fn find_obstacle(spec: &ReplicationJobSpec, rules: &RuleSet) -> Option<Obsta
     refusal(spec, &s3)
 }
 
-/// Narrows a rule's prefix to that of a job: returns the longer one.
+/// Returns the key prefix that a job covers: the longer of the rule's prefix (`own`) and the job's (`wanted`).
 ///
 /// # Errors
 /// A message, if no key can begin with both.

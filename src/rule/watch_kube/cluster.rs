@@ -25,8 +25,8 @@ pub struct Settings {
     pub kubeconfig: Option<PathBuf>,
     /// Name of the Lease.
     pub lease: String,
-    /// Whether the Secrets and ConfigMaps that resources name are read from the API server and written to refs_dir;
-    /// else they are mounted there.
+    /// Whether referenced Secrets and ConfigMaps are read from the API server and written to `refs_dir`. If false, they must
+    /// be mounted there.
     pub watches_secrets: bool,
     /// A file with a Site resource that is applied at startup, if the file exists.
     pub site_file: Option<PathBuf>,

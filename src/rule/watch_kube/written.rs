@@ -57,7 +57,7 @@ impl Cluster {
     /// Edits the list at `path` of a resource.
     ///
     /// # Errors
-    /// The same errors as [`Cluster::push`].
+    /// Fails if the API server rejects the request, for example because the resource was changed at the same time.
     pub async fn edit_list(
         &self,
         kind: &str,

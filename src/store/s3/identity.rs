@@ -1,7 +1,7 @@
 //! The metadata that identifies a replica at an external S3 target: its origin site and version ID. Pure.
 //!
-//! The version map can be rebuilt from it. An object with this metadata is never sent to an external target, which prevents
-//! a replication loop between two sites that use each other as S3 targets.
+//! The journal's map of local to target version IDs can be rebuilt from this metadata. An object that has it is never sent to
+//! an external target, which prevents a replication loop between two sites that use each other as S3 targets.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -30,7 +30,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The user metadata names that mark an object as a replica. A replica with identity metadata has one of them.
+    /// The user metadata names that mark an object as a replica. The full form of the identity metadata contains the first,
+    /// and the compact form uses the second.
     pub const MARKS: [&str; 2] = [VERSION_ID, SHORT];
 
     /// Returns the identity to record on the replicas of a local version.
@@ -68,8 +69,8 @@ impl Identity {
         (SHORT, URL_SAFE_NO_PAD.encode([self.version_id.as_bytes().as_slice(), &self.born.to_be_bytes()].concat()))
     }
 
-    /// Whether an object's user metadata is large enough that its identity may have been stored in a tag instead. The
-    /// threshold is low because a target may return values decoded, and therefore shorter than they were sent.
+    /// Whether an object's user metadata is so large that the ID of its source version may have been stored in a tag instead.
+    /// The threshold is low, because a target may decode metadata values and return them shorter than they were sent.
     pub fn may_be_in_tag(metadata_bytes: usize) -> bool {
         metadata_bytes > BYTES_MAX / 4
     }

@@ -59,7 +59,7 @@ impl Target {
     /// Returns `None` if there are more than `most` versions.
     ///
     /// # Errors
-    /// The same errors as [`Target::versions_of`].
+    /// Any [`Error`]. A failed listing is never reported as an empty one.
     pub async fn versions_in(
         &self,
         after: Option<&str>,

@@ -33,8 +33,8 @@ pub struct Canary {
     pub now_millis: u64,
 }
 
-/// Checks the target bucket and selects its S3 dialect: `want` if given, or else the first dialect in which the target
-/// preserves version IDs.
+/// Checks the target bucket and selects its S3 dialect (the vendor extensions to use). This is `want` if given. Otherwise it
+/// is the first dialect with which the target preserves version IDs, or plain S3 if there is none.
 ///
 /// # Errors
 /// Any [`Error`]; [`Error::Unfit`] says what an operator must fix.

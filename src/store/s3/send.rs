@@ -147,7 +147,7 @@ impl Target {
     /// Creates a delete marker; returns the id that the target gave it.
     ///
     /// # Errors
-    /// The same errors as [`Target::put`].
+    /// Any [`Error`]; after [`Error::Unreachable`] or [`Error::Busy`], the delete marker may still have been created.
     pub async fn put_marker(&self, version: &Version) -> Result<String, Error> {
         let extra = self.extra(Ask::Marker, version);
         let request = self.client.delete_object().bucket(&self.bucket).key(&version.key).customize().with(extra);
@@ -171,7 +171,7 @@ impl Target {
     /// Permanently deletes one version by its id at the target; a missing version is no error.
     ///
     /// # Errors
-    /// The same errors as [`Target::put`].
+    /// Any [`Error`]; after [`Error::Unreachable`] or [`Error::Busy`], the version may still have been deleted.
     pub async fn purge(&self, version: &Version, remote_id: &str) -> Result<(), Error> {
         let purge = async |bypass: bool| {
             let extra = self.extra(Ask::Purge, version);
@@ -262,8 +262,8 @@ impl Target {
         Ok(())
     }
 
-    /// Returns the tags to set on a replica: the version's own tags, plus its source identity if neither the version ID nor
-    /// the metadata can carry that.
+    /// Returns the tags to set on a replica. These are the version's own tags, plus one that identifies the source version if
+    /// neither the replica's version ID nor its metadata can do so.
     ///
     /// # Errors
     /// [`Error::Refused`]: the object already has too many tags to add the identity.

@@ -115,8 +115,9 @@ impl Work {
     }
 }
 
-/// Records a span for the time that a change waited after its commit, from `since` to `now` in Unix milliseconds. Returns the
-/// `traceparent` for its transfer, or `None` if it is not sampled.
+/// Records a span for the time that a change waited after its commit, from `since` to `now` in Unix milliseconds. `cause` is
+/// the `traceparent` of the request that made the change. Returns the `traceparent` for the change's transfer, or `None` if
+/// the request is not sampled.
 pub fn wait(cause: &str, transfer: &Transfer<'_>, since: u64, now: u64) -> Option<String> {
     let traces = super::traces()?;
     let parent = traces.caused_by(cause)?;

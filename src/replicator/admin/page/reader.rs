@@ -30,7 +30,8 @@ pub(super) enum Reader {
 }
 
 impl Door {
-    /// Returns the access mode of the admin port: token authentication if a token file is configured, otherwise open.
+    /// Chooses how the admin port authenticates readers of the status page: with the token in the file `token`, or not at all
+    /// if it is `None`.
     pub fn of(token: Option<PathBuf>) -> Self {
         token.map_or(Door::Open, |file| Door::Token(Arc::new(file)))
     }

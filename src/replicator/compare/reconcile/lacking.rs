@@ -12,12 +12,12 @@ pub type VersionPlace = (String, VersionId);
 #[derive(Debug, PartialEq, Eq)]
 pub struct Lacking {
     pub versions: Vec<VersionPlace>,
-    /// Where the page's next batch starts, or `None` if this is the last one.
+    /// The version after which the next batch of this key range starts, or `None` if this is the last batch.
     pub behind: Option<VersionPlace>,
 }
 
 impl Sides {
-    /// Whether both sides have the same items in the page's key range.
+    /// Whether this site and the peer have the same versions, in the same state, in the page's key range.
     ///
     /// # Errors
     /// Any [`Error`]; nothing is known about the page then.
@@ -28,10 +28,11 @@ impl Sides {
         }
     }
 
-    /// Lists the versions in a page's range, after `behind`, that the peer has and this site lacks fully or partly.
+    /// Lists a batch of the versions in a page's key range that this site is missing, or for which it is missing a change
+    /// that the peer has. The batch starts after the version `behind`.
     ///
     /// # Errors
-    /// The same errors as [`Sides::is_alike`].
+    /// Any [`Error`]; nothing is known about the page then.
     pub async fn lacking(&self, page: &Page, behind: Option<VersionPlace>) -> Result<Lacking, Error> {
         let ask = RangeQuestion::Items { range: page.range.clone(), behind };
         let Answer::Items { items, is_last } = self.ask(&ask).await? else {

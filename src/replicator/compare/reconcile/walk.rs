@@ -11,11 +11,12 @@ use storage_engine::version::{Version, VersionId};
 /// Keys read from the store at once: enough to make a request worth its cost, and few enough to hold in memory.
 const STRETCH_KEYS: usize = 1000;
 
-/// Converts a version to its comparison item. Returns `None` if the version is excluded or the peer is not allowed to see it.
+/// A function that converts a version to the item that is compared for it (key, version ID and state hash). It returns `None`
+/// if the version is excluded or the peer is not allowed to see it.
 pub type Project = Arc<dyn Fn(&Version) -> Option<Item> + Send + Sync>;
 
-/// An iterator over a local bucket's comparison items, in key order. Key ranges must be requested in ascending order; a range
-/// that has already been passed yields nothing.
+/// An iterator over a local bucket's versions in key order, which yields one comparison item (key, version ID and state hash)
+/// for each. Key ranges must be requested in ascending order; a range that has already been passed yields nothing.
 pub struct Walk {
     store: Arc<dyn Store>,
     bucket: String,

@@ -16,8 +16,9 @@ use storage_engine::version::{Version, VersionId};
 const PAGE_ITEMS: usize = 2_048;
 
 impl Comparison {
-    /// Counts the versions that differ at the peer only because the rule excludes them or a change to them. Returns `None`
-    /// for an external S3 target, where this cannot be determined.
+    /// Counts the versions that differ at the peer only because the rule does not replicate them, or does not replicate a
+    /// later change such as their permanent delete. Returns `None` for an external S3 target, where this cannot be
+    /// determined.
     ///
     /// # Errors
     /// Any [`Error`]; the number is unknown then.

@@ -18,8 +18,8 @@ pub struct Theirs {
     pub is_marker: bool,
 }
 
-/// Matches unmapped local delete markers with unmapped delete markers at the target. Both lists must be ordered oldest
-/// first.
+/// Pairs local delete markers with those at the external S3 target, considering only markers that have no known counterpart
+/// yet. Both lists must be ordered oldest first.
 ///
 /// If the counts are equal, the markers are paired in order. Otherwise a marker is paired only with one between the
 /// same two known versions, and the rest stay unpaired.

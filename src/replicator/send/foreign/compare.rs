@@ -16,7 +16,8 @@ use storage_engine::version::{Origin, Version, VersionId, VersionKind};
 
 /// Keys whose unknown versions are examined at once.
 const KEYS_AT_ONCE: usize = 16;
-/// The maximum number of versions per page, for both the version ID map and the target's listing.
+/// The maximum number of versions that one page of a comparison reads, both from the journal's map of local to target version
+/// IDs and from the target's listing.
 pub const PAGE_MAX: usize = 200_000;
 
 /// Why a page could not be compared.
@@ -168,8 +169,8 @@ async fn is_absent_on_both(here: &Here<'_>, difference: &Difference) -> Result<b
     Ok(version.is_none_or(|v| !v.is_live() || super::is_copy(&v) || is_of_others(&v)))
 }
 
-/// Returns a key's versions at the target according to the version ID map, each in the state in which it was sent. Used
-/// by `isthmus explain`.
+/// Returns the versions of `key` that the journal records as sent to the external S3 target, each in the state in which it
+/// was sent. Used by `isthmus explain`.
 ///
 /// # Errors
 /// Returns a message that says why the versions are unknown.

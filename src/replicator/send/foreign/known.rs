@@ -1,5 +1,6 @@
-//! The known state of one key at an external S3 target: its entries in the journal's version ID map and, once fetched,
-//! the target's version listing. All updates to the map go through this module, under the link's lease.
+//! The known state of one key at an external S3 target. It consists of the key's entries in the journal's map of local to
+//! target version IDs and, once fetched, the target's version listing. All updates to the map go through this module, and
+//! require the link's lease.
 use super::align::{self, Ours, Theirs};
 use super::{End, Failed};
 use crate::journal::Mapped;
@@ -31,7 +32,7 @@ pub struct Known<'a> {
 }
 
 impl<'a> Known<'a> {
-    /// Loads a key's entries from the journal's version ID map.
+    /// Loads a key's entries from the journal's map of local to target version IDs.
     pub(crate) async fn load(end: &'a End, route: &Route, key: &str) -> Result<Known<'a>, Failed> {
         Known::under(end, route.claim.clone(), route.store.clone(), &route.bucket, key).await
     }
@@ -50,8 +51,8 @@ impl<'a> Known<'a> {
         }
     }
 
-    /// Returns the key's newest version at the target, if the target has been listed and holds no unmapped copies of local
-    /// versions.
+    /// Returns the key's newest version at the target. Returns `None` if the target has not been listed yet, or if it holds
+    /// copies of local versions that the journal does not record.
     pub(crate) fn settled_newest(&self) -> Option<&Mapped> {
         self.rows.values().max_by_key(|row| row.born).filter(|_| self.has_looked && self.strays.is_empty())
     }
@@ -83,11 +84,13 @@ impl<'a> Known<'a> {
     pub(crate) fn rows(&self) -> impl Iterator<Item = &Mapped> {
         self.rows.values()
     }
-    /// Whether a version with the creation timestamp `born` is newer than all of the key's mapped versions at the target.
+    /// Whether a version with the creation timestamp `born` is newer than every version of the key that the journal records
+    /// at the target.
     pub(crate) fn is_newest(&self, born: u64) -> bool {
         self.rows.values().all(|row| row.born < born)
     }
-    /// The epoch of the link's lease, which is used as the fencing token for journal writes.
+    /// Returns the epoch (ownership counter) of this process's lease on the link. Journal writes carry it, so that the
+    /// journal can reject those of a former owner.
     pub(crate) fn epoch(&self) -> u64 {
         self.claim.epoch
     }
@@ -107,8 +110,8 @@ impl<'a> Known<'a> {
         Ok(())
     }
 
-    /// Lists the key's versions at the target, at most once, and updates the version ID map: versions that no longer exist
-    /// there are removed, and replicas found there are added.
+    /// Lists the key's versions at the target, unless that was already done, and updates the journal's map of local to target
+    /// version IDs. Versions that no longer exist at the target are removed from the map, and replicas found there are added.
     pub(crate) async fn look(&mut self) -> Result<(), Failed> {
         if self.has_looked {
             return Ok(());
@@ -128,8 +131,9 @@ impl<'a> Known<'a> {
         Ok((!id.is_null() && self.end.target.hides(&self.key, &remote_id).await?).then_some(remote_id))
     }
 
-    /// Updates the version ID map from a complete listing of the key's versions, newest first. A version counts as deleted
-    /// only if it was mapped `before` the listing was requested, because one sent since then cannot be listed yet.
+    /// Updates the journal's map of local to target version IDs from `listed`, the key's complete version listing, newest
+    /// first. `before` describes the map when the listing was requested. Only a version in `before` can count as deleted,
+    /// because one sent later cannot be in the listing yet.
     pub(crate) async fn learn(&mut self, listed: &[RemoteVersion], before: &BTreeSet<VersionId>) -> Result<(), Failed> {
         let there: BTreeSet<&String> = listed.iter().map(|s| &s.remote_id).collect();
         let is_there = |row: &Mapped| !before.contains(&row.version_id) || there.contains(&row.remote_id);

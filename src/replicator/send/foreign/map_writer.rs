@@ -19,7 +19,8 @@ struct WaitingRow {
 }
 
 impl MapWriter {
-    /// Writes one version ID mapping to the journal under `epoch`. The mapping is durable on return.
+    /// Records in the journal which ID a local version has at the external S3 target. `epoch` is the number of this process's
+    /// lease on the link. The record is durable on return.
     ///
     /// # Errors
     /// Returns the errors of [`Journal::remap`].

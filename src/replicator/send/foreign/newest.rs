@@ -11,7 +11,8 @@ use storage_engine::version::Version;
 /// Keys kept for one link. Beyond it all are dropped, and each costs one list again.
 const KEYS_MAX: usize = 8_192;
 
-/// Caches, for each key, the mapping of the latest version sent and the epoch in which it was sent.
+/// Caches, for each key, the local and target IDs of the latest version sent. Each entry also holds the epoch (ownership
+/// counter) of the link's lease at that time.
 #[derive(Default)]
 pub struct NewestSent(Mutex<HashMap<String, (u64, Mapped)>>);
 
@@ -24,7 +25,8 @@ impl NewestSent {
         all.insert(row.key.clone(), (epoch, row));
     }
 
-    /// Removes the key's cache entry, and returns it if `version` is live and directly follows the cached version.
+    /// Removes the cache entry for the key of `version`. Returns the entry if it was cached in the same lease `epoch`, and
+    /// `version` is not deleted and directly follows the cached version.
     pub fn take_before(&self, epoch: u64, version: &Version) -> Option<Mapped> {
         let (kept_under, row) = self.0.lock().expect("the lock is not poisoned").remove(&version.key)?;
         let birth = version.birth.as_ref().filter(|_| version.is_live() && !version.id.is_null())?;

@@ -54,7 +54,7 @@ pub struct Target {
     pub origin: String,
 }
 
-/// The state of the connection.
+/// The state of the connection to a store in another process.
 #[derive(Clone)]
 pub enum Line {
     /// The store is not connected, for the given reason.
