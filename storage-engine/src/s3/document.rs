@@ -3,7 +3,7 @@
 //! An XML body is read only after its request is authenticated (`detour.rs`). Its length and checksums are verified here, and it goes
 //! to the inner s3s service in one piece.
 use super::body::incoming;
-use super::text::has_parameter;
+use super::text::{has_parameter, parameter_names};
 use super::withheld::UnsizedBody;
 use super::{checksum, error};
 use crate::object::Body as Bytestream;
@@ -38,8 +38,12 @@ const DOCUMENTS: [&str; 15] = [
 
 /// Whether the body of a request is XML (or a JSON policy) and not object data.
 pub fn carries_document(method: &Method, uri: &Uri) -> bool {
-    method == Method::POST && ["delete", "restore", "uploadId"].iter().any(|name| has_parameter(uri, name))
-        || method == Method::PUT && DOCUMENTS.iter().any(|name| has_parameter(uri, name))
+    let names: &[&str] = match *method {
+        Method::POST => &["delete", "restore", "uploadId"],
+        Method::PUT => &DOCUMENTS,
+        _ => return false,
+    };
+    parameter_names(uri).any(|name| names.contains(&&*name))
 }
 
 /// Whether checksums in the headers cover the document; those of CompleteMultipartUpload cover the object.

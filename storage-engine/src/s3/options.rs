@@ -3,7 +3,7 @@
 //! Presigners put options into the query, and browser forms put them into fields. After the signature check both become headers, so
 //! the authorizer and the operation read the same value, and neither needs to know how it was sent.
 use super::auth::check_headers;
-use super::text::{query_decode, query_pairs};
+use super::text::{parameter_names, query_pairs};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hyper::header::{CONTENT_LENGTH, HeaderName, HeaderValue};
@@ -42,8 +42,7 @@ pub fn is_option(name: &str) -> bool {
 
 /// Whether the query holds options.
 pub fn are_in_query(uri: &Uri) -> bool {
-    let mut names = uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split('=').next());
-    names.any(|name| is_option(name) || name.contains('%') && query_decode(name).is_some_and(|name| is_option(&name)))
+    parameter_names(uri).any(|name| is_option(&name))
 }
 
 /// Copies the options in the query to the headers.

@@ -3,6 +3,7 @@ use hyper::Uri;
 use jiff::Timestamp;
 use s3s::xml::{Deserialize, Deserializer, Serialize, Serializer};
 use s3s::{S3Error, S3Result};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Encodes everything except unreserved characters and `/`. A space becomes `%20`, which all decoders understand.
@@ -20,10 +21,18 @@ pub fn percent_encode(text: &str) -> String {
 
 /// Whether the query names this parameter, with or without a value.
 pub fn has_parameter(uri: &Uri, name: &str) -> bool {
-    let query = uri.query().unwrap_or_default();
-    query.split('&').any(|pair| {
-        let sent = pair.split('=').next().unwrap_or_default();
-        sent == name || sent.contains('%') && query_decode(sent).is_some_and(|decoded| decoded == name)
+    parameter_names(uri).any(|sent| sent == name)
+}
+
+/// The names of the query parameters, percent-decoded as s3s decodes them. This runs several times for every request, so it
+/// avoids allocating.
+pub fn parameter_names(uri: &Uri) -> impl Iterator<Item = Cow<'_, str>> {
+    uri.query().into_iter().flat_map(|query| query.split('&')).map(|pair| {
+        let end = pair.bytes().position(|byte| byte == b'=' || byte == b'%').unwrap_or(pair.len());
+        if !pair[end..].starts_with('%') {
+            return Cow::Borrowed(&pair[..end]);
+        }
+        Cow::Owned(pair.split('=').next().and_then(query_decode).unwrap_or_default())
     })
 }
 

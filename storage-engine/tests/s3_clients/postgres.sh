@@ -14,6 +14,7 @@ work=$(mktemp -d -t pgbackrest.XXXXXX); cd "$work"
 # For barman, also where the server runs it.
 export AWS_ACCESS_KEY_ID=$ACCESS_KEY AWS_SECRET_ACCESS_KEY=$SECRET_KEY AWS_CA_BUNDLE=$CA AWS_DEFAULT_REGION=us-east-1
 server() { "$bin/pg_ctl" -D "$1" -s -w -l "$work/log" -o "-k $work -h ''" "${@:2}"; }
+# shellcheck disable=SC2154 # the loop assigns d
 trap 'for d in back data; do server "$work/$d" stop -m immediate 2>/dev/null || true; done; rm -rf "$work"' EXIT
 sql() { "$bin/psql" -h "$work" -U postgres -qAt -c "$1" postgres; }
 

@@ -23,7 +23,7 @@ async fn fails_with(site: &Site, name: &str, expected: &str) -> String {
 /// siteID of its own, which is compared only after the TLS handshake has succeeded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_tls_fields_of_a_peer_decide_whom_it_trusts_and_what_it_presents() {
-    const WRONG_SITE: &str = "site ams";
+    const WRONG_SITE: &str = "site ID ams";
     let fleet = Fleet::write(&["fra", "ams"], 1).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     let untrusted = fra.dir.join("refs/secrets");
