@@ -97,7 +97,7 @@ fn every_alert_is_tested_both_ways_and_has_a_page_on_what_to_do() {
 
 /// The names under which metrics are registered; a counter's is without its ending.
 fn registered() -> BTreeSet<String> {
-    let name = regex::Regex::new(r#"(?:register|encode_descriptor|counter)\((?:(?:&mut )?to, )?\s*"([a-z_]+)","#)
+    let name = regex::Regex::new(r#"(?:register|encode_descriptor|counter)\(\s*(?:(?:&mut )?to,)?\s*"([a-z_]+)","#)
         .expect("it is one");
     let pages = fs::read_dir(root().join("src/telemetry")).expect("the metrics have a folder");
     let pages = pages.map(|file| file.expect("list it").path()).filter(|path| path.is_file());

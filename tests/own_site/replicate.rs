@@ -267,7 +267,7 @@ async fn buckets_that_cannot_be_shared_are_refused(pair: &Pair, fra: &Client, am
         ("ams", "audit --from fra", "reserved for the audit log at ams"),
         ("fra", "reports --to ams", "reserved for inventory reports at fra"),
         ("fra", "isthmus-drill-0123456789ab --to ams", "reserved for failover drills"),
-        ("fra", "other-key --to ams", "no master key only-fra"),
+        ("fra", "other-key --to ams", "master key only-fra not found"),
         ("fra", "other-user --to ams --copy-settings", "there is no user blue"),
     ] {
         assert_contains(&pair.run(site, &format!("replicate {command}"), 64), &[reason]);
