@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn a_broken_file_is_logged_once_and_so_is_its_repair() {
         let mut last = LastError::default();
-        let broken_news = |text: &str| Some(ReloadNews::Broken(format!("read tls.crt: {text}")));
+        let broken_news = |text: &str| Some(ReloadNews::Broken(format!("cannot load tls.crt: {text}")));
         assert_eq!(last.news_from(Ok(false)), None);
         assert_eq!(last.news_from(broken("cut")), broken_news("cut"));
         assert_eq!(last.news_from(broken("cut")), None);

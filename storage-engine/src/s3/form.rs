@@ -64,7 +64,7 @@ mod tests {
             (DocumentKind::Cors, lifecycle("3"), "MalformedXML"),
             (DocumentKind::Lifecycle, lifecycle("0"), "InvalidArgument"),
             (DocumentKind::Lifecycle, "{}".into(), "MalformedXML"),
-            (DocumentKind::Policy, "{}".into(), "a policy"),
+            (DocumentKind::Policy, "{}".into(), "access settings"),
         ] {
             let refused = check_document(kind, &text).expect_err(&text);
             assert!(refused.starts_with(code), "{text}: {refused}");
