@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use storage_engine::config::{KeyPlace, ReceiverKind, Settings};
 use storage_engine::drive::{folder, permissions};
 
-/// The paths of a process that can hold secrets or user data.
+/// The files and directories that this process uses and that may contain secrets or user data.
 #[derive(Default)]
 pub(super) struct PrivateFiles {
     drives: Vec<PathBuf>,

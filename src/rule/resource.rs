@@ -40,7 +40,7 @@ pub const API_VERSION: &str = "replication.isthmus.dev/v1alpha1";
 
 /// The kinds that declare a site's desired state.
 pub const RULE_SET_KINDS: [&str; 4] = ["Site", "Peer", "ReplicationRule", "StoreUser"];
-/// The kinds that request a one-time operation.
+/// The resource kinds that request a one-time operation, as opposed to declaring lasting configuration.
 pub const REQUEST_KINDS: [&str; 2] = ["ReplicationJob", "FailoverDrill"];
 
 /// A resource that declares part of a site's desired state.

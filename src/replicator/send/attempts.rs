@@ -102,7 +102,7 @@ impl Attempt {
         self.work.as_ref().expect("the attempt has not ended yet").traceparent()
     }
 
-    /// The span for log lines during the attempt.
+    /// Returns the tracing span to use for log lines during this attempt to send a version.
     pub(crate) fn in_log(&self) -> tracing::Span {
         self.work.as_ref().expect("the attempt has not ended yet").in_log()
     }

@@ -1,7 +1,8 @@
-//! The metadata that identifies a replica at an external S3 target: its origin site and version ID. Pure.
+//! The object metadata that identifies a replica at an external S3 target: its origin site and version ID.
+//! This module does no I/O.
 //!
-//! The journal's map of local to target version IDs can be rebuilt from this metadata. An object that has it is never sent to
-//! an external target, which prevents a replication loop between two sites that use each other as S3 targets.
+//! The journal's map of local to target version IDs can be rebuilt from this metadata. An object with this metadata is never
+//! sent to an external target, which prevents a replication loop between two sites that use each other as S3 targets.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -41,7 +41,7 @@ impl Interest {
 pub struct Backlog {
     /// The number of changed versions.
     pub versions: u64,
-    /// The total object size of those versions.
+    /// The total size, in bytes, of the object versions in the backlog.
     pub bytes: u64,
     /// When the oldest of the changes was committed, in Unix milliseconds. `None` if the backlog is empty.
     pub oldest_pending_since: Option<u64>,

@@ -4,7 +4,7 @@
 //! the data with its own.
 use crate::wire::{self, Fields};
 
-/// The encryption of a version.
+/// The server-side encryption (SSE-S3, SSE-C or SSE-KMS) that an object version requires at every site.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Encryption {
     pub method: EncryptionMethod,

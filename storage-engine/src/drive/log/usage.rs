@@ -79,7 +79,8 @@ impl SegmentUsage {
         }
     }
 
-    /// Returns the dead byte count of each segment for which it changed since the last call.
+    /// Returns `(segment number, dead bytes)` for each log segment whose count of dead (obsolete) bytes has changed since
+    /// the last call.
     pub fn news(&self) -> Vec<(u64, u64)> {
         let mut segments = self.lock();
         let news = std::mem::take(&mut segments.news);

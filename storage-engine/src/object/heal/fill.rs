@@ -69,12 +69,13 @@ struct Stretch<'a> {
 }
 
 impl Healer {
-    /// Copies everything that the drives have logged between `from` and `heads` to the target drives. `note` reports
-    /// progress. It receives the log positions reached, or `None` if a target lacks something, and the fraction that is
-    /// done.
+    /// Copies every change logged between the log positions `from` and `heads` to the drives in `targets`.
+    ///
+    /// `note` is a progress callback with two arguments: the log positions copied so far (`None` if a target failed to store
+    /// a record or shard), and the completed fraction, from 0 to 1.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if too few drives answer, or a write cannot be resolved now.
+    /// [`Error::Unavailable`] if too few drives answer, or the outcome of an earlier write cannot be determined yet.
     pub(super) async fn fill(
         &self,
         targets: &[Target],
