@@ -207,6 +207,14 @@ impl Rows {
         Some(entry)
     }
 
+    /// Makes a version's retry row, if it has one, due at once, even if it is parked.
+    pub(super) fn make_due(&mut self, id: &RowId) {
+        if self.rows.contains_key(id) {
+            self.touched.insert(id.clone());
+            self.alter(id, |e| (e.row.state, e.refusals, e.row.next_attempt) = (RowState::Pending, 0, 0));
+        }
+    }
+
     /// Makes the selected retry rows due now, at an operator's request. Their attempt counts are reset, so they are not
     /// parked again immediately.
     pub(super) fn release(&mut self, now: Millis, which: &RetryRequest) {

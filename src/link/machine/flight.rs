@@ -113,6 +113,7 @@ impl Link {
     pub(super) fn on_pushed(&mut self, id: PushId, outcome: Outcome, out: &mut Vec<Action>) {
         let Some(flight) = self.land(id) else { return };
         self.land_key(&flight.key, None);
+        let is_backfill = flight.is_existing();
         let (row, done) = match flight.load {
             Load::Change(item) => {
                 let (since, bytes) = (item.change.pending_since, item.bytes());
@@ -123,8 +124,15 @@ impl Link {
             }
             Load::Row(row) => (row, None),
         };
-        // A change carries everything this site knows of its version, so the version's row is done too.
-        let row = self.rows.remove(&row).map(|entry| {
+        // A live change carries everything this site knows of its version, so the version's row is done too. A backfilled
+        // change queues behind live ones, and may have been read before the change that failed.
+        let finished = if is_backfill {
+            self.rows.make_due(&row);
+            None
+        } else {
+            self.rows.remove(&row)
+        };
+        let row = finished.map(|entry| {
             self.progress_of(entry.place).release(entry.place);
             (entry.row.pending_since, entry.row.bytes)
         });
