@@ -18,6 +18,6 @@ pub struct Args {
 /// Writes or checks the CRD files and returns the exit code.
 pub fn run(args: &Args) -> u8 {
     let all: Vec<_> = crd::crds().into_iter().map(|(file, definition)| (file, crd::yaml(&definition))).collect();
-    let files = GeneratedFiles { verb: "crds", what: "CRDs", all: &all };
+    let files = GeneratedFiles { command: "crds", what: "CRDs", all: &all };
     if args.check { files.check(&args.dir) } else { files.write(&args.dir) }
 }

@@ -18,6 +18,6 @@ pub struct Args {
 /// Writes or checks the dashboard files and returns the exit code.
 pub fn run(args: &Args) -> u8 {
     let all = grafana::files();
-    let files = GeneratedFiles { verb: "dashboards", what: "dashboards", all: &all };
+    let files = GeneratedFiles { command: "dashboards", what: "dashboards", all: &all };
     if args.check { files.check(&args.dir) } else { files.write(&args.dir) }
 }

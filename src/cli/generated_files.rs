@@ -5,7 +5,7 @@ use std::path::Path;
 /// Generated files of one kind.
 pub(super) struct GeneratedFiles<'a> {
     /// The command that generates the files.
-    pub verb: &'static str,
+    pub command: &'static str,
     /// The name for these files in messages, such as "dashboards".
     pub what: &'static str,
     /// The name and content of each file.
@@ -23,7 +23,7 @@ impl GeneratedFiles<'_> {
                 exit::OK
             }
             Err((path, e)) => {
-                eprintln!("isthmus {}: cannot write {}: {e}", self.verb, path.display());
+                eprintln!("isthmus {}: cannot write {}: {e}", self.command, path.display());
                 exit::INTERNAL
             }
         }
@@ -39,8 +39,8 @@ impl GeneratedFiles<'_> {
             say!("EQUAL  {} in {}: up to date", self.what, dir.display());
             return exit::OK;
         }
-        let (verb, dir) = (self.verb, dir.display());
-        say!("DIFFERENT  {}; to regenerate, run: isthmus {verb} --dir {dir}", differing.join(", "));
+        let (command, dir) = (self.command, dir.display());
+        say!("DIFFERENT  {}; to regenerate, run: isthmus {command} --dir {dir}", differing.join(", "));
         exit::DEGRADED
     }
 }

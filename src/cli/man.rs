@@ -24,7 +24,7 @@ pub fn run(args: &Args) -> u8 {
         eprintln!("isthmus man: {e}");
         return exit::INTERNAL;
     }
-    GeneratedFiles { verb: "man", what: "man pages", all: &all }.write(&args.dir)
+    GeneratedFiles { command: "man", what: "man pages", all: &all }.write(&args.dir)
 }
 
 fn pages(command: &Command, all: &mut Vec<(String, String)>) -> std::io::Result<()> {

@@ -18,6 +18,6 @@ pub struct Args {
 /// Writes or checks the page and returns the exit code.
 pub fn run(args: &Args) -> u8 {
     let all = [("metrics.md".to_owned(), catalogue::page())];
-    let files = GeneratedFiles { verb: "metrics-reference", what: "metrics reference", all: &all };
+    let files = GeneratedFiles { command: "metrics-reference", what: "metrics reference", all: &all };
     if args.check { files.check(&args.dir) } else { files.write(&args.dir) }
 }

@@ -134,7 +134,7 @@ fn links(report: &SiteReport, reader: Reader, history: &History) -> String {
         head: &["Rule", "Bucket", "Peer", "State", "Lag", "Objective", "Last hour", "Backlog", "ETA", "Parked", "Why"],
         bytes_max: LINKS_BYTES_MAX,
         all: links.len() as u64,
-        verb: "isthmus status",
+        command: "isthmus status",
     };
     table.with(links.iter().map(row))
 }
@@ -178,7 +178,7 @@ fn peers(report: &SiteReport, reader: Reader) -> String {
         head: &[&["Peer", "Site", "State", "Round trip", "Clock offset", "Last connected"], why].concat(),
         bytes_max: PEERS_BYTES_MAX,
         all: report.peers.len() as u64,
-        verb: "isthmus status",
+        command: "isthmus status",
     };
     table.with(report.peers.iter().map(row))
 }
@@ -210,7 +210,7 @@ fn certificates(report: &SiteReport, now: u64) -> String {
         head: &["Certificate", "Expires", "Time left"],
         bytes_max: PEERS_BYTES_MAX / 2,
         all: all.len() as u64,
-        verb: "isthmus certs",
+        command: "isthmus certs",
     };
     table.with(all.iter().map(row))
 }
@@ -234,7 +234,7 @@ fn store(report: &SiteReport) -> String {
         head: &["Drive", "State", "Free", "Total"],
         bytes_max: PEERS_BYTES_MAX,
         all: store.drives.len() as u64,
-        verb: "isthmus status",
+        command: "isthmus status",
     };
     let below = match store.below_target {
         0 => String::new(),
@@ -251,8 +251,8 @@ fn needs_attention(report: &SiteReport) -> String {
     let down = report.peers.iter().filter(|p| !p.is_up).take(DOWN_MAX).map(|p| {
         let since =
             p.last_seen.map_or("since before this process started".into(), |at| format!("since {}", words::utc(at)));
-        let verb = code(&format!("isthmus explain --peer {}", p.peer));
-        format!("<li>peer {} has been down {since} ({verb})</li>", escaped(&p.peer))
+        let command = code(&format!("isthmus explain --peer {}", p.peer));
+        format!("<li>peer {} has been down {since} ({command})</li>", escaped(&p.peer))
     });
     // Of the peers each is named, with the time since when it is down.
     let others = report.reasons().into_iter().filter(|reason| reason.word != "PeerDown");
@@ -290,7 +290,7 @@ fn drills_table(drills: &[Report]) -> String {
         head: &["Started", "Type", "Peer", "Verdict", "RPO", "RTO", "Command"],
         bytes_max: PEERS_BYTES_MAX,
         all: drills.len() as u64,
-        verb: "isthmus drill list",
+        command: "isthmus drill list",
     };
     let (passed, of) = trend::passed(drills);
     let passed = if of > 0 { format!("<p>{passed} of the last {of} passed.</p>") } else { String::new() };

@@ -14,7 +14,7 @@ pub(super) struct Table<'a> {
     /// The total number of entries, including those that the table does not show.
     pub all: u64,
     /// The CLI command that lists the entries omitted from the table.
-    pub verb: &'a str,
+    pub command: &'a str,
 }
 
 impl Table<'_> {
@@ -33,7 +33,7 @@ impl Table<'_> {
         }
         let more = match self.all.saturating_sub(shown) {
             0 => String::new(),
-            more => format!("<p>{more} more: <code>{}</code></p>", self.verb),
+            more => format!("<p>{more} more: <code>{}</code></p>", self.command),
         };
         format!(
             "<div class=\"wide\" role=\"region\" aria-label=\"{}\" tabindex=\"0\"><table><thead><tr>{head}</tr></thead><tbody>\n{body}</tbody></table></div>{more}",

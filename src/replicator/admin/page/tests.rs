@@ -223,7 +223,7 @@ fn a_thousand_links_with_an_hour_of_lag_and_full_lists_are_a_small_page() {
     let text = html(&report, &waiting, Reader::Trusted, &[], &history, 0);
     println!("{} bytes in {:?}", text.len() + STYLE.len(), began.elapsed());
     assert!(text.len() + STYLE.len() < 100_000, "{}", text.len());
-    let more = |verb: &str| text.contains(&format!(" more: <code>{verb}</code>"));
+    let more = |command: &str| text.contains(&format!(" more: <code>{command}</code>"));
     assert!(more("isthmus status") && more("isthmus backlog --parked") && more("isthmus conflicts --limit 1000"));
     assert!(text.matches("<td>rule-").count() > 30, "some of each are shown");
 }

@@ -47,9 +47,9 @@ impl Waiting {
             Some(rows) => {
                 let reason: &[&str] = if reader == Reader::Trusted { &["Reason"] } else { &[] };
                 let head = [&["Rule", "Peer", object_head(reader), "Version", "Since"], reason, &["Command"]].concat();
-                let verb = "isthmus backlog --parked";
+                let command = "isthmus backlog --parked";
                 let table =
-                    Table { caption: "Parked versions, newest first", head: &head, bytes_max: BYTES_MAX, all, verb };
+                    Table { caption: "Parked versions, newest first", head: &head, bytes_max: BYTES_MAX, all, command };
                 table.with(rows.iter().map(|row| parked_row(row, reader))) + hidden_note(reader)
             }
         };
@@ -69,7 +69,7 @@ impl Waiting {
             head: &[object_head(reader), "Newer version", "Older version", "Seen", "Command"],
             bytes_max: BYTES_MAX,
             all: pairs.len() as u64,
-            verb: "isthmus conflicts --limit 1000",
+            command: "isthmus conflicts --limit 1000",
         };
         let list = table.with(pairs.iter().map(|pair| conflict_row(pair, reader)));
         let since = report.conflicts;
