@@ -124,6 +124,20 @@ impl Accounts {
         }
     }
 
+    /// Creates the accounts for the object layer of one term, with the configuration that these have now.
+    pub(crate) fn for_term(&self, objects: Objects) -> Accounts {
+        let accounts = Accounts::new(objects, self.parts().declared.clone());
+        accounts.parts().declared_at = self.parts().declared_at;
+        Accounts { place: self.place.clone(), read_url: self.read_url.clone(), ..accounts }
+    }
+
+    /// Returns a digest of the configured users, keys, groups and policies, by which the nodes of a store compare them.
+    pub fn configuration_digest(&self) -> String {
+        let Declaration { mut users, groups, policies, secrets, .. } = self.parts().declared.clone();
+        users.iter_mut().flat_map(|user| &mut user.keys).for_each(|key| key.secret_key_file.clear());
+        history::digest(&[&serde_json::json!([users, groups, policies, secrets]).to_string()])
+    }
+
     /// Sets the function that fetches the signing keys of web identity issuers from a URL. Only the first call has an effect.
     pub fn read_urls_by(&self, read: ReadUrl) {
         let _ = self.read_url.set(read);
@@ -175,7 +189,8 @@ impl Accounts {
         Ok(())
     }
 
-    async fn load(&self) -> Result<(), Error> {
+    /// Loads the accounts created at run time, and writes nothing.
+    pub(crate) async fn load(&self) -> Result<(), Error> {
         let _turn = self.changing.lock().await;
         let is_known = {
             let parts = self.parts();

@@ -74,6 +74,8 @@ pub struct HlcClock {
     past: Hlc,
     /// What the wall clock showed at the start.
     started_millis: u64,
+    /// The lowest byte of every reading, if readings must differ from those of other primaries.
+    term_byte: Option<u8>,
 }
 
 /// A reason to distrust the wall clock.
@@ -97,7 +99,25 @@ impl HlcClock {
     /// this start.
     pub fn new(clock: Arc<dyn Clock>, ceiling: Hlc) -> Self {
         let started_millis = clock.now_millis();
-        HlcClock { clock, last: Arc::new(AtomicU64::new(ceiling.bits())), past: ceiling, started_millis }
+        HlcClock {
+            clock,
+            last: Arc::new(AtomicU64::new(ceiling.bits())),
+            past: ceiling,
+            started_millis,
+            term_byte: None,
+        }
+    }
+
+    /// Makes every reading end in the lowest byte of `term`, so that two primaries never use the same ballot.
+    pub(crate) fn in_term(self, term: u64) -> Self {
+        // Only 256 readings fit into a millisecond now, so they pass the ceiling before the wall clock does.
+        let past = if self.past == Hlc::ZERO { self.past } else { Hlc::from_millis(self.past.millis() + 1_000) };
+        HlcClock { term_byte: Some(term as u8), past, ..self }
+    }
+
+    /// Whether a reading comes from the clock of another primary.
+    pub(crate) fn is_of_other_term(&self, reading: Hlc) -> bool {
+        self.term_byte.is_some_and(|byte| reading.bits() as u8 != byte)
     }
     /// Returns the wall clock that this clock is built on.
     pub(crate) fn wall_clock(&self) -> Arc<dyn Clock> {
@@ -107,7 +127,10 @@ impl HlcClock {
     /// clock.
     pub fn tick(&self, floor: Hlc) -> Hlc {
         let wall = Hlc::from_millis(self.clock.now_millis()).bits();
-        let next = |last: u64| wall.max(last + 1).max(floor.bits() + 1);
+        let next = |last: u64| {
+            let least = wall.max(last + 1).max(floor.bits() + 1);
+            least + self.term_byte.map_or(0, |byte| byte.wrapping_sub(least as u8).into())
+        };
         let mut last = self.last.load(Ordering::Relaxed);
         loop {
             match self.last.compare_exchange_weak(last, next(last), Ordering::Relaxed, Ordering::Relaxed) {

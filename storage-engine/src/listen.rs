@@ -16,6 +16,12 @@ pub use timeouts::TimeoutStream;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioTimer;
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// A connection of any kind, such as one that another node of the store has passed on.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for T {}
 
 /// The timeout for a TLS handshake. It is needed because a connection counts against the limit before it has authenticated.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);

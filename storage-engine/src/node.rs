@@ -3,6 +3,7 @@
 mod buckets;
 mod cgroup;
 mod limits;
+mod standby;
 mod volumes;
 
 use crate::account::{Accounts, Declaration, ReadAgain, SecretError};
@@ -10,7 +11,7 @@ use crate::api::serve as api;
 use crate::clock::Clock;
 use crate::config::{self, Settings};
 use crate::drive::interface::StoreDrive;
-use crate::drive::{self, Drive, OpenedStore};
+use crate::drive::{self, Drive, DriveSlot, OpenedStore};
 use crate::event::{EventReceiver, EventRegistry, EventSenders};
 use crate::identity::{self, Identity, ServerCertificate};
 use crate::listen::bind;
@@ -21,6 +22,7 @@ use crate::seal::{KeyService, key_file, service};
 use crate::version::Origin;
 use crate::worker::{self, Worker};
 use futures::future::{BoxFuture, OptionFuture, join_all};
+pub use standby::{Standby, TermStore};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -99,6 +101,8 @@ pub struct StoreNode {
     events: Arc<EventRegistry>,
     /// `None` if events are not delivered. They are then kept for their targets.
     event_senders: Option<EventSenders>,
+    /// The connection to each notification target, by name.
+    event_connections: BTreeMap<String, Arc<dyn EventReceiver>>,
     /// The configured buckets that could not be created or updated at startup.
     deferred_buckets: Vec<config::BucketSettings>,
 }
@@ -141,24 +145,12 @@ impl StoreNode {
             Err(panicked) => resume_unwind(panicked.into_panic()), // nobody cancels a blocking task
         };
         let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn StoreDrive>).collect();
-        let audit = match &settings.audit_dir {
-            None => None,
-            Some(folder) => {
-                let begun = AuditLog::open(folder, clock.now_millis());
-                Some(Arc::new(begun.map_err(|source| StartError::Audit { folder: folder.clone(), source })?))
-            }
-        };
+        let audit = open_audit_log(settings, &*clock)?;
         let node = StoreNode::with_audit(drives, parity, settings, (declared, audit), clock, origin);
-        let watchdog = node.objects.workers().scope(Watchdog::new(slots.clone(), parity).run());
-        #[allow(clippy::disallowed_methods)] // it ends with the node
-        let _watchdog = Some(AbortOnDropHandle::new(tokio::spawn(watchdog)));
-        let healer = Healer::new(node.objects.clone(), slots, settings.scrub_days);
-        if let Some(days) = settings.free_locked_after_days {
-            healer.free_locked_after(Duration::from_hours(24) * days);
-        }
+        let node = node.with_healing(slots, settings);
         let audit_keeper = node.audit.clone().zip(settings.audit_bucket.clone());
         let audit_keeper = audit_keeper.map(|(log, bucket)| AuditKeeper::new(log, node.objects.clone(), bucket));
-        let node = StoreNode { certificate, healer: Some(healer), _watchdog, audit_keeper, ..node };
+        let node = StoreNode { certificate, audit_keeper, ..node };
         if options.wait_for_replicator {
             volumes::wait_if_empty(&node.objects).await;
         }
@@ -178,6 +170,20 @@ impl StoreNode {
         // If too few drives answer, it is tried again while the node runs.
         let _ = node.accounts.read_made().await;
         Ok(node)
+    }
+
+    /// Starts the watchdog of these slots, and adds their healer.
+    fn with_healing(self, slots: Vec<Arc<DriveSlot>>, settings: &Settings) -> StoreNode {
+        let quorum = self.objects.0.set.quorum;
+        let watchdog = Watchdog::new(slots.clone(), quorum.n - quorum.k).with_quorum(quorum);
+        let watchdog = self.objects.workers().scope(watchdog.run());
+        #[allow(clippy::disallowed_methods)] // it ends with the node
+        let _watchdog = Some(AbortOnDropHandle::new(tokio::spawn(watchdog)));
+        let healer = Healer::new(self.objects.clone(), slots, settings.scrub_days);
+        if let Some(days) = settings.free_locked_after_days {
+            healer.free_locked_after(Duration::from_hours(24) * days);
+        }
+        StoreNode { healer: Some(healer), _watchdog, ..self }
     }
 
     /// Creates a node on drives that are already open, with a plain HTTP S3 listener. `users` maps access keys to secret
@@ -203,8 +209,19 @@ impl StoreNode {
         clock: Arc<dyn Clock>,
         origin: Origin,
     ) -> StoreNode {
-        let objects = Objects::over(drives.clone(), parity, clock.clone(), origin);
-        let accounts = Arc::new(Accounts::new(objects.clone(), declared));
+        let objects = Objects::over(drives, parity, clock.clone(), origin);
+        let accounts = Accounts::new(objects.clone(), declared);
+        StoreNode::assemble(objects, accounts, settings, audit, clock)
+    }
+
+    fn assemble(
+        objects: Objects,
+        accounts: Accounts,
+        settings: &Settings,
+        audit: Option<Arc<AuditLog>>,
+        clock: Arc<dyn Clock>,
+    ) -> StoreNode {
+        let (drives, accounts) = (objects.store_drives().to_vec(), Arc::new(accounts));
         let events = Arc::new(EventRegistry::new(&settings.event_receivers));
         let gate = s3::gate(objects.clone(), accounts.clone(), settings, audit.clone(), events.clone());
         let (limits, listen) = (settings.limits.clone(), settings.s3_listen);
@@ -227,6 +244,7 @@ impl StoreNode {
             audit_sender: None,
             events,
             event_senders: None,
+            event_connections: BTreeMap::new(),
             deferred_buckets: Vec::new(),
         }
     }
@@ -269,6 +287,7 @@ impl StoreNode {
         let first_user = settings.users.first().map_or("isthmus", |user| &user.name);
         let (objects, book) = (self.objects.clone(), self.events.clone());
         let names = (settings.region.as_str(), first_user);
+        self.event_connections = connections.clone();
         self.event_senders = Some(EventSenders::new(objects, book, &settings.event_receivers, connections, names));
     }
 
@@ -365,26 +384,31 @@ impl StoreNode {
                 tokio::join!(self.reload_certificate(&stop), s3.run(listener, &limits, &stop));
             }
         };
-        let heal = OptionFuture::from(self.healer.as_ref().map(|healer| healer.run(&stop)));
+        tokio::join!(api, s3, self.run_workers(&stop));
+        self.close().await;
+        bound
+    }
+
+    /// Runs the background workers until `stop` is cancelled.
+    async fn run_workers(&self, stop: &CancellationToken) {
+        let heal = OptionFuture::from(self.healer.as_ref().map(|healer| healer.run(stop)));
         let (collector, expirer) = (Collector::new(self.objects.clone()), Expirer::new(self.objects.clone()));
-        let accounts = self.accounts.keep_fresh(self.read_again.clone(), &stop);
-        let keep_audit = OptionFuture::from(self.audit_keeper.as_ref().map(|keeper| keeper.run(&stop)));
-        let send_audit = OptionFuture::from(self.audit_sender.as_ref().map(|sender| sender.run(&stop)));
-        let send_events = OptionFuture::from(self.event_senders.as_ref().map(|senders| senders.run(&stop)));
+        let accounts = self.accounts.keep_fresh(self.read_again.clone(), stop);
+        let keep_audit = OptionFuture::from(self.audit_keeper.as_ref().map(|keeper| keeper.run(stop)));
+        let send_audit = OptionFuture::from(self.audit_sender.as_ref().map(|sender| sender.run(stop)));
+        let send_events = OptionFuture::from(self.event_senders.as_ref().map(|senders| senders.run(stop)));
         let end_listening = async {
             stop.cancelled().await;
             self.events.ends.cancel();
         };
         let events = async { tokio::join!(send_events, end_listening) };
-        let keep_keys = self.keep_master_keys(&stop);
-        let keep_quotas = self.keep_buckets(self.read_again.clone(), &stop);
+        let keep_keys = self.keep_master_keys("master-keys", stop);
+        let keep_quotas = self.keep_buckets(self.read_again.clone(), stop);
         let (tiers, inventories) = (TierKeeper::new(self.objects()), self.inventory_writer());
         let chores =
-            async { tokio::join!(collector.run(&stop), expirer.run(&stop), tiers.run(&stop), inventories.run(&stop)) };
+            async { tokio::join!(collector.run(stop), expirer.run(stop), tiers.run(stop), inventories.run(stop)) };
         let loading = stop.run_until_cancelled(volumes::finish_loading(&self.objects));
-        tokio::join!(api, s3, loading, heal, accounts, keep_audit, send_audit, events, keep_keys, keep_quotas, chores);
-        self.close().await;
-        bound
+        tokio::join!(loading, heal, accounts, keep_audit, send_audit, events, keep_keys, keep_quotas, chores);
     }
 
     /// Sets the KMS that decrypts the master keys. If the KMS is unreachable, the store starts without the keys and retries.
@@ -415,11 +439,11 @@ impl StoreNode {
     }
 
     /// Reads the master keys again, so that a new one is used without a restart.
-    async fn keep_master_keys(&self, stop: &CancellationToken) {
+    async fn keep_master_keys(&self, name: &str, stop: &CancellationToken) {
         if self.objects.keys().file().is_none() {
             return;
         }
-        let worker = Worker::start("master-keys");
+        let worker = Worker::start(name);
         let keep = async {
             // The keys were first read before the node started to run.
             let at_start = self.objects.keys().held().troubles.join("; ");
@@ -427,7 +451,9 @@ impl StoreNode {
                 worker.sync_pass(|| worker::fail_quietly(at_start));
             }
             loop {
-                let is_troubled = !self.objects.keys().held().troubles.is_empty();
+                // A takeover may have started without waiting for the keys.
+                let is_unchecked = !self.drives.is_empty() && self.objects.keys().check().is_err();
+                let is_troubled = is_unchecked || !self.objects.keys().held().troubles.is_empty();
                 tokio::time::sleep(if is_troubled { KEYS_RETRY } else { KEYS_INTERVAL }).await;
                 worker.pass(self.read_master_keys()).await;
             }
@@ -455,6 +481,12 @@ impl StoreNode {
 /// [`StartError`], naming the file.
 pub async fn check_files(settings: &Settings) -> Result<(), StartError> {
     read_files(settings).await.map(drop)
+}
+
+fn open_audit_log(settings: &Settings, clock: &dyn Clock) -> Result<Option<Arc<AuditLog>>, StartError> {
+    let Some(folder) = &settings.audit_dir else { return Ok(None) };
+    let log = AuditLog::open(folder, clock.now_millis());
+    Ok(Some(Arc::new(log.map_err(|source| StartError::Audit { folder: folder.clone(), source })?)))
 }
 
 /// The users with their secrets, and the certificate of the S3 listener.

@@ -8,6 +8,7 @@
 //! - `heal` rebuilds new drives and repairs missed writes, and `collect` is the garbage collector. `lifecycle` expires
 //!   versions, or moves their data to a storage `tier`.
 //! - `damage` lists the versions that are damaged or lost, and `redundancy` tells how many more drives may fail.
+//! - `term` creates the object layer of a store that spans nodes, and `cluster` describes those nodes.
 //! - `watchdog` takes hung drives offline and marks slow ones.
 //! - `system` stores the store's own metadata as system objects.
 //! - `encryption` manages the master keys, and encrypts and decrypts object data.
@@ -17,6 +18,7 @@
 //! future that it awaits, so without the box every request would allocate and move the state of those paths too.
 mod body;
 pub mod bucket;
+pub mod cluster;
 mod collect;
 mod damage;
 mod encryption;
@@ -33,6 +35,7 @@ mod redundancy;
 mod replica;
 mod set;
 pub(crate) mod system;
+mod term;
 #[cfg(test)]
 mod tests;
 mod tier;
@@ -65,5 +68,6 @@ pub use replica::completeness::Completeness;
 pub use replica::neighbour::{Neighbour, ReadRange, RemoteVersion};
 pub use replica::pieces::PieceLayout;
 pub use replica::stretch::Stretch;
+pub use term::Term;
 pub use tier::{ColdCopy, Restore, Tier, TierKeeper};
 pub use watchdog::Watchdog;

@@ -22,10 +22,15 @@ pub use bucket::form::check_document;
 pub use bucket::inventory::InventoryWriter;
 pub use bucket::provision;
 pub use error::STORAGE_FULL;
-pub use security::audit::{AuditKeeper, AuditLog, AuditReceiver, AuditSender};
+pub use security::access::Connection;
+pub use security::audit::{
+    ArchivedFile, AuditArchive, AuditKeeper, AuditLog, AuditReceiver, AuditSender, BucketArchive,
+};
 pub(crate) use server::budget::BudgetShares;
 pub use server::gate::RequestGate;
 pub use server::listener::S3Listener;
+pub use server::listener::{RequestRouter, RoutedConnections};
+pub use server::pace::forwarded_body;
 
 use crate::account::Accounts;
 use crate::config::Settings;

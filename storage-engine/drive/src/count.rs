@@ -46,6 +46,11 @@ impl BucketCounts {
         self.lock().buckets.get(&bucket).copied().unwrap_or_default()
     }
 
+    /// Returns the counts of all buckets that have versions.
+    pub fn all(&self) -> Vec<(BucketId, Count)> {
+        self.lock().buckets.iter().map(|(bucket, count)| (*bucket, *count)).collect()
+    }
+
     /// Returns the bucket usage counts that changed since the last call. A count of `None` means that the bucket is now
     /// empty.
     pub fn news(&self) -> Vec<(BucketId, Option<Count>)> {

@@ -3,7 +3,7 @@
 use super::disk::{Directory, Disk};
 use super::index::lsm::{self, LsmTree};
 use super::index::table::RowTable;
-use super::interface::{SlotSource, StoreDrive};
+use super::interface::{LocalSource, SlotSource, StoreDrive};
 use super::local::{LocalDrive, SharedByDrives};
 use super::parallel::Straggler;
 use super::planted::{self, Planted};
@@ -27,8 +27,10 @@ const SET_ASIDE: &str = "replaced";
 /// What a drive consists of. Its superblocks come last, so that files which are set aside halfway are still a drive.
 const FILES: [&str; 5] = ["index", "data", "log", "superblock.a", "superblock.b"];
 
+/// The subdirectory in which a node of a cluster keeps its Raft state.
+pub const CLUSTER: &str = "cluster";
 /// What a directory may hold and still be empty.
-const NOTHING: [&str; 3] = [LOCK, SET_ASIDE, "lost+found"];
+const NOTHING: [&str; 4] = [LOCK, SET_ASIDE, CLUSTER, "lost+found"];
 
 /// The store ID and erasure code layout that all drives of a set share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +54,9 @@ pub(crate) enum LateStep {
 
 /// The directory that is configured for one drive of a store.
 pub struct DriveFolder {
-    /// The directories of all slots.
+    /// The directories of all slots on this machine, and the position of this one among them.
     dirs: Arc<[PathBuf]>,
+    index: usize,
     slot: usize,
     layout: SetLayout,
     shared: SharedByDrives,
@@ -63,7 +66,12 @@ pub struct DriveFolder {
 impl DriveFolder {
     /// Creates the handle for the directory of `slot` in `dirs`.
     pub fn new(dirs: Arc<[PathBuf]>, slot: usize, layout: SetLayout, shared: SharedByDrives) -> Self {
-        DriveFolder { dirs, slot, layout, shared, late: Mutex::default() }
+        DriveFolder { dirs, index: slot, slot, layout, shared, late: Mutex::default() }
+    }
+
+    /// Shifts the slot, for a node whose first directory belongs to `first_slot`.
+    pub fn starting_at(self, first_slot: usize) -> Self {
+        DriveFolder { slot: first_slot + self.index, ..self }
     }
 
     fn late(&self) -> MutexGuard<'_, Option<LateStep>> {
@@ -78,7 +86,7 @@ impl DriveFolder {
     }
 
     fn dir(&self) -> &Path {
-        &self.dirs[self.slot]
+        &self.dirs[self.index]
     }
 
     /// Starts a drive that was found in this directory. Fails if the other drives' superblocks show that it was
@@ -116,7 +124,7 @@ impl DriveFolder {
     fn check_mount(&self) -> Result<(), OpenError> {
         let dir = self.dir();
         mounts::check(dir)?;
-        let others = self.dirs.iter().enumerate().filter(|(slot, dir)| *slot != self.slot && holds_drive(dir));
+        let others = self.dirs.iter().enumerate().filter(|(index, dir)| *index != self.index && holds_drive(dir));
         let mut mounted = others.map(|(_, dir)| mounts::is_mounted(dir)).peekable();
         if mounted.peek().is_some() && mounted.all(|is| is) && !mounts::is_mounted(dir) {
             return Err(OpenError::Unmounted {
@@ -128,15 +136,36 @@ impl DriveFolder {
     }
 }
 
-impl SlotSource for DriveFolder {
-    fn open(&self) -> Result<Arc<dyn StoreDrive>, OpenError> {
+impl LocalSource for DriveFolder {
+    fn superblock(&self) -> Result<Superblock, OpenError> {
+        let block = inspect(self.dir())?;
+        self.check(&block).map(|()| block)
+    }
+
+    fn open_local(&self) -> Result<LocalDrive, OpenError> {
         let late = self.late().take();
-        let drive = match late {
+        match late {
             None => self.start(find(self.dir())?),
             Some(LateStep::Find(step)) => self.start(step.finish().map_err(|step| self.defer(LateStep::Find(step)))??),
             Some(LateStep::Start(step)) => step.finish().map_err(|step| self.defer(LateStep::Start(step)))?,
-        };
-        Ok(Arc::new(drive?))
+        }
+    }
+
+    fn make_local(&self, plan: JoinPlan) -> Result<LocalDrive, OpenError> {
+        self.check_vacancy()?;
+        let dir = self.dir();
+        let io = |source| OpenError::Io { dir: dir.to_path_buf(), source };
+        let lock = lock(dir)?;
+        set_aside(dir).map_err(io)?;
+        let mut block = self.layout.joining(self.slot, plan, &self.shared.members);
+        block.store(&Directory::new(dir)).map_err(io)?;
+        self.run(block, lock)
+    }
+}
+
+impl SlotSource for DriveFolder {
+    fn open(&self) -> Result<Arc<dyn StoreDrive>, OpenError> {
+        Ok(Arc::new(self.open_local()?))
     }
 
     fn holds(&self, incarnation: Option<Uuid>) -> bool {
@@ -154,14 +183,7 @@ impl SlotSource for DriveFolder {
     }
 
     fn make(&self, plan: JoinPlan) -> Result<Arc<dyn StoreDrive>, OpenError> {
-        self.check_vacancy()?;
-        let dir = self.dir();
-        let io = |source| OpenError::Io { dir: dir.to_path_buf(), source };
-        let lock = lock(dir)?;
-        set_aside(dir).map_err(io)?;
-        let mut block = self.layout.joining(self.slot, plan, &self.shared.members);
-        block.store(&Directory::new(dir)).map_err(io)?;
-        Ok(Arc::new(self.run(block, lock)?))
+        Ok(Arc::new(self.make_local(plan)?))
     }
 
     fn clean(&self) {
@@ -241,7 +263,7 @@ fn set_aside(dir: &Path) -> io::Result<()> {
 /// Returns the paths that a drive uses at the top of its directory, whether they exist or not. Empty if the directory
 /// holds no drive.
 pub fn top_level_paths(dir: &Path) -> Vec<PathBuf> {
-    let names = FILES.into_iter().chain([LOCK, SET_ASIDE]);
+    let names = FILES.into_iter().chain([LOCK, SET_ASIDE, CLUSTER]);
     if holds_drive(dir) { names.map(|name| dir.join(name)).collect() } else { Vec::new() }
 }
 

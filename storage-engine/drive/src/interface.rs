@@ -12,7 +12,9 @@
 //! The crate root does not re-export these traits: their methods have the same names as those of
 //! [`Drive`](crate::Drive), so a glob import of both would make calls ambiguous.
 use crate::compat::IntoDrive;
+use crate::local::LocalDrive;
 use crate::slot::JoinPlan;
+use crate::superblock::Superblock;
 use crate::{
     Count, DriveStatus, DroppedBlob, Error, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions, OpenError,
 };
@@ -256,4 +258,23 @@ pub trait SlotSource: Send + Sync + 'static {
     fn clean(&self);
     /// Records that the other drives should now expect this incarnation in the slot.
     fn announce(&self, incarnation: Uuid);
+}
+
+/// Storage whose drive runs in this process, so that a node can offer it to the other nodes. Its methods may block.
+pub trait LocalSource: SlotSource {
+    /// Reads the superblock without opening the drive.
+    ///
+    /// # Errors
+    /// There is no intact drive.
+    fn superblock(&self) -> Result<Superblock, OpenError>;
+    /// Opens the existing drive, like [`SlotSource::open`].
+    ///
+    /// # Errors
+    /// As [`SlotSource::open`].
+    fn open_local(&self) -> Result<LocalDrive, OpenError>;
+    /// Formats a new drive, like [`SlotSource::make`].
+    ///
+    /// # Errors
+    /// As [`SlotSource::make`].
+    fn make_local(&self, plan: JoinPlan) -> Result<LocalDrive, OpenError>;
 }

@@ -185,6 +185,11 @@ impl LocalDrive {
         Ok(LocalDrive(Arc::new(drive)))
     }
 
+    /// Returns the number and size of the versions in every bucket.
+    pub fn counts(&self) -> Vec<(BucketId, Count)> {
+        self.0.buckets.all()
+    }
+
     fn state(&self) -> &DriveState {
         &self.0.files.state
     }

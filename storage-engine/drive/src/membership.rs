@@ -70,6 +70,12 @@ impl Members {
         known[slot] = (incarnation, head);
     }
 
+    /// Takes over the list of another process. Of two positions in the same log, the later one stays.
+    pub fn learn(&self, newer: &LogPlaces) {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *known = merge_members(vec![(1, newer), (0, &known)]);
+    }
+
     /// Returns the current incarnation and synced position of each slot.
     pub fn read(&self) -> LogPlaces {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -84,4 +90,22 @@ impl Members {
             _ => Some(0),
         }
     }
+}
+
+/// Combines member lists, each given with its epoch. For a slot whose drive was replaced, the latest epoch decides.
+pub fn merge_members(mut lists: Vec<(u64, &LogPlaces)>) -> LogPlaces {
+    lists.sort_by_key(|(epoch, _)| std::cmp::Reverse(*epoch));
+    let mut known = LogPlaces::new();
+    for (slot, (drive, lsn)) in lists.iter().flat_map(|(_, list)| list.iter().enumerate()) {
+        if known.len() <= slot {
+            known.resize(slot + 1, (Uuid::nil(), 0));
+        }
+        if known[slot].0.is_nil() {
+            known[slot].0 = *drive;
+        }
+        if known[slot].0 == *drive {
+            known[slot].1 = known[slot].1.max(*lsn);
+        }
+    }
+    known
 }

@@ -8,10 +8,10 @@ use super::folder::{DriveFolder, FoundDrive, LateStep, SetLayout, find, inspect,
 use super::interface::StoreDrive;
 use super::local::{DriveStartError, LocalDrive, SharedByDrives};
 use super::log::recover;
-use super::membership::{LogPlaces, Members};
+use super::membership::{LogPlaces, Members, merge_members};
 use super::parallel::run_all;
 use super::slot::DriveSlot;
-use super::superblock::{NEWEST_VERSION, Superblock};
+use super::superblock::{FIRST_CLUSTER_EPOCH, NEWEST_VERSION, Superblock};
 use super::{index, mounts};
 use crate::entropy;
 use std::error::Error;
@@ -74,6 +74,12 @@ pub enum OpenError {
     #[error("{} was formatted for {drives} drives with parity {parity}, not {wanted}; the layout cannot be changed, \
          so restore the original settings", .dir.display())]
     OtherLayout { dir: PathBuf, drives: usize, parity: usize, wanted: String },
+    /// The drive belongs to a store that spans several nodes, and this process is not one of them.
+    #[error("{} belongs to a store that spans several nodes; start it as one of those nodes", .dir.display())]
+    InCluster { dir: PathBuf },
+    /// A node cannot be reached, or cannot provide the drive.
+    #[error("node {node}: {why}")]
+    OnNode { node: String, why: String, can_be_filled: bool },
     /// The drive was formatted by a newer release.
     #[error("{} has format version {found}, but this release supports only versions up to {NEWEST_VERSION}; use a \
          newer release", .dir.display())]
@@ -113,6 +119,7 @@ impl OpenError {
         match self {
             // A record of a later format is no damage.
             Log { source, .. } => matches!(source, recover::Error::Fault { .. }),
+            OpenError::OnNode { can_be_filled, .. } => *can_be_filled,
             _ => matches!(self, Empty { .. } | Replaced { .. } | Damaged { .. }),
         }
     }
@@ -156,6 +163,11 @@ pub fn open_slots(dirs: &[PathBuf], asked: Option<u8>, had_store: bool) -> Resul
     let (mut found, late) = find_all(dirs, wanted);
     if let Some(busy) = found.extract_if(.., |f| matches!(f, Err(OpenError::Busy { .. }))).next() {
         return Err(busy.err().expect("it was matched as an error"));
+    }
+    let mut intact = dirs.iter().zip(&found).filter_map(|(dir, found)| Some((dir, &found.as_ref().ok()?.block)));
+    let store = typical(&found).map(|block| block.store);
+    if let Some((dir, _)) = intact.find(|(_, block)| Some(block.store) == store && block.epoch >= FIRST_CLUSTER_EPOCH) {
+        return Err(OpenError::InCluster { dir: dir.clone() });
     }
     if dirs.iter().zip(&found).all(|(dir, found)| is_unused(dir, found)) {
         drop(found);
@@ -254,21 +266,8 @@ fn typical(found: &[Result<FoundDrive, OpenError>]) -> Option<Superblock> {
 /// Determines from all superblocks which drive belongs in each slot and how far its log was synced. For a slot whose
 /// drive was replaced, the superblocks with the latest epoch take precedence.
 pub(super) fn members(blocks: &[&Superblock], store: Uuid) -> LogPlaces {
-    let mut blocks: Vec<_> = blocks.iter().filter(|block| block.store == store).collect();
-    blocks.sort_by_key(|block| std::cmp::Reverse(block.epoch));
-    let mut known = LogPlaces::new();
-    for (slot, (drive, lsn)) in blocks.iter().flat_map(|block| block.members.iter().enumerate()) {
-        if known.len() <= slot {
-            known.resize(slot + 1, (Uuid::nil(), 0));
-        }
-        if known[slot].0.is_nil() {
-            known[slot].0 = *drive;
-        }
-        if known[slot].0 == *drive {
-            known[slot].1 = known[slot].1.max(*lsn);
-        }
-    }
-    known
+    let blocks = blocks.iter().filter(|block| block.store == store);
+    merge_members(blocks.map(|block| (block.epoch, &block.members)).collect())
 }
 
 /// Whether a directory can be part of a new store. A store is complete before its first drive gets a log, so a drive

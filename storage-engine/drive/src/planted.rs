@@ -42,6 +42,16 @@ pub enum Planted {
     DamageForgotten,
     /// Healing skips a version that changes before healing reaches it.
     MovedEntriesSkipped,
+    /// A node still answers the reads of a primary that has been replaced.
+    UnfencedReads,
+    /// A drive confirms a record although its restart has deleted the shard file.
+    AcceptWithoutFile,
+    /// Ballots do not carry the primary's term, so two primaries can use the same one.
+    EqualBallots,
+    /// An attempt is aborted without its mark, so a later primary may adopt it.
+    AbortWithoutMark,
+    /// An attempt of an earlier primary is never adopted, and blocks its key while a node is down.
+    NeverAdopted,
 }
 
 #[cfg(debug_assertions)]

@@ -18,7 +18,7 @@ use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Ballot, Hlc, VersionId};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Notify, watch};
 use uuid::Uuid;
 
 pub use crate::compat::{DriveSource, Occupant};
@@ -128,6 +128,7 @@ pub struct DriveSlot {
     missed: AtomicU64,
     /// Followed by readers while no drive votes here; it never moves.
     idle: watch::Sender<Lsn>,
+    check_requested: Notify,
 }
 
 impl DriveSlot {
@@ -145,7 +146,18 @@ impl DriveSlot {
             content: RwLock::new(Content::new(slot, SlotState::of(opened), None)),
             missed: AtomicU64::new(0),
             idle: watch::Sender::new(0),
+            check_requested: Notify::new(),
         }
+    }
+
+    /// Asks the healer to check the slot's storage now, for example because its node has returned.
+    pub fn request_check(&self) {
+        self.check_requested.notify_one();
+    }
+
+    /// Waits for a call of [`request_check`](Self::request_check).
+    pub async fn check_requested(&self) {
+        self.check_requested.notified().await;
     }
 
     /// Returns the storage behind this slot.

@@ -26,8 +26,12 @@ const ENCRYPTED_VERSION: u32 = 4;
 const STAND_IN_VERSION: u32 = 5;
 /// The format of a drive with records in their short form, which earlier programs cannot read.
 const SHORT_VERSION: u32 = 6;
+/// The format of a drive whose store spans several nodes. Earlier programs would use it with a smaller write quorum.
+const CLUSTER_VERSION: u32 = 7;
+/// The lowest epoch of a store that spans several nodes. The bits from this one upwards hold the primary's term.
+pub const FIRST_CLUSTER_EPOCH: u64 = 1 << 32;
 /// The newest drive format that this release can read.
-pub const NEWEST_VERSION: u32 = SHORT_VERSION;
+pub const NEWEST_VERSION: u32 = CLUSTER_VERSION;
 const MAGIC: [u8; 8] = *b"ISTHMSUP";
 /// Bytes of a superblock: one page, so that it is torn at few places.
 const BLOCK: usize = 4096;
@@ -119,6 +123,7 @@ impl Superblock {
         f.put(
             7,
             &match joins_above {
+                _ if self.epoch >= FIRST_CLUSTER_EPOCH => CLUSTER_VERSION,
                 _ if self.has_short_records => SHORT_VERSION,
                 _ if self.has_stand_ins => STAND_IN_VERSION,
                 _ if self.is_encrypted => ENCRYPTED_VERSION,

@@ -3,9 +3,11 @@
 //!
 //! `participant` is the acceptor logic of a drive. `writer` and `reader` count the drives' replies, and `forget`
 //! decides which tombstones can be garbage-collected. `withdrawal` and `doubt` deal with writes that were in flight when
-//! the write quorum was lost. Comments refer to the numbered rules in `storage-engine/README.md`.
+//! the write quorum was lost, and `inherited` with those of an earlier primary node.
+//! Comments refer to the numbered rules in `storage-engine/README.md`.
 pub mod doubt;
 pub mod forget;
+pub mod inherited;
 pub mod participant;
 pub mod reader;
 pub mod withdrawal;
@@ -32,5 +34,42 @@ impl Quorum {
     /// The same number of refusals aborts a write attempt.
     pub const fn read(self) -> usize {
         self.n - self.write() + 1
+    }
+}
+
+/// The quorum sizes of a drive set whose drives may fail in groups, because they share a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SetQuorum {
+    /// The number of drives in the set.
+    pub n: usize,
+    /// The number of data shards.
+    pub k: usize,
+    write: usize,
+}
+
+impl SetQuorum {
+    /// Returns the quorum under which an acknowledged write survives the immediate loss of `drives_per_node` drives.
+    pub fn spread(quorum: Quorum, drives_per_node: usize) -> SetQuorum {
+        let Quorum { n, k } = quorum;
+        SetQuorum { n, k, write: quorum.write().max(k + drives_per_node).min(n) }
+    }
+    /// Returns the write quorum W.
+    pub const fn write(self) -> usize {
+        self.write
+    }
+    /// Returns the read quorum R, which is N-W+1.
+    pub const fn read(self) -> usize {
+        self.n - self.write + 1
+    }
+    /// Returns 2R-1: the number of drives of which every write quorum contains a read quorum. An attempt that so many
+    /// drives lack is never adopted (rule 38).
+    pub const fn wide_read(self) -> usize {
+        2 * self.read() - 1
+    }
+}
+
+impl From<Quorum> for SetQuorum {
+    fn from(quorum: Quorum) -> SetQuorum {
+        SetQuorum::spread(quorum, 1)
     }
 }

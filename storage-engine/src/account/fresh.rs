@@ -31,7 +31,7 @@ impl Accounts {
         }
     }
 
-    async fn read_again(&self, read: ReadAgain) {
+    pub(crate) async fn read_again(&self, read: ReadAgain) {
         let settings = tokio::task::spawn_blocking(move || read()).await;
         let settings = settings.unwrap_or_else(|error| Err(error.to_string()));
         let declared = match settings {

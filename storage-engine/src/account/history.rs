@@ -77,7 +77,7 @@ impl Identity {
 }
 
 /// A digest of 32 bits: enough to recognise a key again, and too short to confirm a guessed secret.
-fn digest(parts: &[&str]) -> String {
+pub(super) fn digest(parts: &[&str]) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(&Sha256::digest(parts.join("\n"))[..4])
 }
 

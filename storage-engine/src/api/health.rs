@@ -1,6 +1,7 @@
 //! The store's health report: drives, redundancy, certificates and clock. It is only used for monitoring.
 use crate::drive::{DriveStatus, Healing};
 use crate::metrics::kept::KeptBytes;
+use crate::object::cluster::ClusterReport;
 use crate::object::{BucketUsage, Objects, Redundancy};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -41,6 +42,8 @@ pub struct StoreHealth {
     pub dead: Option<DeadBytes>,
     /// How many more drives may fail. `None` if an older release did not report it.
     pub redundancy: Option<Redundancy>,
+    /// The state of the nodes, or `None` if the store runs on one machine.
+    pub cluster: Option<ClusterReport>,
 }
 
 /// The approximate space, summed over all drives, taken by data that no version references any more. Data deleted within the
@@ -117,6 +120,7 @@ impl Objects {
             usage_error: None,
             dead: Some(DeadBytes { in_logs, kept: self.metrics().kept.sum() }),
             redundancy: Some(self.redundancy()),
+            cluster: self.cluster_report(),
         }
     }
 }

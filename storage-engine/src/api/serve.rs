@@ -12,11 +12,11 @@ use super::{DrillReply, PieceRequest, ShownCertificate, StoreHealth};
 use crate::account::Accounts;
 use crate::clock::Clock;
 use crate::identity::{self, Identity, ServerCertificate};
-use crate::listen::{Accepted, Acceptor, Activity, DRAIN_MAX, HANDSHAKE_MAX, OpenFileLimit, SlotLimits};
+use crate::listen::{Accepted, Acceptor, Activity, DRAIN_MAX, HANDSHAKE_MAX, OpenFileLimit, SlotLimits, Stream};
 use crate::metrics::Metrics;
 use crate::object::{Applied, Body, Error, Objects};
 use crate::s3::provision::Provisioner;
-use crate::worker::Worker;
+use crate::worker::{Worker, Workers};
 use answer::{HttpAnswer, Payload, RequestOutcome, follow, listed, respond};
 use futures::StreamExt;
 use futures::stream;
@@ -30,7 +30,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
@@ -82,6 +82,10 @@ pub struct ApiServer {
     clients: BTreeSet<String>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
+    /// The workers that outlast a term on a node of a cluster.
+    node_workers: Option<Workers>,
+    /// Whether this node has no primary, and only reports on the store.
+    is_read_only: bool,
 }
 
 impl ApiServer {
@@ -106,7 +110,16 @@ impl ApiServer {
             clients: clients.into_iter().collect(),
             metrics,
             clock,
+            node_workers: None,
+            is_read_only: false,
         }
+    }
+
+    /// Creates a server with the same identity and clients for the object layer of one term.
+    pub(crate) fn for_term(&self, objects: Objects, is_read_only: bool) -> Self {
+        let clients = self.clients.iter().cloned().collect();
+        let server = ApiServer::new(objects, self.identity.clone(), clients, self.metrics.clone(), self.clock.clone());
+        ApiServer { s3: self.s3.clone(), node_workers: Some(self.objects.workers().clone()), is_read_only, ..server }
     }
 
     /// Adds the S3 listener's certificate to the health report that callers receive.
@@ -152,7 +165,7 @@ impl ApiServer {
         let accept = async {
             while let Some(Accepted { stream, client, slot }) = acceptor.accept(&stop).await {
                 let Some(slot) = slot else { continue };
-                let connection = self.clone().serve(stream, client, slot.activity(), stop.clone());
+                let connection = self.clone().serve(Box::new(stream), client, slot.activity(), stop.clone());
                 let metrics = self.metrics.clone();
                 acceptor.spawn(async move {
                     if slot.run(connection).await.is_none() {
@@ -166,9 +179,9 @@ impl ApiServer {
     }
 
     /// Serves one connection until the caller closes it, it is too old, or `stop`.
-    async fn serve(
+    pub(crate) async fn serve(
         self: Arc<Self>,
-        tcp: TcpStream,
+        tcp: Box<dyn Stream>,
         from: SocketAddr,
         activity: Arc<Activity>,
         stop: CancellationToken,
@@ -217,8 +230,8 @@ impl ApiServer {
     /// Does the TLS handshake and checks that the certificate belongs to an allowed caller.
     async fn prove(
         &self,
-        tcp: TcpStream,
-    ) -> Result<(TlsStream<TcpStream>, identity::CertificateSubject), (&'static str, String)> {
+        tcp: Box<dyn Stream>,
+    ) -> Result<(TlsStream<Box<dyn Stream>>, identity::CertificateSubject), (&'static str, String)> {
         let acceptor = TlsAcceptor::from(self.identity.configs().server);
         let line = acceptor.accept(tcp).await.map_err(|err| ("certificate", err.to_string()))?;
         let named = identity::subject_of(line.get_ref().1.peer_certificates());
@@ -255,6 +268,9 @@ impl ApiServer {
 
     async fn ask(&self, call: ApiCall, body: MessageReader<Incoming>, leaving: &CancellationToken) -> RequestOutcome {
         let objects = &self.objects;
+        if self.is_read_only && !matches!(call, ApiCall::Hello | ApiCall::Health | ApiCall::Workers) {
+            return Err(Error::Unavailable("the store has no primary node".into()));
+        }
         let answer = match call {
             ApiCall::Hello => ApiAnswer::Hello { protocol: PROTOCOL_VERSION, origin: objects.origin().clone() },
             ApiCall::Health => {
@@ -267,7 +283,9 @@ impl ApiServer {
                 }
                 ApiAnswer::Completeness(objects.completeness().map(|state| (state, objects.end())))
             }
-            ApiCall::Workers => ApiAnswer::Workers(objects.workers().list()),
+            ApiCall::Workers => ApiAnswer::Workers(
+                self.node_workers.iter().chain([objects.workers()]).flat_map(Workers::list).collect(),
+            ),
             ApiCall::LostVersions { after } => ApiAnswer::LostVersions(objects.lost_list(after.as_deref()).await?),
             ApiCall::RestoreData { bucket, key, id } => {
                 Box::pin(objects.restore_data(&bucket, &key, id, body.rest())).await?;

@@ -13,16 +13,21 @@ const QUOTAS_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the store tries to apply the configured buckets that it could not apply at startup.
 const DEFERRED_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Returns the configured buckets, including the audit bucket.
+fn configured(settings: &Settings) -> Vec<config::BucketSettings> {
+    let audit = settings.audit_bucket.iter().map(|audit| config::BucketSettings {
+        name: audit.name.clone(),
+        object_lock: true,
+        ..config::BucketSettings::default()
+    });
+    settings.buckets.iter().cloned().chain(audit).collect()
+}
+
 impl StoreNode {
     /// Creates or updates the configured buckets. Returns those that have to wait, because drives are offline or full.
     pub(super) async fn make_buckets(&self, settings: &Settings) -> Result<Vec<config::BucketSettings>, StartError> {
-        let audit = settings.audit_bucket.iter().map(|audit| config::BucketSettings {
-            name: audit.name.clone(),
-            object_lock: true,
-            ..config::BucketSettings::default()
-        });
         let mut deferred = Vec::new();
-        for bucket in settings.buckets.iter().cloned().chain(audit).collect::<Vec<_>>() {
+        for bucket in configured(settings) {
             match self.make_bucket(&bucket).await {
                 Ok(()) => {}
                 Err(error) if self.must_wait(&error) => {
@@ -37,6 +42,11 @@ impl StoreNode {
             }
         }
         Ok(deferred)
+    }
+
+    /// Creates or updates the configured buckets during a takeover, which must not fail. Returns those that have to wait.
+    pub(super) async fn try_buckets(&self, settings: &Settings) -> Vec<config::BucketSettings> {
+        self.make_buckets(settings).await.unwrap_or_else(|_| configured(settings))
     }
 
     /// Whether a write failed because drives are offline or full. The store can still serve reads then.

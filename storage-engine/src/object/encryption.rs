@@ -7,6 +7,7 @@ mod sealed;
 
 pub(super) use sealed::{Owner, Sealing, read_parts};
 
+use super::cluster::ClusterView;
 use super::set::ErasureSet;
 use super::set::blob::{BodyCipher, StoredBody};
 use super::system::SystemObjects;
@@ -18,10 +19,12 @@ use crate::seal::{DataKey, Keyring};
 use crate::version::{Encryption, EncryptionMethod, PartSeal};
 use crate::wire::Fields;
 use sealed::{customer_place, plain_bytes};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Holds the store's master keys, and encrypts bodies on their way to an erasure set.
 pub(super) struct Encryptor {
+    /// The other nodes of the store, which must have a master key before it is used.
+    pub(super) cluster: OnceLock<Arc<dyn ClusterView>>,
     set: Arc<ErasureSet>,
     /// Stores the fingerprints of the master keys.
     system: Arc<SystemObjects>,
@@ -30,7 +33,7 @@ pub(super) struct Encryptor {
 
 impl Encryptor {
     pub(super) fn new(set: Arc<ErasureSet>, system: Arc<SystemObjects>) -> Self {
-        Encryptor { set, system, keys: Keyring::default() }
+        Encryptor { cluster: OnceLock::new(), set, system, keys: Keyring::default() }
     }
 
     /// Returns how the store encrypts data with this encryption setting. It is `None` for unencrypted data and for

@@ -147,7 +147,7 @@ impl Healer {
             };
             worker.pass(check).await;
             // A log that is read in vain may be long.
-            sleep((begun.elapsed() * 20).clamp(LOOK_EVERY, CHECK_PAUSE_MAX)).await;
+            drop(timeout((begun.elapsed() * 20).clamp(LOOK_EVERY, CHECK_PAUSE_MAX), slot.check_requested()).await);
         }
     }
 

@@ -9,7 +9,7 @@ use super::set::misses::Lag;
 use crate::drive::DriveSlot;
 use crate::drive::interface::{DriveMirror, StoreDrive};
 use crate::drive::planted::{self, Planted};
-use crate::quorum::Quorum;
+use crate::quorum::SetQuorum;
 use futures::future::join_all;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -70,7 +70,7 @@ const REASONS: [(Content, &str, &str); 6] = [
 
 /// Everything from which the redundancy follows.
 struct Evidence {
-    quorum: Quorum,
+    quorum: SetQuorum,
     /// Indexed by slot.
     drives: Vec<Content>,
     /// `None` if the list of damaged versions has not been read yet.
@@ -206,11 +206,12 @@ impl Objects {
 mod tests {
     use super::Content::*;
     use super::*;
+    use crate::quorum::Quorum;
 
     fn evidence(absent: &[Content], damage: &[(Damage, u64)]) -> Evidence {
         let drives = absent.iter().copied().chain([Complete; 8]).take(8).collect();
         let damage = Some(damage.iter().copied().collect());
-        Evidence { quorum: Quorum { n: 8, k: 4 }, drives, damage, has_overdue_write: false }
+        Evidence { quorum: Quorum { n: 8, k: 4 }.into(), drives, damage, has_overdue_write: false }
     }
 
     fn verdict(evidence: &Evidence) -> (Option<u32>, String) {
@@ -247,7 +248,7 @@ mod tests {
 
     #[test]
     fn a_store_without_parity_is_not_full_while_a_version_is_lost() {
-        let single = Evidence { quorum: Quorum { n: 1, k: 1 }, drives: vec![Complete], ..evidence(&[], &[]) };
+        let single = Evidence { quorum: Quorum { n: 1, k: 1 }.into(), drives: vec![Complete], ..evidence(&[], &[]) };
         assert!(assess(&single).is_full());
         assert!(!assess(&Evidence { damage: Some([(Damage::Lost, 1)].into()), ..single }).is_full());
     }

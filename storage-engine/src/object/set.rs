@@ -6,6 +6,7 @@
 //! - `ballot` and `join` write records. `resolve`, `older` and `scan` read them, and `logs` reads the drives' logs.
 //! - `hedge` keeps slow drives from delaying a request.
 //! - `admission` refuses writes that cannot reach a quorum, and `withdraw` takes back those that missed it.
+//! - `nodes` has what differs if the drives are on several nodes, and `inherited` decides the writes of earlier primaries.
 //! - `blob` writes, reads and rebuilds object data.
 //! - `backpressure`, `flags`, `misses` and `pins` track the operations that are in flight.
 //! - `faults` passes the damage that reads meet to the healer, and `changed` the versions that change while it works.
@@ -17,9 +18,11 @@ mod changed;
 pub(super) mod faults;
 mod flags;
 mod hedge;
+mod inherited;
 mod join;
 mod logs;
 pub(super) mod misses;
+mod nodes;
 mod older;
 mod pins;
 pub(super) mod resolve;
@@ -31,7 +34,7 @@ use crate::drive::Count;
 use crate::drive::interface::StoreDrive;
 use crate::erasure::code::{self, Code};
 use crate::metrics::Metrics;
-use crate::quorum::Quorum;
+use crate::quorum::{Quorum, SetQuorum};
 use crate::record::{BucketId, Record};
 use crate::version::Ballot;
 use backpressure::Backpressure;
@@ -64,7 +67,9 @@ const COUNT_WAIT_MAX_MILLIS: u64 = 250;
 pub(crate) struct ErasureSet {
     /// The set's drives, indexed by slot.
     pub(super) drives: Vec<Arc<dyn StoreDrive>>,
-    pub(crate) quorum: Quorum,
+    pub(crate) quorum: SetQuorum,
+    /// Set if the drives are on several nodes.
+    nodes: Option<Box<nodes::AcrossNodes>>,
     /// The erasure code of new blobs.
     code: Result<Arc<Code>, code::Error>,
     /// The store's clock, from which all ballots come.
@@ -111,7 +116,8 @@ impl ErasureSet {
         let quorum = Quorum { n: drives.len(), k: drives.len() - parity };
         let started_at = drives.iter().map(|d| d.ceiling()).fold(Ballot::from_millis(clock.now_millis()), Ballot::max);
         ErasureSet {
-            quorum,
+            quorum: quorum.into(),
+            nodes: None,
             code: Code::new(quorum.k, parity).map(Arc::new),
             clock,
             metrics,

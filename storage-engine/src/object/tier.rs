@@ -54,6 +54,10 @@ impl Tiers {
         Tiers { set, system, buckets, by_class, restores, troubles }
     }
 
+    pub(super) fn all(&self) -> BTreeMap<String, Arc<dyn Tier>> {
+        self.by_class.get().cloned().unwrap_or_default()
+    }
+
     fn classes(&self) -> impl Iterator<Item = &str> {
         self.by_class.get().into_iter().flat_map(BTreeMap::keys).map(String::as_str)
     }

@@ -8,7 +8,7 @@ mod verdict;
 use crate::drive::deadline::{Responsiveness, WatchedDrive};
 use crate::drive::interface::{DriveMirror, DriveRequests, StoreDrive};
 use crate::drive::{DriveSlot, HealingStage};
-use crate::quorum::Quorum;
+use crate::quorum::{Quorum, SetQuorum};
 use crate::worker::Worker;
 use futures::FutureExt;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const TICK: Duration = Duration::from_millis(100);
 
 /// The background task that enforces the deadlines of a set's drives. Without it, requests wait for as long as a drive takes.
 pub struct Watchdog {
-    quorum: Quorum,
+    quorum: SetQuorum,
     tick: Duration,
     slots: Vec<WatchedSlot>,
     /// What is known about the drive in each slot.
@@ -43,11 +43,16 @@ impl Watchdog {
     pub fn new(slots: Vec<Arc<DriveSlot>>, parity: usize) -> Watchdog {
         let watched = |slot| WatchedSlot { slot, drive: None, probe: None, applied: Responsiveness::default() };
         Watchdog {
-            quorum: Quorum { n: slots.len(), k: slots.len() - parity },
+            quorum: Quorum { n: slots.len(), k: slots.len() - parity }.into(),
             tick: TICK,
             records: vec![DriveRecord::default(); slots.len()],
             slots: slots.into_iter().map(watched).collect(),
         }
+    }
+
+    /// Sets the quorum of a set that spans several nodes.
+    pub fn with_quorum(self, quorum: SetQuorum) -> Watchdog {
+        Watchdog { quorum, ..self }
     }
 
     /// Sets the length of a tick, which scales all deadlines. Default: 100 ms. Tests use a shorter one.

@@ -5,7 +5,7 @@ use super::service::KeyService;
 use crate::record::Seal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{OnceLock, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 
 const NOT_LOADED: &str = "the master keys have not been loaded yet";
 
@@ -27,7 +27,7 @@ pub enum KeyError {
 #[derive(Default)]
 pub struct Keyring {
     file: OnceLock<PathBuf>,
-    service: OnceLock<Box<dyn KeyService>>,
+    service: OnceLock<Arc<dyn KeyService>>,
     held: RwLock<HeldKeys>,
     /// The names of the keys that the last load reported as missing, changed or not decrypted.
     unusable: RwLock<BTreeSet<String>>,
@@ -57,11 +57,21 @@ impl Keyring {
     }
     /// Sets the KMS that decrypts the wrapped keys in the master key file. Only the first call has an effect.
     pub fn set_service(&self, service: Box<dyn KeyService>) {
-        let _ = self.service.set(service);
+        let _ = self.service.set(service.into());
     }
     /// Returns the KMS that decrypts the master keys, if one is set.
     pub fn service(&self) -> Option<&dyn KeyService> {
-        self.service.get().map(Box::as_ref)
+        self.service.get().map(Arc::as_ref)
+    }
+    /// Takes over the file, the KMS and the loaded keys of another keyring.
+    pub(crate) fn copy_from(&self, other: &Keyring) {
+        if let Some(file) = other.file() {
+            self.set_file(file.clone());
+        }
+        if let Some(service) = other.service.get() {
+            let _ = self.service.set(service.clone());
+        }
+        self.hold(other.held().clone());
     }
     /// Replaces the loaded master keys.
     pub fn hold(&self, held: HeldKeys) {

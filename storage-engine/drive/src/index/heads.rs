@@ -35,11 +35,15 @@ impl Heads {
 
     /// Appends the head entry of the next key. Returns `None` if it is corrupt.
     pub(super) fn push(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
-        let attempts = key::without_feed(value)?;
+        self.push_received(name, key::without_feed(value)?);
+        Some(())
+    }
+
+    /// Appends an entry that another node has sent, as [`Head::name`] and [`Head::attempts`].
+    pub fn push_received(&mut self, name: &[u8], attempts: &[u8]) {
         self.bytes.extend_from_slice(name);
         self.ends.push((self.bytes.len(), self.bytes.len() + attempts.len()));
         self.bytes.extend_from_slice(attempts);
-        Some(())
     }
 
     /// Iterates over the page's entries in key order.
@@ -56,6 +60,11 @@ impl Heads {
 }
 
 impl Head<'_> {
+    /// Returns the key's records and aborted attempts in encoded form.
+    pub fn attempts(&self) -> &[u8] {
+        self.attempts
+    }
+
     /// Decodes the object key. Returns `None` if the entry is corrupt.
     pub fn key(&self) -> Option<String> {
         rows::key_of(self.name)

@@ -3,7 +3,7 @@
 use super::{MemoryDisk, Response, SimulatedTable};
 use crate::entropy;
 use crate::folder::SetLayout;
-use crate::interface::{SlotSource, StoreDrive};
+use crate::interface::{LocalSource, SlotSource, StoreDrive};
 use crate::local::{LocalDrive, SharedByDrives};
 use crate::open::members;
 use crate::slot::{DriveSlot, JoinPlan};
@@ -32,6 +32,11 @@ struct Plugged {
 }
 
 impl MemoryBay {
+    /// Creates the bay for `slot` with a disk in it, without starting the drive.
+    pub fn new(slot: usize, layout: SetLayout, shared: SharedByDrives, disk: Arc<MemoryDisk>) -> MemoryBay {
+        MemoryBay { slot, layout, shared, plugged: Mutex::new(Plugged { disk, running: None }) }
+    }
+
     /// Formats the disks of a new store.
     pub fn format(drives: u8, parity: u8) -> Vec<Arc<MemoryDisk>> {
         let store = entropy::id();
@@ -53,8 +58,7 @@ impl MemoryBay {
         let members = Members::new(known);
         let shared = SharedByDrives { members, segment_bytes: SEGMENT_BYTES, ..SharedByDrives::default() };
         let slots = disks.iter().enumerate().map(|(slot, disk)| {
-            let plugged = Mutex::new(Plugged { disk: disk.clone(), running: None });
-            let bay = Arc::new(MemoryBay { slot, layout, shared: shared.clone(), plugged });
+            let bay = Arc::new(MemoryBay::new(slot, layout, shared.clone(), disk.clone()));
             let opened = bay.open();
             (bay.clone(), Arc::new(DriveSlot::with_storage(slot, bay, opened)))
         });
@@ -115,7 +119,7 @@ impl MemoryBay {
     }
 
     /// Starts the drive on `disk`. The bay is not locked meanwhile, because the disk may hang.
-    fn run(&self, disk: Arc<MemoryDisk>, block: Superblock) -> Result<Arc<dyn StoreDrive>, OpenError> {
+    fn run(&self, disk: Arc<MemoryDisk>, block: Superblock) -> Result<LocalDrive, OpenError> {
         let dir = self.dir();
         let place = if self.slot.is_multiple_of(2) { SimulatedTable::OnDisk } else { SimulatedTable::InMemory };
         let table = |fresh| place.open(&disk, fresh);
@@ -127,16 +131,35 @@ impl MemoryBay {
         } else {
             drive.lose_folder("its disk was pulled");
         }
-        Ok(Arc::new(drive))
+        Ok(drive)
+    }
+}
+
+impl LocalSource for MemoryBay {
+    fn superblock(&self) -> Result<Superblock, OpenError> {
+        self.load(&self.disk())
+    }
+
+    fn open_local(&self) -> Result<LocalDrive, OpenError> {
+        let disk = self.disk();
+        let mut block = self.load(&disk)?;
+        self.layout.admit(&mut block, self.slot, &self.shared.members, &self.dir())?;
+        self.run(disk, block)
+    }
+
+    fn make_local(&self, plan: JoinPlan) -> Result<LocalDrive, OpenError> {
+        self.check_vacancy()?;
+        let disk = Arc::<MemoryDisk>::default();
+        self.plugged().disk = disk.clone();
+        let mut block = self.layout.joining(self.slot, plan, &self.shared.members);
+        block.store(&*disk).map_err(|source| OpenError::Io { dir: self.dir(), source })?;
+        self.run(disk, block)
     }
 }
 
 impl SlotSource for MemoryBay {
     fn open(&self) -> Result<Arc<dyn StoreDrive>, OpenError> {
-        let disk = self.disk();
-        let mut block = self.load(&disk)?;
-        self.layout.admit(&mut block, self.slot, &self.shared.members, &self.dir())?;
-        self.run(disk, block)
+        Ok(Arc::new(self.open_local()?))
     }
 
     fn holds(&self, incarnation: Option<Uuid>) -> bool {
@@ -152,12 +175,7 @@ impl SlotSource for MemoryBay {
     }
 
     fn make(&self, plan: JoinPlan) -> Result<Arc<dyn StoreDrive>, OpenError> {
-        self.check_vacancy()?;
-        let disk = Arc::<MemoryDisk>::default();
-        self.plugged().disk = disk.clone();
-        let mut block = self.layout.joining(self.slot, plan, &self.shared.members);
-        block.store(&*disk).map_err(|source| OpenError::Io { dir: self.dir(), source })?;
-        self.run(disk, block)
+        Ok(Arc::new(self.make_local(plan)?))
     }
 
     /// Does nothing, because a new drive gets a new disk and no files are moved aside.

@@ -3,7 +3,7 @@
 //! A [`KeyReader`] takes the replies of a read quorum and returns the next step: repair a partly written change,
 //! resolve an undecided write, or answer. An [`AttemptResolver`] decides whether one write attempt is committed or
 //! aborted. The engine's erasure set runs both against real drives.
-use super::Quorum;
+use super::SetQuorum;
 use super::participant::{DriveReply, DriveVerdict, KeyView, has_no_components, later_components};
 use crate::record::{EncodedRecord, Record};
 use crate::version::{Ballot, Order, Version, VersionId, merge};
@@ -240,7 +240,7 @@ fn is_purged(record: &Record, later: &Version) -> bool {
 /// counts towards neither outcome.
 #[derive(Clone, Debug)]
 pub struct AttemptResolver {
-    quorum: Quorum,
+    quorum: SetQuorum,
     epoch: u64,
     attempt: AttemptId,
     /// Order of the attempt if it is a null version.
@@ -281,7 +281,8 @@ pub enum Challenge {
 
 impl AttemptResolver {
     /// Starts determining whether the write attempt in `record` is committed or aborted.
-    pub fn new(quorum: Quorum, epoch: u64, record: &Record) -> Self {
+    pub fn new(quorum: impl Into<SetQuorum>, epoch: u64, record: &Record) -> Self {
+        let quorum = quorum.into();
         let has_bytes = !record.blobs.is_empty();
         let holders_needed = if has_bytes { quorum.k } else { 1 };
         let attempt = (record.id(), record.ballot);
@@ -374,6 +375,22 @@ impl AttemptResolver {
             true => Some(LossVerdict::Abort),
             false => Some(LossVerdict::Adopt),
         }
+    }
+
+    /// Whether an attempt of an earlier primary can only be decided by adopting it (rule 38). `read` is a bitmask of the
+    /// voting drives whose views were counted.
+    pub fn needs_adoption(&self, read: u64) -> bool {
+        let count = |drives: u64| drives.count_ones() as usize;
+        self.fate().is_none()
+            && self.withdrawn == 0
+            && count(read) >= self.quorum.write()
+            && count(read & !self.held) < self.quorum.read()
+            && count(self.with_shard) >= self.holders_needed
+    }
+
+    /// Returns the outcome that some drive has recorded. Unlike [`fate`](Self::fate), it does not count votes.
+    pub fn recorded_fate(&self) -> Option<AttemptFate> {
+        self.fate
     }
 
     /// Returns the epoch in which the attempt is being resolved.

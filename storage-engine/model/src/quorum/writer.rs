@@ -2,7 +2,7 @@
 //!
 //! A [`Tally`] counts the replies to one request (accept, abort or join) that was sent to every drive in one epoch. It
 //! never combines replies from different epochs and never counts a drive twice.
-use super::Quorum;
+use super::SetQuorum;
 use super::participant::{DriveReply, DriveVerdict};
 use crate::version::Ballot;
 
@@ -23,7 +23,7 @@ pub enum TallyState {
 /// Counts the drives' replies to one write request.
 #[derive(Clone, Copy, Debug)]
 pub struct Tally {
-    quorum: Quorum,
+    quorum: SetQuorum,
     epoch: u64,
     held: u64,
     /// Holders that said that they have no flag for it.
@@ -40,7 +40,8 @@ pub struct Tally {
 
 impl Tally {
     /// Creates an empty tally for a request that was sent in `epoch`.
-    pub fn new(quorum: Quorum, epoch: u64) -> Self {
+    pub fn new(quorum: impl Into<SetQuorum>, epoch: u64) -> Self {
+        let quorum = quorum.into();
         Tally {
             quorum,
             epoch,
@@ -113,6 +114,10 @@ impl Tally {
     pub fn holders(&self) -> usize {
         self.held.count_ones() as usize
     }
+    /// Returns the number of voting drives that have permanently refused the write.
+    pub fn denials(&self) -> usize {
+        self.denied.count_ones() as usize
+    }
     /// Returns a bitmask of the drives that are not known to have stored the write.
     pub fn lacking(&self) -> u64 {
         !self.held & ((1 << self.quorum.n) - 1)
@@ -138,6 +143,7 @@ impl Tally {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::quorum::Quorum;
     use uuid::Uuid;
 
     /// Rules 10 and 11, over every sequence of replies that three or four drives can give.

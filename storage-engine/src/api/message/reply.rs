@@ -116,7 +116,9 @@ impl ApiReply {
                 usage_error,
                 dead,
                 redundancy,
+                cluster,
             }) => {
+                f.put_some(tag::CLUSTER, &cluster.as_ref().map(|cluster| serde_json::json!(cluster).to_string()));
                 f.put_some(tag::REDUNDANCY, &redundancy.as_ref().map(redundancy_row));
                 f.put_some::<DeadRow>(
                     tag::DEAD_BYTES,
@@ -262,6 +264,8 @@ impl ApiReply {
                     tier_troubles: f.take(tag::TIER_TROUBLES)?.unwrap_or_default(),
                     inventory_troubles: f.take(tag::INVENTORY_TROUBLES)?.unwrap_or_default(),
                     buckets: f.take::<Vec<UsageRow>>(tag::USAGE)?.unwrap_or_default().into_iter().map(usage).collect(),
+                    cluster: (f.take::<String>(tag::CLUSTER)?.map(|json| serde_json::from_str(&json)).transpose())
+                        .map_err(|error| wire::Error::Malformed(error.to_string()))?,
                     usage_error: f.take(tag::USAGE_ERROR)?,
                     redundancy: f.take::<RedundancyRow>(tag::REDUNDANCY)?.map(redundancy),
                     dead: f.take::<DeadRow>(tag::DEAD_BYTES)?.map(|(in_logs, for_locks, for_readers)| DeadBytes {

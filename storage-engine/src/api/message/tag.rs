@@ -71,6 +71,8 @@ pub const INVENTORY_TROUBLES: u32 = 83;
 pub const BORN_SINCE: u32 = 81;
 pub const DEAD_BYTES: u32 = 84;
 pub const USAGE_ERROR: u32 = 89;
+/// The state of the store's nodes, as JSON.
+pub const CLUSTER: u32 = 111;
 
 /// Stores a value in the text field, encoded as JSON.
 pub(super) fn put_json<T: Serialize>(f: &mut Fields, value: &T) {

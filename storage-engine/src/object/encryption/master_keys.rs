@@ -35,7 +35,19 @@ impl Objects {
                 return Ok(());
             }
         };
-        let read = FileKeys::new(service::open_each(lines, encryptor.keys.service()).await, &before);
+        let mut read = FileKeys::new(service::open_each(lines, encryptor.keys.service()).await, &before);
+        if self.store_drives().is_empty() {
+            // A node that waits for its term has no drives on which to check the fingerprints.
+            let troubles = service::describe(&read.unopened);
+            encryptor.keys.hold(HeldKeys { keys: read.keys, troubles, ..HeldKeys::default() });
+            return Ok(());
+        }
+        let unshared = read.newest.as_deref().and_then(|name| encryptor.check_shared(name).err());
+        if unshared.is_some() {
+            // The newest key that is already in use stays in use.
+            let known = encryptor.remembered().await.unwrap_or_default();
+            read.newest = read.keys.iter().rev().map(|key| key.name.clone()).find(|name| known.contains_key(name));
+        }
         let known = match read.keys.iter().find(|key| Some(&key.name) == read.newest.as_ref()) {
             Some(newest) => encryptor.remembered_with(newest).await,
             None => encryptor.remembered().await,
@@ -43,7 +55,8 @@ impl Objects {
         let mut unusable: BTreeSet<String> = read.unopened.iter().map(|failure| failure.name.clone()).collect();
         match known {
             Ok(known) => {
-                let held = read.check(known, &file.display().to_string());
+                let mut held = read.check(known, &file.display().to_string());
+                held.troubles.extend(unshared.map(|error| error.to_string()));
                 unusable
                     .extend(held.known.keys().filter(|name| held.keys.iter().all(|key| key.name != **name)).cloned());
                 encryptor.keys.hold_loaded(held, unusable);
@@ -81,6 +94,7 @@ impl Encryptor {
         let held = self.keys.held().clone();
         let key = held.keys.iter().find(|key| key.name == name);
         let key = key.ok_or_else(|| KeyError::Unknown(name.into()))?;
+        self.check_shared(name)?;
         let known = self.remembered_with(key).await?;
         if known.get(name) != Some(&key.fingerprint()) {
             return Err(KeyError::Missing(format!(
@@ -90,6 +104,16 @@ impl Encryptor {
         }
         self.keys.hold(HeldKeys { known, ..held });
         Ok(())
+    }
+
+    /// Checks that every running node has a key. Any of them may become the primary, and must then decrypt with it.
+    fn check_shared(&self, name: &str) -> Result<(), KeyError> {
+        let nodes = self.cluster.get().map(|cluster| cluster.nodes_without_key(name)).unwrap_or_default();
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        let nodes = nodes.join(", ");
+        Err(KeyError::Missing(format!("master key {name} is missing on {nodes}; add it to the key file of every node")))
     }
 
     /// The fingerprints, by name, of all keys that were ever allowed to encrypt.

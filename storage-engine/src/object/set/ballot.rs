@@ -13,6 +13,7 @@ use super::hedge::ask_one;
 use super::misses::WriteWatch;
 use super::resolve::{Extent, KeyQuery, cover, newest, view_of};
 use crate::drive::interface::{RequestError, StoreDrive};
+use crate::drive::planted::{self, Planted};
 use crate::drive::{self};
 use crate::entropy;
 use crate::object::Error;
@@ -23,6 +24,7 @@ use crate::quorum::writer::{Tally, TallyState};
 use crate::record::{BucketId, EncodedRecord, Record};
 use crate::trace::{self, TracedWork};
 use crate::version::{Ballot, Hlc, Order, Version, VersionId};
+use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeSet;
@@ -134,7 +136,7 @@ impl ErasureSet {
             let mut record = Record::new(draft.bucket, (draft.make)(date, id, base), ballot);
             record.tested = tested;
             record.blobs = draft.data.blobs.clone();
-            record.missing = draft.data.missing;
+            record.missing = draft.data.missing | self.files_lost(&draft.data);
             record.default_encryption = draft.data.default_encryption.clone();
             record.pending_since = self.clock.now_millis();
             record.traceparent = draft.traceparent.clone();
@@ -147,6 +149,13 @@ impl ErasureSet {
         Err(Error::Unavailable(format!(
             "the write conflicted with concurrent writes to the same key {ATTEMPTS_MAX} times; retry the request"
         )))
+    }
+
+    /// Returns a bitmask of the drives that were reopened since they got their shard file of new data. Opening a drive
+    /// deletes the files that no record names.
+    fn files_lost(&self, data: &BlobSet) -> u32 {
+        let written_at = data.files_written_at.filter(|_| !planted::has(Planted::AcceptWithoutFile));
+        written_at.map_or(0, |resets| self.misses.reset_since(resets))
     }
 
     /// Sends one attempt to all drives. `None`: it is committed. `Some(max)`: it is aborted; an attempt with a ballot
@@ -168,10 +177,11 @@ impl ErasureSet {
             self.changed.note(record.bucket, record.key(), record.id());
         }
         let attempt = self.outcomes.open(record.ballot);
-        let mut asked = self.ask_all_in(epoch, record.bucket, record.key(), |slot| match data.can_confirm(slot) {
-            true => DriveOp::Accept { record: record.clone(), shards: data.shards_of(slot) },
-            false => DriveOp::Fence { version: record.id(), ballot: record.ballot },
-        });
+        let mut asked =
+            self.ask_all_in(epoch, record.bucket, record.key(), |slot| match data.can_confirm(slot, record.missing) {
+                true => DriveOp::Accept { record: record.clone(), shards: data.shards_of(slot) },
+                false => DriveOp::Fence { version: record.id(), ballot: record.ballot },
+            });
         let (fate, highest) = match asked.outcome().await {
             TallyState::Held => {
                 attempt.decided();
@@ -181,7 +191,7 @@ impl ErasureSet {
                 self.finish_in_background(asked, record, data, watch);
                 return Ok(None);
             }
-            TallyState::Denied { max } => (Box::pin(self.abort_denied(record)).await, max),
+            TallyState::Denied { max } => (Box::pin(self.abort_denied(record, &mut asked)).await, max),
             TallyState::Unknown if asked.tally.is_outdated() => (self.resolve(record).await, record.ballot),
             // A drive objects, for example because of a guard. The caller reads the key again, which decides the attempt.
             TallyState::Unknown if asked.tally.is_broken() => return Err(asked.error()),
@@ -191,10 +201,12 @@ impl ErasureSet {
             Ok(fate) => fate,
             Err(error) => {
                 self.was_full.fetch_or(matches!(error, Error::Full), Ordering::Relaxed);
+                // While a node is down, one drive that has seen a higher ballot is enough to miss the quorum.
+                let retry_above = Some(asked.tally.max()).filter(|max| self.nodes.is_some() && *max > Ballot::ZERO);
                 drop((asked, attempt));
                 // If this fails too, the next reader of the attempt repeats it.
-                drop(Box::pin(self.withdraw(record)).await);
-                return Err(error);
+                let is_withdrawn = matches!(Box::pin(self.withdraw(record)).await, Ok(true));
+                return retry_above.filter(|_| is_withdrawn).map(Some).ok_or(error);
             }
         };
         attempt.decided();
@@ -226,7 +238,11 @@ impl ErasureSet {
 
     /// Rule 12: a denied attempt must be aborted on W drives before the next one begins, or it could still win. If
     /// that fails, it is resolved as a reader would.
-    async fn abort_denied(&self, record: &Record) -> Result<AttemptFate, Error> {
+    async fn abort_denied(&self, record: &Record, asked: &mut Fanout) -> Result<AttemptFate, Error> {
+        // The drives usually agree, and a few more denials save the mark.
+        let needs_more = |tally: &Tally| tally.denials() + tally.holders() < self.quorum.write();
+        while self.nodes.is_some() && needs_more(&asked.tally) && asked.next().await.is_some() {}
+        self.mark_before_abort(record, asked.tally.denials()).await?;
         match self.abort(record.bucket, record.key(), record.id(), record.ballot).await {
             Ok(()) => Ok(AttemptFate::Aborted),
             Err(_) => self.resolve(record).await,
@@ -266,7 +282,7 @@ impl ErasureSet {
         epoch: u64,
     ) -> Result<Prepared, Error> {
         self.check_writable()?;
-        let ballot = self.clock.tick(floor);
+        let ballot = self.without_adoptions().await.map(|_none_running| self.clock.tick(floor))?;
         let mut asked = self.ask_all_in(epoch, draft.bucket, draft.key, |_| DriveOp::Prepare { ballot, version });
         let (mut views, mut max) = (Vec::new(), Ballot::ZERO);
         while views.len() < self.quorum.read() {
@@ -385,6 +401,7 @@ impl ErasureSet {
     ) -> Fanout {
         let mut tally = Tally::new(self.quorum, epoch);
         let calls = FuturesUnordered::new();
+        let in_order = self.nodes.as_ref().map(|nodes| nodes.lock_sending(key));
         for drive in &self.drives {
             let slot = drive.slot();
             if !is_asked(slot) {
@@ -393,9 +410,18 @@ impl ErasureSet {
             }
             let request = DriveRequest { epoch, bucket, key: key.to_owned(), op: op(slot) };
             let drive = drive.clone();
-            calls.push(Box::pin(async move { (slot, drive.call(request).await) }) as DriveCall);
+            let call: DriveCall = Box::pin(async move { (slot, drive.call(request).await) });
+            calls.push(if in_order.is_some() { started(call) } else { call });
         }
         Fanout { calls, epoch, tally, full: 0, refuse_held: false, is_abort_refused: false, why: None }
+    }
+}
+
+/// Polls a call once, which queues its request.
+fn started(mut call: DriveCall) -> DriveCall {
+    match tokio::task::unconstrained(&mut call).now_or_never() {
+        Some(reply) => Box::pin(std::future::ready(reply)),
+        None => call,
     }
 }
 

@@ -51,6 +51,8 @@ pub(crate) struct BlobSet {
     /// Set while the data is new, meaning that no record references it yet. The pin protects its shards from garbage
     /// collection. While this is set, a drive that lacks its shard does not count towards the write quorum.
     pub(crate) fresh: Option<Arc<Pin>>,
+    /// For new data in shard files, how often drives had been reopened when the files were created.
+    pub(crate) files_written_at: Option<u64>,
     /// The encryption that the bucket's default applied to a replica that arrived unencrypted. See
     /// [`Record::default_encryption`].
     pub(crate) default_encryption: Option<Box<Encryption>>,
@@ -77,12 +79,13 @@ impl BlobSet {
         self.blobs.extend(next.blobs.iter().cloned());
         self.missing |= next.missing;
     }
-    /// Whether the reply of the drive in `slot` counts towards the write quorum for a record with this data.
+    /// Whether the reply of the drive in `slot` counts towards the write quorum for a record with this data, whose
+    /// shards the drives in the bitmask `missing` lack.
     ///
     /// For new data, only drives that store their shard count. A write quorum of records therefore implies a write
     /// quorum of shards. That is at least k+1 shards, one more than a read needs, unless the set has only k drives.
-    pub(super) fn can_confirm(&self, slot: usize) -> bool {
-        self.fresh.is_none() || self.missing & (1 << slot) == 0
+    pub(super) fn can_confirm(&self, slot: usize, missing: u32) -> bool {
+        self.fresh.is_none() || missing & (1 << slot) == 0
     }
     /// Returns a copy that only has the inline shards of the drives in the bitmask `slots`.
     pub(super) fn only_for(&self, slots: u64) -> BlobSet {

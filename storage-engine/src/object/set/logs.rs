@@ -68,7 +68,8 @@ impl ErasureSet {
             let tails = self.read_tails(bucket, position, heads, limit, asks_all).await?;
             let mut doubtful = unflagged_on(&tails, self.quorum.write());
             // The logs do not show withdrawal marks, and this process only knows those of its own attempts.
-            doubtful.retain(|record| record.ballot <= self.started_at || !self.outcomes.lock().commit(record.ballot));
+            doubtful
+                .retain(|record| self.is_from_earlier(record.ballot) || !self.outcomes.lock().commit(record.ballot));
             if doubtful.is_empty() || !Box::pin(self.is_any_aborted(doubtful)).await? {
                 return Ok(tails);
             }

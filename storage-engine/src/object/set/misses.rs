@@ -5,6 +5,7 @@
 use crate::drive::HealingStage;
 use crate::drive::interface::StoreDrive;
 use crate::drive::planted::{self, Planted};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -29,11 +30,13 @@ pub(crate) enum Lag {
 pub(crate) struct DriveLag {
     pub(crate) lag: Lag,
     misses: u64,
+    /// The value of [`Misses::resets`] after the last reset of this drive.
     resets: u64,
 }
 
 /// Tracks all in-flight writes of the process, and the drives that miss them.
 pub(crate) struct Misses {
+    resets: AtomicU64,
     drives: Arc<LaggingDrives>,
     /// Shared by the writes that began since the last period was closed.
     period: Mutex<Arc<Period>>,
@@ -68,6 +71,7 @@ impl Misses {
         let lag = if is_new || planted::has(Planted::TrustedAtStart) { Lag::None } else { Lag::Unknown };
         let lags = Mutex::new(vec![DriveLag { lag, misses: 0, resets: 0 }; drives.len()]);
         Misses {
+            resets: AtomicU64::new(0),
             drives: Arc::new(LaggingDrives { drives: drives.to_vec(), lags }),
             period: Mutex::new(Arc::new(Period { opened: Instant::now() })),
             closed: Mutex::default(),
@@ -124,7 +128,18 @@ impl Misses {
     /// Records that nothing is known about the content of the drive in `slot`.
     pub(in crate::object) fn reset(&self, slot: usize) {
         let drive = &mut lock(&self.drives.lags)[slot];
-        *drive = DriveLag { lag: Lag::Unknown, resets: drive.resets + 1, ..*drive };
+        *drive = DriveLag { lag: Lag::Unknown, resets: self.resets.fetch_add(1, Ordering::AcqRel) + 1, ..*drive };
+    }
+
+    /// Returns the number of calls of [`reset`](Self::reset) so far.
+    pub(super) fn resets(&self) -> u64 {
+        self.resets.load(Ordering::Acquire)
+    }
+
+    /// Returns a bitmask of the drives that were reset after [`resets`](Self::resets) returned `before`.
+    pub(super) fn reset_since(&self, before: u64) -> u32 {
+        let lags = lock(&self.drives.lags);
+        lags.iter().enumerate().fold(0, |slots, (slot, lag)| slots | u32::from(lag.resets > before) << slot)
     }
 
     /// Records that a catch-up has given a drive every write that began before `settled`, a time that

@@ -327,14 +327,8 @@ impl ErasureSet {
         wanted: usize,
         extent: &Extent,
     ) -> Result<Vec<(usize, KeyView)>, Error> {
+        let wanted = wanted.max(self.drives_to_read(bucket));
         ask_some(self.drives_from(key), wanted, |drive| view_of(drive, bucket, key, extent.clone())).await
-    }
-
-    /// Returns all drives in rotated order. The first drive depends on the key, which spreads reads across the drives.
-    pub(super) fn drives_from(&self, key: &str) -> impl Iterator<Item = &Arc<dyn StoreDrive>> {
-        let start =
-            crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, key.as_bytes()) as usize % self.drives.len().max(1);
-        self.drives[start..].iter().chain(&self.drives[..start])
     }
 
     /// Commits or aborts one undecided write attempt, whoever started it (rules 22, 23 and 32).
@@ -364,8 +358,20 @@ impl ErasureSet {
                 return Err(withdrawn());
             }
             let answered = self.count_holders(&mut resolver, record).await;
+            if self.nodes.as_ref().is_some_and(|nodes| nodes.is_read_only) {
+                // Only the primary knows whether it is withdrawing the attempt (rule 40).
+                let why = "a write to this key is undecided, and this node has no primary to decide it";
+                return resolver.recorded_fate().ok_or_else(|| Error::Unavailable(why.into()));
+            }
             if let Some(fate) = resolver.fate() {
                 return self.conclude(record, fate).await;
+            }
+            if self.nodes.is_some() && self.is_from_earlier(record.ballot) {
+                if resolver.needs_adoption(answered) {
+                    return self.adopt_inherited(record).await;
+                }
+                let _promises_hold = self.without_adoptions().await?;
+                return self.force_decision(resolver, record, answered).await;
             }
             if self.clock.now_millis().saturating_sub(record.ballot.millis()) > WRITER_TIMEOUT_MILLIS
                 || pause > WRITER_TIMEOUT_MILLIS
@@ -424,14 +430,10 @@ impl ErasureSet {
                 "too few drives are online to decide whether an interrupted write was committed".into(),
             ));
         }
-        let ask = if can_commit { resolver.challenge(answered.count_ones() as usize) } else { Challenge::Fence };
-        // A forwarded record comes without shards: the drives that store it are marked as missing theirs.
-        let all_slots = (1u64 << self.quorum.n) - 1;
-        let mut forward = Record { acked: false, ..record.clone() };
-        if !record.blobs.is_empty() {
-            forward.missing |= u32::try_from(all_slots & !resolver.holders_with_shard()).unwrap_or(u32::MAX);
-        }
-        let forward = EncodedRecord::from(forward);
+        let is_inherited = self.nodes.is_some() && self.is_from_earlier(record.ballot);
+        let may_forward = can_commit && !is_inherited;
+        let ask = if may_forward { resolver.challenge(answered.count_ones() as usize) } else { Challenge::Fence };
+        let forward = self.without_shards(record, &resolver);
         // A voting drive that was not read may have a withdrawal mark, which its reply would not show (rule 32).
         let joining = self.drives.iter().filter(|drive| drive.standing().joins_above.is_some());
         let mut askable = joining.fold(answered, |slots, drive| slots | (1 << drive.slot()));
@@ -455,6 +457,16 @@ impl ErasureSet {
             (Err(_), Some(LossVerdict::Abort)) => self.conclude(record, AttemptFate::Aborted).await,
             (Err(_), Some(LossVerdict::Adopt)) => self.adopt(record, forward).await,
         }
+    }
+
+    /// Returns an attempt as it is sent to the drives that lack it: without shards, which it marks as missing there.
+    pub(super) fn without_shards(&self, record: &Record, resolver: &AttemptResolver) -> EncodedRecord {
+        let all_slots = (1u64 << self.quorum.n) - 1;
+        let mut forward = Record { acked: false, ..record.clone() };
+        if !record.blobs.is_empty() {
+            forward.missing |= u32::try_from(all_slots & !resolver.holders_with_shard()).unwrap_or(u32::MAX);
+        }
+        forward.into()
     }
 
     /// Sends a challenge to the drives in the bitmask `askable` that do not hold the attempt. Fails if their replies do not
@@ -510,6 +522,11 @@ impl ErasureSet {
             }
             None => {}
         }
+        self.commit_by_insert(record, decided).await
+    }
+
+    /// Stores an attempt on a write quorum regardless of promises, and commits it.
+    pub(super) async fn commit_by_insert(&self, record: &Record, decided: EncodedRecord) -> Result<AttemptFate, Error> {
         let watch = self.misses.watch();
         let op = |_| DriveOp::Insert { record: decided.clone(), shards: Vec::new() };
         let mut asked = self.ask_all(record.bucket, record.key(), op);
@@ -526,9 +543,12 @@ impl ErasureSet {
     }
 
     /// Makes the decision permanent: an abort is written to a quorum, and a commit is flagged in the background.
-    async fn conclude(&self, record: &Record, fate: AttemptFate) -> Result<AttemptFate, Error> {
+    pub(super) async fn conclude(&self, record: &Record, fate: AttemptFate) -> Result<AttemptFate, Error> {
         match fate {
-            AttemptFate::Aborted => self.abort(record.bucket, record.key(), record.id(), record.ballot).await?,
+            AttemptFate::Aborted => {
+                self.mark_before_abort(record, 0).await?;
+                self.abort(record.bucket, record.key(), record.id(), record.ballot).await?;
+            }
             AttemptFate::Committed => {
                 let (version, ballot) = (record.id(), record.ballot);
                 if !self.outcomes.lock().commit(ballot) {

@@ -74,7 +74,7 @@ impl ErasureSet {
         in_doubt: InDoubt,
     ) -> Result<Scan, Error> {
         let page = async |drive: Arc<dyn StoreDrive>| (drive.slot(), drive.scan(bucket, prefix, after, limit).await);
-        let pages = ask_some(&self.drives, self.quorum.read(), page).await?;
+        let pages = ask_some(self.drives_to_scan(), self.drives_to_read(bucket), page).await?;
         let merged = merge(&pages, limit).ok_or_else(|| Error::Unavailable("the index of a drive is corrupt".into()));
         let (mut scan, open) = merged?;
         let settle = async |(at, key, views): OpenKey| {

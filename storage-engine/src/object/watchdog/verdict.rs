@@ -4,7 +4,7 @@
 //! of the drives on other file systems. `docs/decisions/deadlines.md` explains the limits.
 use crate::drive::deadline::{Activity, Responsiveness};
 use crate::drive::interface::Probe;
-use crate::quorum::Quorum;
+use crate::quorum::SetQuorum;
 use std::time::Duration;
 
 /// The pause between two probes of a drive.
@@ -81,7 +81,7 @@ impl OtherDrives {
 }
 
 /// Advances all records by one tick, and returns the probe to start on each drive.
-pub(super) fn step(records: &mut [DriveRecord], samples: &[Sample], quorum: Quorum) -> Vec<Option<Probe>> {
+pub(super) fn step(records: &mut [DriveRecord], samples: &[Sample], quorum: SetQuorum) -> Vec<Option<Probe>> {
     let ended: Vec<_> = records.iter_mut().zip(samples).map(|(record, sample)| record.count(sample)).collect();
     // One at a time, because each drive that goes offline changes what the quorum can spare.
     for (slot, sample) in samples.iter().enumerate().filter(|(_, sample)| sample.is_running) {
@@ -108,7 +108,7 @@ pub(super) fn step(records: &mut [DriveRecord], samples: &[Sample], quorum: Quor
     records.iter_mut().zip(samples).map(next).collect()
 }
 
-fn others_of(slot: usize, records: &[DriveRecord], samples: &[Sample], quorum: Quorum) -> OtherDrives {
+fn others_of(slot: usize, records: &[DriveRecord], samples: &[Sample], quorum: SetQuorum) -> OtherDrives {
     let own = &samples[slot];
     let others = || records.iter().zip(samples).enumerate().filter(|(other, _)| *other != slot).map(|(_, peer)| peer);
     let is_apart = |sample: &Sample| own.device.is_none() || sample.device != own.device;
@@ -239,6 +239,7 @@ impl DriveRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::quorum::Quorum;
 
     const NEVER: u32 = u32::MAX;
 
@@ -272,7 +273,7 @@ mod tests {
                     probed: record.probe.filter(|(age, _)| *age >= latency).map(|_| true),
                 };
                 let samples: Vec<_> = self.records.iter().zip(self.latencies).map(sample).collect();
-                self.probes += step(&mut self.records, &samples, Quorum { n: 8, k: 4 }).iter().flatten().count();
+                self.probes += step(&mut self.records, &samples, Quorum { n: 8, k: 4 }.into()).iter().flatten().count();
             }
             self
         }

@@ -21,7 +21,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use file::{AuditFile, FileName};
-pub use keep::AuditKeeper;
+pub use keep::{ArchivedFile, AuditArchive, AuditKeeper, BucketArchive};
 pub use send::{AuditReceiver, AuditSender};
 
 /// A file is followed by the next one from this size on.

@@ -55,6 +55,11 @@ pub struct RequestGate {
 }
 
 impl RequestGate {
+    /// Makes this gate count failed logins together with `other`, so that a new term does not reset their throttling.
+    pub(crate) fn sharing_failures_of(self, other: &RequestGate) -> RequestGate {
+        RequestGate { failures: other.failures.clone(), ..self }
+    }
+
     /// Answers one request.
     ///
     /// # Errors

@@ -3,24 +3,29 @@
 //!
 //! An error or a panic on a connection closes only that connection.
 mod exchange;
+mod routed;
 mod stream;
 mod tls;
+
+pub use routed::{RequestRouter, RoutedConnections};
 
 use super::budget::{Account, BudgetShares, MemoryPool};
 use super::gate::RequestGate;
 use crate::config::Limits;
 use crate::identity::ServerCertificate;
-use crate::listen::{Accepted, Acceptor, ConnectionSlot, HANDSHAKE_MAX, SlotLimits, TimeoutStream, http1_server};
+use crate::listen::{
+    Accepted, Acceptor, ConnectionSlot, HANDSHAKE_MAX, SlotLimits, Stream, TimeoutStream, http1_server,
+};
 use crate::metrics::Metrics;
 use crate::s3::security::access::Connection;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use routed::Handler;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use stream::BudgetedStream;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -43,6 +48,7 @@ pub struct S3Listener {
 /// What one connection uses of the listener.
 struct Session {
     listener: Arc<S3Listener>,
+    handler: Arc<Handler>,
     account: Arc<Account>,
     large_buffers: Arc<Semaphore>,
     client: IpAddr,
@@ -52,17 +58,52 @@ struct Session {
 impl S3Listener {
     /// Serves connections until `stop`, then lets the requests in progress finish.
     pub async fn run(self: Arc<Self>, listener: TcpListener, limits: &Limits, stop: &CancellationToken) {
+        let drives = self.gate.objects.store_drives().len();
+        self.serve(listener, limits, drives, None, stop).await;
+    }
+
+    /// Serves like [`run`](Self::run) on a store of `drives` drives. With `routed`, its router answers instead of the gate.
+    pub(crate) async fn serve(
+        self: Arc<Self>,
+        listener: TcpListener,
+        limits: &Limits,
+        drives: usize,
+        routed: Option<RoutedConnections>,
+        stop: &CancellationToken,
+    ) {
         let shares = BudgetShares::of(limits);
         self.metrics.memory.budget_bytes.store(shares.total_bytes, Relaxed);
         self.metrics.memory.reservable_bytes.store(shares.pool_bytes, Relaxed);
-        let pool =
-            MemoryPool::new(shares.pool_bytes, self.gate.objects.store_drives().len(), STALL, self.metrics.clone());
+        let pool = MemoryPool::new(shares.pool_bytes, drives, STALL, self.metrics.clone());
         let large_buffers = Arc::new(Semaphore::new(shares.large_buffers));
         let slots = SlotLimits {
             connections_max: shares.connections_max as usize,
             per_address_max: limits.connections_per_address_max as usize,
             stall: STALL,
             waits_when_full: true,
+        };
+        let session = |handler: &Arc<Handler>, slot: &ConnectionSlot, client: SocketAddr| Session {
+            listener: self.clone(),
+            handler: handler.clone(),
+            account: Account::new(pool.clone(), slot.client(), slot.activity()),
+            large_buffers: large_buffers.clone(),
+            client: client.ip(),
+            stop: stop.clone(),
+        };
+        let handler = Arc::new(match &routed {
+            Some(routed) => Handler::ForClient(routed.router.clone()),
+            None => Handler::Gate(self.gate.clone()),
+        });
+        let from_nodes = SlotLimits { per_address_max: usize::MAX, ..slots };
+        let serve_nodes = async {
+            let Some(routed) = routed else { return };
+            let handler = Arc::new(Handler::ForNode(routed.router.clone()));
+            let mut acceptor = Acceptor::new("forwarded s3", routed, from_nodes);
+            while let Some(Accepted { stream, client, slot }) = acceptor.accept(stop).await {
+                let Some(slot) = slot else { continue };
+                acceptor.spawn(session(&handler, &slot, client).run_for_node(stream, slot));
+            }
+            acceptor.drain().await;
         };
         let serve = async {
             let mut acceptor = Acceptor::new("s3", listener, slots);
@@ -71,19 +112,12 @@ impl S3Listener {
                     self.refuse(&stream, client);
                     continue;
                 };
-                let session = Session {
-                    listener: self.clone(),
-                    account: Account::new(pool.clone(), slot.client(), slot.activity()),
-                    large_buffers: large_buffers.clone(),
-                    client: client.ip(),
-                    stop: stop.clone(),
-                };
-                acceptor.spawn(session.run(stream, slot));
+                acceptor.spawn(session(&handler, &slot, client).run(stream, slot));
             }
             acceptor.drain().await;
         };
         tokio::select! {
-            () = serve => {}
+            _ = async { tokio::join!(serve, serve_nodes) } => {}
             () = pool.reclaim() => {}
         }
     }
@@ -117,12 +151,16 @@ impl Session {
         }
     }
 
+    async fn run_for_node(self, stream: Box<dyn Stream>, slot: ConnectionSlot) {
+        slot.run(self.account.clone().scope(Box::pin(self.serve_http(stream, false)))).await;
+    }
+
     /// Serves the connection until the client closes it, or until its current request has finished after `stop`.
     async fn serve(&self, stream: TcpStream) {
         let Some(certificate) = &self.listener.certificate else { return self.serve_http(stream, false).await };
         let handshake = tls::handshake(stream, certificate.config(), HANDSHAKE_MAX);
         match self.stop.run_until_cancelled(handshake).await {
-            Some(Ok(stream)) => self.serve_http(stream, true).await,
+            Some(Ok(stream)) => self.serve_http(Box::new(stream) as Box<dyn Stream>, true).await,
             Some(Err(error)) => {
                 self.listener.metrics.handshake_failed();
                 tracing::debug!(client = %self.client, %error, "TLS handshake with an S3 client failed.");
@@ -131,15 +169,12 @@ impl Session {
         }
     }
 
-    async fn serve_http<T>(&self, stream: T, is_encrypted: bool)
-    where
-        T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn serve_http(&self, stream: impl Stream, is_encrypted: bool) {
         let from = Connection { client: self.client, is_encrypted };
         let stream = TimeoutStream::new(stream, self.account.activity.clone());
         let stream = BudgetedStream::new(stream, self.account.clone(), self.large_buffers.clone());
-        let (gate, account) = (self.listener.gate.clone(), self.account.clone());
-        let service = service_fn(move |request| exchange::answer(gate.clone(), account.clone(), request, from));
+        let (handler, account) = (self.handler.clone(), self.account.clone());
+        let service = service_fn(move |request| exchange::answer(handler.clone(), account.clone(), request, from));
         let mut connection = std::pin::pin!(http1_server().serve_connection(TokioIo::new(stream), service));
         let ended = tokio::select! {
             ended = connection.as_mut() => ended,

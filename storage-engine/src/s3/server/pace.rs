@@ -91,6 +91,13 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for PacedBody<B>
     }
 }
 
+/// Wraps the body of a request that is passed on to another node unchanged. It fails when it arrives too slowly. Call this in
+/// the task of the body's connection.
+pub fn forwarded_body(body: hyper::body::Incoming) -> impl Body<Data = Bytes, Error = io::Error> + Send + Unpin {
+    let (pace, end) = Default::default();
+    TimedBody { body, account: Account::current(), floor: PACE_LIMIT, pace, waiting: None, alarm: None, end }
+}
+
 /// A body that fails when it arrives too slowly, and reports its waits to its connection.
 struct TimedBody<B> {
     body: B,

@@ -199,6 +199,8 @@ struct BlobWriter<'a> {
     /// How many shards go through the kernel's cache if they are files; data comes first.
     cached: usize,
     pin: Pin,
+    /// How often drives had been reopened when the blob was begun.
+    resets: u64,
     output: ShardOutput,
     /// Some drive was full.
     is_full: bool,
@@ -238,6 +240,7 @@ impl<'a> BlobWriter<'a> {
             // Nobody waits for a replica, and parity is read only when a data shard is lost.
             cached: if !is_replica && set.unread.expects_reader() { k } else { 0 },
             pin: set.pins.keep(id),
+            resets: set.misses.resets(),
             output: ShardOutput::Inline(Vec::new()),
             is_full: false,
         };
@@ -339,6 +342,7 @@ impl<'a> BlobWriter<'a> {
         }
         let (mut shards, mut missing) = (vec![Vec::new(); n], 0u32);
         self.blob.size_bytes = if self.key.is_some() { sealed_bytes(size_bytes) } else { size_bytes };
+        let files_written_at = matches!(self.output, ShardOutput::Files(_)).then_some(self.resets);
         match std::mem::replace(&mut self.output, ShardOutput::Inline(Vec::new())) {
             ShardOutput::Inline(mut stripes) => {
                 for i in 0..n {
@@ -357,7 +361,12 @@ impl<'a> BlobWriter<'a> {
                 missing = lacking.fold(0, |bits, slot| bits | 1 << slot);
             }
         }
-        Ok(BlobSet { shards, fresh: Some(Arc::new(self.pin)), ..BlobSet::held(vec![self.blob], missing) })
+        Ok(BlobSet {
+            shards,
+            files_written_at,
+            fresh: Some(Arc::new(self.pin)),
+            ..BlobSet::held(vec![self.blob], missing)
+        })
     }
 
     /// Returns the answers of the working drives, with their slots. After an error the stream continues without the drive.

@@ -1,11 +1,13 @@
 //! Archives finished audit log files in a bucket, under compliance retention.
 use super::AuditLog;
 use crate::config::AuditBucket;
-use crate::object::{BodyClaims, Error, NewObject, Objects, Protection};
+use crate::object::{Body, BodyClaims, Error, NewObject, Objects, Protection};
 use crate::version::guard::{Retention, RetentionMode};
 use crate::worker::Worker;
+use async_trait::async_trait;
 use fast_md5::Md5;
 use futures::{StreamExt, TryStreamExt};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -23,13 +25,40 @@ const DAY_MILLIS: u64 = 24 * 60 * 60 * 1000;
 pub struct AuditKeeper {
     log: Arc<AuditLog>,
     objects: Objects,
-    bucket: AuditBucket,
+    archive: Arc<dyn AuditArchive>,
+}
+
+/// A finished audit file.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ArchivedFile {
+    /// Its key in the audit bucket.
+    pub name: String,
+    pub md5: [u8; 16],
+    pub size_bytes: u64,
+}
+
+/// The place that finished audit files are moved to.
+#[async_trait]
+pub trait AuditArchive: Send + Sync + 'static {
+    /// Stores a file durably. Storing the same file again has no effect.
+    async fn store(&self, file: ArchivedFile, body: Body) -> Result<(), Error>;
+}
+
+/// The audit bucket of a store that this process coordinates.
+pub struct BucketArchive {
+    pub objects: Objects,
+    pub bucket: AuditBucket,
 }
 
 impl AuditKeeper {
     /// Creates the task. `bucket` must exist and have Object Lock enabled.
     pub fn new(log: Arc<AuditLog>, objects: Objects, bucket: AuditBucket) -> AuditKeeper {
-        AuditKeeper { log, objects, bucket }
+        AuditKeeper::with_archive(log, objects.clone(), Arc::new(BucketArchive { objects, bucket }))
+    }
+
+    /// Creates the task for a node that may have to send its files to another one. `objects` only provides the time.
+    pub fn with_archive(log: Arc<AuditLog>, objects: Objects, archive: Arc<dyn AuditArchive>) -> AuditKeeper {
+        AuditKeeper { log, objects, archive }
     }
 
     /// Moves files until `stop` is cancelled. It may be dropped at any time: a file is deleted only once its copy is durable.
@@ -52,14 +81,19 @@ impl AuditKeeper {
     pub async fn keep_finished(&self) -> Result<(), Error> {
         for name in self.log.finished(self.objects.now_millis()).map_err(Error::Body)? {
             let path = name.within(&self.log.folder);
-            self.keep(&name.to_string(), &path).await?;
+            let (md5, size_bytes) = digest(&path).await.map_err(Error::Body)?;
+            let body = ReaderStream::new(File::open(&path).await.map_err(Error::Body)?).boxed();
+            self.archive.store(ArchivedFile { name: name.to_string(), md5, size_bytes }, body).await?;
             fs::remove_file(&path).await.map_err(Error::Body)?;
         }
         Ok(())
     }
+}
 
-    async fn keep(&self, name: &str, path: &Path) -> Result<(), Error> {
-        let (md5, size_bytes) = digest(path).await.map_err(Error::Body)?;
+#[async_trait]
+impl AuditArchive for BucketArchive {
+    async fn store(&self, file: ArchivedFile, body: Body) -> Result<(), Error> {
+        let ArchivedFile { ref name, md5, size_bytes } = file;
         // A process that died between the copy and the deletion left both.
         if let Ok(held) = self.objects.open(&self.bucket.name, name, None).await
             && held.version().birth.as_ref().is_some_and(|birth| birth.etag == hex::encode(md5))
@@ -76,8 +110,7 @@ impl AuditKeeper {
             expect: BodyClaims { md5: Some(md5), size_bytes: Some(size_bytes), ..BodyClaims::default() },
             ..NewObject::default()
         };
-        let file = File::open(path).await.map_err(Error::Body)?;
-        self.objects.put(&self.bucket.name, name, new, ReaderStream::new(file).boxed()).await.map(|_| ())
+        self.objects.put(&self.bucket.name, name, new, body).await.map(|_| ())
     }
 }
 

@@ -1,6 +1,6 @@
 //! One request and its response on an S3 connection: the listener's work before and after `gate.rs` handles the request.
+use super::routed::Handler;
 use crate::listen::Activity;
-use crate::s3::RequestGate;
 use crate::s3::security::access::Connection;
 use crate::s3::server::budget::{Account, NoMemory};
 use bytes::Bytes;
@@ -16,7 +16,7 @@ static CONTENT_SHA256: HeaderName = HeaderName::from_static("x-amz-content-sha25
 
 /// Answers a request, charging its memory to the connection's reservation.
 pub(super) async fn answer(
-    gate: RequestGate,
+    handler: Arc<Handler>,
     account: Arc<Account>,
     request: Request<Incoming>,
     from: Connection,
@@ -29,7 +29,11 @@ pub(super) async fn answer(
     let is_read = request.method() == Method::GET;
 
     account.begin_request(is_chunked);
-    let mut response = gate.answer(request, from).await?;
+    let mut response = match &*handler {
+        Handler::Gate(gate) => gate.answer(request, from).await?,
+        Handler::ForClient(router) => router.answer(request, Some(from)).await?,
+        Handler::ForNode(router) => router.answer(request, None).await?,
+    };
     // s3s reports some failed bodies as the client's fault, which the client would not retry.
     if account.was_refused() && response.status() != StatusCode::SERVICE_UNAVAILABLE {
         response = slow_down()?;

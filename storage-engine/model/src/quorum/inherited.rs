@@ -1,0 +1,29 @@
+//! Adoption of a write attempt that an earlier primary left undecided (commit protocol rule 38).
+//!
+//! While a node is down, fewer than W of the remaining drives may hold an attempt, and fewer than R may lack it. It may have
+//! been acknowledged, so it must be committed, although the drives that lack it may have promised to refuse it. That is safe
+//! unless somebody has acted on such a promise, which can have happened in two ways:
+//!
+//! - The attempt was aborted. Then R drives have its mark (rule 37), and any W drives show one.
+//! - A conditional write was committed because the attempt was absent. Any W drives show that write too.
+use super::participant::KeyView;
+use crate::record::{EncodedRecord, Record};
+use crate::version::{Ballot, Order};
+
+/// Returns the conditional writes that would have tested `attempt` if it had been committed, but tested an older state.
+/// If one of them is committed, `attempt` is not. The views must have all versions of the key.
+pub fn rivals<'v>(attempt: &Record, views: &'v [KeyView]) -> Vec<&'v EncodedRecord> {
+    fn order(record: &Record) -> Option<&Order> {
+        record.version.birth.as_ref().map(|birth| &birth.order)
+    }
+    let records = || views.iter().flat_map(|view| &view.records);
+    let is_older = |tested: Ballot| {
+        tested == Ballot::ZERO || records().any(|record| record.ballot == tested && order(record) < order(attempt))
+    };
+    let is_rival = |rival: &&EncodedRecord| {
+        rival.ballot > attempt.ballot
+            && rival.tested.is_some_and(is_older)
+            && !views.iter().any(|view| view.aborted(rival.id(), rival.ballot))
+    };
+    if attempt.version.is_live() { records().filter(is_rival).collect() } else { Vec::new() }
+}

@@ -1,0 +1,77 @@
+//! What the object layer knows about the nodes of a store that spans several.
+use serde::{Deserialize, Serialize};
+
+/// The nodes of a store, as this node sees them now.
+pub trait ClusterView: Send + Sync + 'static {
+    /// Returns the state of every node.
+    fn report(&self) -> ClusterReport;
+    /// Returns the running nodes whose master key file lacks the key with this name.
+    fn nodes_without_key(&self, name: &str) -> Vec<String>;
+}
+
+/// The state of a store's nodes, as one of them sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterReport {
+    /// The node that made this report.
+    pub reporter: String,
+    /// The name of the primary. Without one, the store accepts no writes.
+    pub primary: Option<String>,
+    /// A counter that increases with every takeover.
+    pub term: u64,
+    pub nodes: Vec<NodeReport>,
+    /// Problems of the store as a whole, such as why it has no primary.
+    pub problems: Vec<String>,
+}
+
+/// The state of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeReport {
+    pub name: String,
+    pub address: String,
+    pub role: NodeRole,
+    /// The node's release, or `None` if it cannot be reached.
+    pub release: Option<String>,
+    /// The slots of the node's drives.
+    pub slots: Vec<u32>,
+    /// Why the node is down or refused, or what an operator must fix there.
+    pub problems: Vec<String>,
+}
+
+/// What a node does in its store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum NodeRole {
+    /// It coordinates all requests.
+    Primary,
+    /// It serves its drives, and forwards requests to the primary.
+    Follower,
+    /// It has no primary, and serves reads if it reaches enough drives.
+    ReadOnly,
+    /// It is starting, or waiting for an election.
+    Waiting,
+    /// It answers, but its configuration, store or release does not match.
+    Refused,
+    /// It does not answer.
+    Down,
+    /// A later release has reported a role that this one does not know.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+impl NodeRole {
+    /// Returns the role's name in reports and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            NodeRole::Primary => "primary",
+            NodeRole::Follower => "follower",
+            NodeRole::ReadOnly => "read-only",
+            NodeRole::Waiting => "waiting",
+            NodeRole::Refused => "refused",
+            NodeRole::Down => "down",
+            NodeRole::Unknown => "unknown",
+        }
+    }
+}

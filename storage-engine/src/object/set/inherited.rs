@@ -1,0 +1,110 @@
+//! Decides the write attempts of earlier primaries, even while a node is down (commit protocol rules 37 and 38).
+//! `quorum/inherited.rs` explains why that is safe.
+use super::ErasureSet;
+use super::resolve::{Extent, view_of};
+use crate::drive::planted::{self, Planted};
+use crate::object::Error;
+use crate::quorum::inherited::rivals;
+use crate::quorum::participant::{DriveOp, DriveVerdict, KeyView};
+use crate::quorum::reader::{AttemptFate, AttemptResolver};
+use crate::quorum::withdrawal::MARK;
+use crate::record::{EncodedRecord, Record};
+use crate::version::Ballot;
+use futures::future::{BoxFuture, join_all};
+use std::time::Duration;
+use tokio::sync::RwLockReadGuard;
+use tokio::time::timeout;
+
+/// How long a request waits for adoptions, and an adoption for those requests.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How often an adoption starts again, with a higher ballot or after deciding a rival.
+const ROUNDS_MAX: usize = 16;
+
+/// The result of one round of adoption.
+enum Adoption {
+    Decided(AttemptFate),
+    /// This conditional write has to be decided first.
+    After(EncodedRecord),
+    /// Some drive has promised a higher ballot.
+    Stale(Ballot),
+}
+
+fn busy() -> Error {
+    Error::Unavailable("the writes that a takeover interrupted are still being decided".into())
+}
+
+impl ErasureSet {
+    /// Whether an attempt may come from an earlier process or an earlier primary.
+    pub(super) fn is_from_earlier(&self, ballot: Ballot) -> bool {
+        ballot <= self.started_at || self.clock.is_of_other_term(ballot)
+    }
+
+    /// Waits until no adoption is running, and keeps the next one from starting.
+    pub(super) async fn without_adoptions(&self) -> Result<Option<RwLockReadGuard<'_, ()>>, Error> {
+        let Some(nodes) = &self.nodes else { return Ok(None) };
+        timeout(LOCK_WAIT_MAX, nodes.adoption.read()).await.map(Some).map_err(|_| busy())
+    }
+
+    /// Stores the mark of an attempt that is about to be aborted, unless `denials` rule out its adoption anyway (rule 37).
+    pub(super) async fn mark_before_abort(&self, record: &Record, denials: usize) -> Result<(), Error> {
+        if self.nodes.is_none() || denials >= self.quorum.wide_read() || planted::has(Planted::AbortWithoutMark) {
+            return Ok(());
+        }
+        self.abort_on_read_quorum(record.bucket, record.key(), MARK, record.ballot).await
+    }
+
+    /// Commits an attempt of an earlier primary, or aborts it if a conditional write proves that it was not committed.
+    pub(super) fn adopt_inherited<'a>(&'a self, record: &'a Record) -> BoxFuture<'a, Result<AttemptFate, Error>> {
+        Box::pin(async move {
+            let mut floor = record.ballot;
+            for _ in 0..ROUNDS_MAX {
+                match self.try_adoption(record, floor).await? {
+                    Adoption::Decided(fate) => return Ok(fate),
+                    Adoption::Stale(max) => floor = max,
+                    Adoption::After(rival) => _ = self.resolve(&rival).await?,
+                }
+            }
+            Err(busy())
+        })
+    }
+
+    async fn try_adoption(&self, record: &Record, floor: Ballot) -> Result<Adoption, Error> {
+        let nodes = self.nodes.as_ref().filter(|_| !planted::has(Planted::NeverAdopted)).ok_or_else(busy)?;
+        let _alone = timeout(LOCK_WAIT_MAX, nodes.adoption.write()).await.map_err(|_| busy())?;
+        // After these promises, a conditional write that has missed the attempt is either visible or can never commit.
+        let (ballot, epoch) = (self.clock.tick(floor), self.epoch());
+        let mut asked =
+            self.ask_all(record.bucket, record.key(), |_| DriveOp::Prepare { ballot, version: record.id() });
+        let mut reads = Vec::new();
+        while let Some((slot, reply)) = asked.next().await {
+            if reply.is_some_and(|reply| reply.voting && matches!(reply.verdict, DriveVerdict::State(_))) {
+                reads.push(view_of(self.drives[slot].clone(), record.bucket, record.key(), Extent::All));
+            }
+        }
+        if asked.tally.denials() > 0 {
+            return Ok(Adoption::Stale(asked.tally.max()));
+        }
+        let mut resolver = AttemptResolver::new(self.quorum, epoch, record);
+        let (mut views, mut read) = (Vec::<KeyView>::new(), 0);
+        for (slot, view) in join_all(reads).await {
+            let Ok(view) = view else { continue };
+            resolver.view(slot, &view);
+            read |= 1 << slot;
+            views.push(view);
+        }
+        if let Some(fate) = resolver.fate() {
+            return self.conclude(record, fate).await.map(Adoption::Decided);
+        }
+        if !resolver.needs_adoption(read) {
+            return Err(busy());
+        }
+        let rivals = rivals(record, &views);
+        if rivals.iter().any(|rival| rival.acked) {
+            return self.conclude(record, AttemptFate::Aborted).await.map(Adoption::Decided);
+        }
+        if let Some(rival) = rivals.first() {
+            return Ok(Adoption::After((*rival).clone()));
+        }
+        self.commit_by_insert(record, self.without_shards(record, &resolver)).await.map(Adoption::Decided)
+    }
+}

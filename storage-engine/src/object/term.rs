@@ -1,0 +1,55 @@
+//! The object layer of a store that spans several nodes. Each primary creates a new one, so no cache survives a takeover.
+use super::Objects;
+use super::cluster::{ClusterReport, ClusterView};
+use super::set::ErasureSet;
+use crate::clock::HlcClock;
+use crate::drive::DriveSlot;
+use crate::drive::interface::StoreDrive;
+use crate::drive::planted::{self, Planted};
+use crate::drive::superblock::FIRST_CLUSTER_EPOCH;
+use crate::quorum::SetQuorum;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The drives of all nodes, as one primary or one read-only node uses them.
+#[derive(Clone)]
+pub struct Term {
+    pub slots: Vec<Arc<DriveSlot>>,
+    pub quorum: SetQuorum,
+    /// The epoch with which a read quorum of the drives was fenced. `None` on a node that only reads.
+    pub epoch: Option<u64>,
+    /// The slots of this node, which are asked first.
+    pub local_slots: Range<usize>,
+}
+
+impl Objects {
+    /// Creates the object layer for `term`. It shares this one's clock, origin, metrics, master keys, tiers and view of the
+    /// nodes, and nothing that was read from drives.
+    pub fn for_term(&self, term: &Term) -> Objects {
+        let drives: Vec<_> = term.slots.iter().map(|slot| slot.clone() as Arc<dyn StoreDrive>).collect();
+        let ceiling = drives.iter().map(|drive| drive.ceiling()).max().unwrap_or_default();
+        let mut clock = HlcClock::new(self.0.clock.wall_clock(), ceiling);
+        if let Some(epoch) = term.epoch.filter(|_| !planted::has(Planted::EqualBallots)) {
+            clock = clock.in_term(epoch / FIRST_CLUSTER_EPOCH);
+        }
+        let set = ErasureSet::new(drives, term.quorum.n - term.quorum.k, clock, self.0.metrics.clone());
+        let set = set.across_nodes(term.quorum, term.epoch, term.local_slots.clone());
+        let objects = Objects::with_set(set, self.0.origin.clone());
+        objects.keys().copy_from(self.keys());
+        objects.set_tiers(self.0.tiers.all());
+        if let Some(cluster) = self.0.encryptor.cluster.get() {
+            objects.set_cluster(cluster.clone());
+        }
+        objects
+    }
+
+    /// Sets the view of the store's nodes. Only the first call has an effect.
+    pub fn set_cluster(&self, cluster: Arc<dyn ClusterView>) {
+        let _ = self.0.encryptor.cluster.set(cluster);
+    }
+
+    /// Returns the state of the store's nodes, or `None` if it runs on one machine.
+    pub fn cluster_report(&self) -> Option<ClusterReport> {
+        self.0.encryptor.cluster.get().map(|cluster| cluster.report())
+    }
+}
