@@ -1,0 +1,116 @@
+//! The control plane of a node. It has its own thread, so that a busy node neither looks dead nor causes an election.
+//!
+//! - `gossip` exchanges the nodes' states, and `directories` finds out what the drive directories contain.
+//! - `founding` decides which store the node belongs to, and `group` runs its part of the Raft group.
+//! - `commands` executes the operator's commands.
+mod commands;
+mod directories;
+pub mod founding;
+mod gossip;
+mod group;
+
+use crate::net::{self, HELLO_MAX, Plane, Purpose};
+use crate::shared::Shared;
+use directories::Directories;
+use futures::future::join_all;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_engine::listen::{Accepted, Acceptor, Activity, SlotLimits};
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+/// The limits of control connections and of those that have not named their plane yet.
+const LIMITS: SlotLimits = SlotLimits {
+    connections_max: 256,
+    per_address_max: usize::MAX,
+    stall: Duration::from_secs(1),
+    waits_when_full: true,
+};
+
+/// A connection for the data plane, which has not been authenticated yet.
+pub type DataConnection = (std::net::TcpStream, SocketAddr);
+
+/// Starts the control thread, which runs until `stop` is cancelled. The receiver completes when the thread has ended.
+pub fn start(
+    shared: Arc<Shared>,
+    listener: std::net::TcpListener,
+    drives: Vec<PathBuf>,
+    data: mpsc::Sender<DataConnection>,
+    stop: CancellationToken,
+) -> io::Result<oneshot::Receiver<io::Result<()>>> {
+    let run = async move {
+        let listener = TcpListener::from_std(listener)?;
+        let directories = Arc::new(Directories::new(shared.clone(), drives));
+        directories.survey().await;
+        let others = (0..shared.layout.nodes).filter(|node| *node != shared.node);
+        let watches: Vec<_> = others.map(|node| gossip::watch(&shared, node)).collect();
+        tokio::select! {
+            () = accept(&shared, listener, data, &stop) => {}
+            _ = join_all(watches) => {}
+            () = directories.keep_surveying() => {}
+            () = group::run(&shared, &directories) => {}
+        }
+        // Raft refers back to the shared state.
+        shared.consensus.send_replace(None);
+        Ok(())
+    };
+    let (finish, ended) = oneshot::channel();
+    std::thread::Builder::new().name("cluster-control".into()).spawn(move || {
+        let result = tokio::runtime::Builder::new_current_thread().enable_all().build().and_then(|runtime| {
+            let result = runtime.block_on(Box::pin(run));
+            // A thread may be blocked on a hung drive.
+            runtime.shutdown_timeout(Duration::from_secs(1));
+            result
+        });
+        drop(finish.send(result));
+    })?;
+    Ok(ended)
+}
+
+async fn accept(
+    shared: &Arc<Shared>,
+    listener: TcpListener,
+    data: mpsc::Sender<DataConnection>,
+    stop: &CancellationToken,
+) {
+    let mut acceptor = Acceptor::new("node", listener, LIMITS);
+    while let Some(Accepted { stream, client, slot }) = acceptor.accept(stop).await {
+        let Some(slot) = slot else { continue };
+        let connection = Box::pin(serve(shared.clone(), stream, client, slot.activity(), data.clone()));
+        acceptor.spawn(async move {
+            if let Some(Err(error)) = slot.run(connection).await {
+                tracing::debug!(%client, %error, "A connection to the node port has ended.");
+            }
+        });
+    }
+}
+
+async fn serve(
+    shared: Arc<Shared>,
+    mut tcp: TcpStream,
+    client: SocketAddr,
+    activity: Arc<Activity>,
+    data: mpsc::Sender<DataConnection>,
+) -> io::Result<()> {
+    match timeout(HELLO_MAX, tcp.read_u8()).await?? {
+        plane if plane == Plane::Data as u8 => {
+            return data.send((tcp.into_std()?, client)).await.map_err(io::Error::other);
+        }
+        plane if plane == Plane::Control as u8 => {}
+        _ => return Err(io::Error::other("the client is not a node")),
+    }
+    let (mut socket, purpose) = net::accept(tcp, &shared.tls, shared.hello(shared.node)).await?;
+    activity.clear_stall();
+    match purpose {
+        Purpose::State => gossip::publish(&shared, socket).await,
+        Purpose::Raft(group) => group::serve(&shared, group, socket).await,
+        Purpose::Command(command) => net::send(&mut socket, &commands::execute(&shared, command).await).await,
+        _ => Err(io::ErrorKind::Unsupported.into()),
+    }
+}

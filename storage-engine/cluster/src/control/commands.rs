@@ -1,0 +1,87 @@
+//! Executes the operator's commands. Each one succeeds only when its result can be seen.
+use crate::admin::{Answer, Command};
+use crate::net::{self, Purpose};
+use crate::shared::Shared;
+use crate::state::Nodes;
+use std::time::Duration;
+use storage_engine::object::cluster::{ClusterView, NodeRole};
+use tokio::time::timeout;
+
+/// How long a command waits for its result.
+const RESULT_MAX: Duration = Duration::from_secs(30);
+
+pub async fn execute(shared: &Shared, command: Command) -> Answer {
+    let running = async {
+        match command {
+            Command::Status => Answer::Done(shared.report()),
+            Command::MovePrimary { to } => move_primary(shared, to).await,
+            Command::Recover => recover(shared).await,
+        }
+    };
+    timeout(RESULT_MAX, running).await.unwrap_or_else(|_| {
+        let late = format!("the expected node has not become the primary within {} s", RESULT_MAX.as_secs());
+        Answer::Failed([vec![late], shared.report().problems].concat().join("; "))
+    })
+}
+
+async fn move_primary(shared: &Shared, to: Option<String>) -> Answer {
+    let nodes = shared.nodes();
+    let Some((primary, _)) = nodes.primary() else { return Answer::Failed("the store has no primary to move".into()) };
+    if primary != shared.node {
+        let passed_on = async {
+            net::receive::<Answer>(&mut shared.dial(primary, Purpose::Command(Command::MovePrimary { to })).await?)
+                .await
+        };
+        return passed_on.await.unwrap_or_else(|error| Answer::Failed(format!("cannot reach the primary: {error}")));
+    }
+    let candidates =
+        || nodes.up().filter(|(_, state)| state.is_candidate).map(|(node, _)| (node, &*shared.members[node].name));
+    let target = match &to {
+        Some(to) => candidates().find(|(_, name)| name == to).map(|(node, _)| node),
+        None => nodes.successor(),
+    };
+    let Some(target) = target else {
+        let names: Vec<&str> = candidates().map(|(_, name)| name).collect();
+        let who = to.map_or_else(|| "no other node can".to_owned(), |name| format!("{name:?} cannot"));
+        return Answer::Failed(format!("{who} become the primary now; the candidates are {}", names.join(", ")));
+    };
+    if target != primary {
+        shared.move_to.send_replace(Some(target));
+        shared.until(&|nodes| nodes.primary().is_some_and(|(node, _)| node == target) && is_settled(nodes)).await;
+    }
+    Answer::Done(shared.report())
+}
+
+fn is_settled(nodes: &Nodes) -> bool {
+    nodes.up().all(|(_, state)| state.role != NodeRole::Waiting)
+}
+
+async fn recover(shared: &Shared) -> Answer {
+    let is_running = shared.consensus.borrow().is_some();
+    if let Some(why) = recovery_obstacle(&shared.nodes(), is_running) {
+        return Answer::Failed(why);
+    }
+    shared.recover.notify_one();
+    shared
+        .until(&|nodes| nodes.primary().is_some() && nodes.own().role != NodeRole::ReadOnly && is_settled(nodes))
+        .await;
+    Answer::Done(shared.report())
+}
+
+fn recovery_obstacle(nodes: &Nodes, is_running: bool) -> Option<String> {
+    let (found, needed) = (nodes.voting_drives(), nodes.layout.quorum().k);
+    Some(if nodes.up().any(|(_, state)| matches!(state.role, NodeRole::Primary | NodeRole::Follower)) {
+        "the store has a primary, and needs no recovery".into()
+    } else if !nodes.has_majority(|state| state.store.is_some()) {
+        "too few nodes are up; start a replacement with empty drives for each lost node first".into()
+    } else if found < needed {
+        format!("only {found} of the {needed} drives needed to rebuild the data are left")
+    } else if !is_running || nodes.own >= nodes.layout.voters() || nodes.clock_error(nodes.own).is_some() {
+        format!(
+            "this node cannot become the primary; run the command on another of the first {}",
+            nodes.layout.voters()
+        )
+    } else {
+        return None;
+    })
+}

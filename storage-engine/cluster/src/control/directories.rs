@@ -1,0 +1,212 @@
+//! [`Directories`]: surveys a node's drive directories, formats those of a new store, and keeps the Raft state in each.
+//!
+//! The state is `cluster/state.json`. Of its copies, the one with the latest group and the highest serial number counts.
+use crate::lock;
+use crate::shared::Shared;
+use crate::state::{Directory, Group};
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use storage_engine::drive::folder::{self, CLUSTER, SetLayout};
+use storage_engine::drive::superblock::Superblock;
+use storage_engine::drive::{OpenError, disk, mounts};
+use storage_engine::entropy;
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
+
+const STATE_FILE: &str = "state.json";
+const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a survey waits for a directory.
+const SURVEY_MAX: Duration = Duration::from_secs(3);
+/// How long saving waits for the first copy, and for the others after that.
+const SAVE_MAX: Duration = Duration::from_secs(30);
+const COPIES_GRACE: Duration = Duration::from_millis(20);
+
+/// The content of the state file.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Saved {
+    /// The node's position in the member list. The state of another node is never used.
+    pub node: usize,
+    pub serial: u64,
+    /// The group, with the map that it had when this node joined.
+    pub group: Group,
+    pub is_founder: bool,
+    pub raft: Option<serde_json::Value>,
+}
+
+/// One drive directory. Its methods block.
+struct Place {
+    path: PathBuf,
+    slot: usize,
+    /// The layout of the store, apart from its ID.
+    layout: SetLayout,
+    /// Held while a thread uses the directory, so that a hung one takes only one thread.
+    turn: Arc<tokio::sync::Mutex<()>>,
+    saved: Mutex<Option<Saved>>,
+}
+
+impl Place {
+    async fn blocking<T: Send + 'static>(self: &Arc<Self>, work: impl FnOnce(&Self) -> T + Send + 'static) -> T {
+        let (place, turn) = (self.clone(), self.turn.clone().lock_owned().await);
+        crate::blocking(move || (work(&place), turn).0).await
+    }
+
+    fn survey(&self) -> Directory {
+        // A damaged copy counts as missing, and the next change replaces it.
+        let text = fs::read(self.path.join(CLUSTER).join(STATE_FILE)).unwrap_or_default();
+        let saved = serde_json::from_slice::<Saved>(&text).ok();
+        let (drive_of, usable) = match folder::inspect(&self.path) {
+            Ok(block) => {
+                let layout = SetLayout { store: block.store, ..self.layout };
+                (Some(block.store), layout.check(&block, self.slot, &self.path))
+            }
+            Err(OpenError::Empty { .. } | OpenError::Missing { .. }) => (None, mounts::check(&self.path)),
+            Err(error) => (None, Err(error)),
+        };
+        let directory = Directory {
+            path: self.path.display().to_string(),
+            store: drive_of.or(saved.as_ref().map(|saved| saved.group.store)),
+            has_drive: drive_of.is_some(),
+            has_raft_state: saved.is_some(),
+            problem: usable.err().map(|error| error.reason()),
+        };
+        *lock(&self.saved) = saved;
+        directory
+    }
+
+    /// Checks that the directory may be written for this store, and returns whether it has a drive.
+    fn check(&self, store: Uuid) -> io::Result<bool> {
+        match self.survey() {
+            Directory { problem: Some(problem), .. } => Err(io::Error::other(problem)),
+            Directory { store: Some(other), .. } if other != store => {
+                Err(io::Error::other("it belongs to another store"))
+            }
+            Directory { has_drive, .. } => Ok(has_drive),
+        }
+    }
+
+    fn save(&self, saved: &Saved, creates: bool) -> io::Result<()> {
+        self.check(saved.group.store)?;
+        let directory = self.path.join(CLUSTER);
+        if !directory.exists() {
+            fs::DirBuilder::new().recursive(creates).create(&directory)?;
+            File::open(&self.path)?.sync_all()?;
+        }
+        let new = directory.join(STATE_FILE).with_added_extension("new");
+        let mut file = File::create(&new)?;
+        file.write_all(&serde_json::to_vec(saved)?)?;
+        file.sync_all()?;
+        fs::rename(new, directory.join(STATE_FILE))?;
+        File::open(directory)?.sync_all()
+    }
+
+    fn format(&self, store: Uuid) -> io::Result<()> {
+        if self.check(store)? {
+            return Ok(());
+        }
+        fs::create_dir_all(&self.path)?;
+        let _lock = folder::lock(&self.path).map_err(io::Error::other)?;
+        let SetLayout { drives, parity, .. } = self.layout;
+        let mut block = Superblock::new(store, entropy::id(), entropy::id(), self.slot as u8, drives, parity);
+        block.store(&disk::Directory::new(&self.path))
+    }
+
+    fn named(&self, error: io::Error) -> io::Error {
+        io::Error::new(error.kind(), format!("cannot write to {}: {error}", self.path.display()))
+    }
+}
+
+/// The drive directories of this node.
+pub struct Directories {
+    shared: Arc<Shared>,
+    places: Vec<Arc<Place>>,
+    /// The state that was last saved, and whether missing directories may be created for it.
+    latest: Arc<Mutex<Option<(Saved, bool)>>>,
+}
+
+impl Directories {
+    pub fn new(shared: Arc<Shared>, paths: Vec<PathBuf>) -> Directories {
+        let layout =
+            SetLayout { store: Uuid::nil(), drives: shared.layout.drives() as u8, parity: shared.layout.parity as u8 };
+        let place =
+            |(path, slot)| Arc::new(Place { path, slot, layout, turn: Arc::default(), saved: Mutex::default() });
+        let places = paths.into_iter().zip(shared.layout.slots_of(shared.node)).map(place).collect();
+        Directories { shared, places, latest: Arc::default() }
+    }
+
+    /// Tells the other nodes what the directories contain now.
+    pub async fn survey(&self) {
+        let mut surveys = Vec::new();
+        for place in &self.places {
+            surveys.push(async move {
+                timeout(SURVEY_MAX, place.blocking(Place::survey)).await.unwrap_or_else(|_| {
+                    let path = place.path.display().to_string();
+                    Directory { problem: Some(format!("{path} is not responding")), path, ..Directory::default() }
+                })
+            });
+        }
+        let directories = join_all(surveys).await;
+        self.shared.update(|state| state.directories = directories);
+    }
+
+    /// Surveys the directories regularly, and gives a new or late one the current state.
+    pub async fn keep_surveying(&self) {
+        loop {
+            sleep(SURVEY_INTERVAL).await;
+            self.survey().await;
+            let version = |saved: &Saved| (saved.group.id, saved.serial);
+            let latest = lock(&self.latest).as_ref().map(|(saved, _)| version(saved));
+            for place in &self.places {
+                if lock(&place.saved).as_ref().map(version) < latest {
+                    // The survey reports a directory that cannot be used.
+                    drop(timeout(SURVEY_MAX, self.write_latest(place)).await);
+                }
+            }
+        }
+    }
+
+    /// Returns the latest state that the surveys have found for this store.
+    pub fn load(&self, store: Uuid) -> Option<Saved> {
+        let copies = self.places.iter().filter_map(|place| lock(&place.saved).clone());
+        let own = copies.filter(|saved| saved.group.store == store && saved.node == self.shared.node);
+        own.max_by_key(|saved| (saved.group.id, saved.serial))
+    }
+
+    async fn write_latest(&self, place: &Arc<Place>) -> io::Result<()> {
+        let latest = self.latest.clone();
+        let write = move |place: &Place| {
+            let Some((saved, creates)) = lock(&latest).clone() else { return Ok(()) };
+            place.save(&saved, creates).map_err(|error| place.named(error))
+        };
+        place.blocking(write).await
+    }
+
+    /// Saves the state in every usable directory, and returns once one has it. `creates` creates missing directories.
+    pub async fn save(&self, saved: Saved, creates: bool) -> io::Result<()> {
+        *lock(&self.latest) = Some((saved, creates));
+        let mut writes: FuturesUnordered<_> = self.places.iter().map(|place| self.write_latest(place)).collect();
+        let mut result = Err(io::ErrorKind::NotFound.into());
+        while result.is_err() {
+            let Some(written) = timeout(SAVE_MAX, writes.next()).await? else { break };
+            result = written;
+        }
+        drop(timeout(COPIES_GRACE, async { while writes.next().await.is_some() {} }).await);
+        result
+    }
+
+    /// Formats the empty directories as drives of a new store.
+    pub async fn format(&self, store: Uuid) -> io::Result<()> {
+        for place in &self.places {
+            timeout(SAVE_MAX, place.blocking(move |place| place.format(store)))
+                .await?
+                .map_err(|error| place.named(error))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,240 @@
+//! [`DriveHost`]: runs the drives of one node, whoever the primary is, and remembers the highest fence that it has seen.
+use super::message::{Fence, Greeting, MemberList, Reply, Vacancy};
+use super::session::{Session, SessionState};
+use crate::lock;
+use futures::future::join_all;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use storage_engine::drive::interface::{DriveMaintenance, DriveMirror, LocalSource};
+use storage_engine::drive::local::LocalDrive;
+use storage_engine::drive::membership::merge_members;
+use storage_engine::drive::slot::JoinPlan;
+use storage_engine::drive::{Members, OpenError, planted};
+use storage_engine::entropy;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
+
+/// How often a directory without a working drive is checked, and the longest pause if checks are slow.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// How long a drive may take to show its superblock at startup, or to close.
+const DISK_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// The drives of one node.
+pub struct DriveHost {
+    first_slot: usize,
+    slots: Vec<Arc<HostedSlot>>,
+    /// The member list that the drives save in their superblocks.
+    saved_members: Members,
+    state: Mutex<HostState>,
+}
+
+#[derive(Default)]
+struct HostState {
+    fence: Fence,
+    /// The session of the latest primary.
+    leading: Option<Arc<SessionState>>,
+    members: MemberList,
+    is_closed: bool,
+}
+
+/// One directory of the node.
+pub(super) struct HostedSlot {
+    pub source: Arc<dyn LocalSource>,
+    /// The running drive and its handle.
+    content: Mutex<Result<(u64, LocalDrive), Vacancy>>,
+    /// Held while a thread uses the source, so that a hung directory takes only one thread.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl From<OpenError> for Vacancy {
+    fn from(error: OpenError) -> Vacancy {
+        Vacancy { why: error.reason(), can_be_filled: error.can_be_filled() }
+    }
+}
+
+/// The reason of a slot whose drive is about to be opened.
+const OPENING: &str = "the drive is being opened; if that lasts, check its disk";
+
+impl HostedSlot {
+    pub fn content(&self) -> Result<(u64, LocalDrive), Vacancy> {
+        lock(&self.content).clone()
+    }
+
+    /// Runs `work` on a thread that may block, after all earlier work on the slot. Once started, it runs to its end.
+    pub async fn blocking<T: Send + 'static>(self: &Arc<Self>, work: impl FnOnce(&Self) -> T + Send + 'static) -> T {
+        let (slot, turn) = (self.clone(), self.turn.clone().lock_owned().await);
+        crate::blocking(planted::carry(move || (work(&slot), turn).0)).await
+    }
+
+    /// Whether the directory holds the drive with this incarnation. If a running drive has left it, the drive is closed.
+    pub fn holds(&self, incarnation: Option<Uuid>) -> bool {
+        let holds = self.source.holds(incarnation);
+        if !holds && self.content().is_ok_and(|(_, drive)| drive.incarnation() == incarnation) {
+            Handle::current().block_on(self.close());
+        }
+        holds
+    }
+
+    /// Replaces the drive by a new one.
+    pub fn make(&self, plan: JoinPlan) {
+        Handle::current().block_on(self.close());
+        self.fill(self.source.make_local(plan));
+    }
+
+    fn fill(&self, opened: Result<LocalDrive, OpenError>) {
+        let handle = u64::from_le_bytes(entropy::secret());
+        *lock(&self.content) = opened.map(|drive| (handle, drive)).map_err(Vacancy::from);
+    }
+
+    async fn close(&self) {
+        let vacancy = Vacancy { why: OPENING.into(), can_be_filled: false };
+        let content = std::mem::replace(&mut *lock(&self.content), Err(vacancy));
+        if let Ok((_, drive)) = content {
+            drop(timeout(DISK_WAIT_MAX, drive.close()).await);
+        }
+    }
+}
+
+impl DriveHost {
+    /// Reads the superblocks of a node's drives, the first of which belongs in `first_slot`. `members` must be the list that
+    /// the sources share.
+    pub async fn new(first_slot: usize, sources: Vec<Arc<dyn LocalSource>>, members: Members) -> Arc<DriveHost> {
+        let slot = |source| {
+            let content = Mutex::new(Err(Vacancy { why: OPENING.into(), can_be_filled: false }));
+            Arc::new(HostedSlot { source, content, turn: Arc::default() })
+        };
+        let slots = sources.into_iter().map(slot).collect();
+        let host = Arc::new(DriveHost { first_slot, slots, saved_members: members, state: Mutex::default() });
+        let mut reads = Vec::new();
+        for slot in &host.slots {
+            let host = host.clone();
+            reads.push(slot.blocking(move |slot| drop(host.read_superblock(slot))));
+        }
+        drop(timeout(DISK_WAIT_MAX, join_all(reads)).await);
+        host
+    }
+
+    /// Opens the drives, and those that are put in their place later, until the future is dropped.
+    pub async fn keep_open(self: Arc<Self>) {
+        join_all(self.slots.iter().map(|slot| self.keep_slot_open(slot)).collect::<Vec<_>>()).await;
+    }
+
+    async fn keep_slot_open(self: &Arc<Self>, slot: &Arc<HostedSlot>) {
+        loop {
+            let (host, begun) = (self.clone(), Instant::now());
+            if !slot.content().is_ok_and(|(_, drive)| drive.takes_writes()) {
+                slot.blocking(move |slot| host.reopen(slot)).await;
+            }
+            // A damaged log is read in vain each time.
+            let pause = if slot.content().is_ok() { Duration::ZERO } else { begun.elapsed() * 20 };
+            sleep(pause.clamp(CHECK_INTERVAL, CHECK_PAUSE_MAX)).await;
+        }
+    }
+
+    fn reopen(&self, slot: &HostedSlot) {
+        if let Ok((_, drive)) = slot.content() {
+            // A disk that has failed is not tried again, but there may be another one in its place.
+            if drive.takes_writes() || (!drive.health().has_lost_folder && slot.source.holds(drive.incarnation())) {
+                return;
+            }
+            Handle::current().block_on(slot.close());
+        }
+        if !lock(&self.state).is_closed {
+            slot.fill(self.read_superblock(slot).and_then(|()| slot.source.open_local()));
+        }
+    }
+
+    /// Takes over a drive's fence and member list. This comes before anybody can use the drive.
+    fn read_superblock(&self, slot: &HostedSlot) -> Result<(), OpenError> {
+        let block = slot.source.superblock()?;
+        self.learn(&MemberList { epoch: block.epoch, places: block.members });
+        let mut state = lock(&self.state);
+        if Fence::of_epoch(block.epoch) > state.fence {
+            state.fence = Fence::of_epoch(block.epoch);
+            state.leading.iter().for_each(|session| session.end());
+        }
+        Ok(())
+    }
+
+    pub(super) fn learn(&self, list: &MemberList) {
+        let known = &mut lock(&self.state).members;
+        known.places = merge_members(vec![(known.epoch, &known.places), (list.epoch, &list.places)]);
+        known.epoch = known.epoch.max(list.epoch);
+        self.saved_members.learn(&known.places);
+    }
+
+    /// Begins or joins a session (commit protocol rule 35). Returns the reply, and the session unless it is refused.
+    pub(super) async fn greet(self: &Arc<Self>, greeting: Greeting) -> (Reply, Option<Session>) {
+        let state = match self.admit(greeting) {
+            Ok(state) => state,
+            Err(refusal) => return (*refusal, None),
+        };
+        state.outwait_predecessors().await;
+        let reply = Reply::Begun { session: state.id, members: lock(&self.state).members.clone() };
+        (reply, Some(Session { host: self.clone(), state }))
+    }
+
+    fn admit(&self, greeting: Greeting) -> Result<Arc<SessionState>, Box<Reply>> {
+        let mut state = lock(&self.state);
+        match greeting {
+            _ if state.is_closed => Err(Reply::Gone("it is stopping".into()).into()),
+            Greeting::Read => Ok(SessionState::new(None, None)),
+            Greeting::Join { session } => {
+                let leading = state.leading.clone().filter(|leading| leading.id == session);
+                leading.ok_or_else(|| Reply::Gone("the session has ended".into()).into())
+            }
+            Greeting::Lead { fence, resumes } if fence > state.fence || (resumes && fence == state.fence) => {
+                state.leading.iter().for_each(|session| session.end());
+                let session = SessionState::new(Some(fence), state.leading.as_deref());
+                (state.fence, state.leading) = (fence, Some(session.clone()));
+                Ok(session)
+            }
+            Greeting::Lead { .. } => Err(Reply::Fenced(state.fence).into()),
+        }
+    }
+
+    /// Returns the fence of the latest primary that this node knows of.
+    pub fn fence(&self) -> Fence {
+        lock(&self.state).fence
+    }
+
+    pub(super) fn slot(&self, slot: usize) -> Option<&Arc<HostedSlot>> {
+        self.slots.get(slot.checked_sub(self.first_slot)?)
+    }
+
+    pub(super) fn drive(&self, handle: u64) -> Option<LocalDrive> {
+        self.slots.iter().find_map(|slot| match &*lock(&slot.content) {
+            Ok((own, drive)) if *own == handle => Some(drive.clone()),
+            _ => None,
+        })
+    }
+
+    pub(super) fn drives(&self) -> impl Iterator<Item = (u64, LocalDrive)> {
+        self.slots.iter().filter_map(|slot| slot.content().ok())
+    }
+
+    /// Returns the number of drives that are online and are not being rebuilt.
+    pub fn voting_drives(&self) -> usize {
+        self.drives().filter(|(_, drive)| drive.takes_writes() && drive.standing().joins_above.is_none()).count()
+    }
+
+    /// Whether every drive that can be used is among the handles that the primary reports as `in_sync`.
+    pub(crate) fn has_caught_up(&self, in_sync: &[u64]) -> bool {
+        self.slots.iter().all(|slot| match slot.content() {
+            Ok((handle, drive)) => in_sync.contains(&handle) || !drive.takes_writes(),
+            Err(vacancy) => !vacancy.can_be_filled && vacancy.why != OPENING,
+        })
+    }
+
+    /// Ends the primary's session and closes the drives.
+    pub async fn close(&self) {
+        {
+            let mut state = lock(&self.state);
+            state.is_closed = true;
+            state.leading.iter().for_each(|session| session.end());
+        }
+        join_all(self.slots.iter().map(|slot| slot.close()).collect::<Vec<_>>()).await;
+    }
+}

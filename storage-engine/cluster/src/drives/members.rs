@@ -1,0 +1,78 @@
+//! [`TermMembers`]: which drive belongs in each slot during a term, and how far its log has been synced.
+//!
+//! Heartbeats take this list to all superblocks. The next primary can then recognise a drive that was restored from a copy.
+use super::message::MemberList;
+use crate::lock;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use storage_engine::drive::Lsn;
+use storage_engine::drive::membership::merge_members;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+#[derive(Default)]
+pub(super) struct TermMembers(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// The lists that the nodes have sent, until the term's own is settled.
+    received: Vec<MemberList>,
+    settled: Option<MemberList>,
+    admitted: BTreeMap<usize, Admitted>,
+}
+
+struct Admitted {
+    handle: u64,
+    head: watch::Receiver<Lsn>,
+}
+
+impl TermMembers {
+    /// Adds the list of a node. A node that comes late may know later positions, but no longer decides about drives.
+    pub fn receive(&self, list: MemberList) {
+        let mut state = lock(&self.0);
+        match &mut state.settled {
+            Some(own) => own.places = merge_members(vec![(1, &own.places), (0, &list.places)]),
+            None => state.received.push(list),
+        }
+    }
+
+    /// Combines the received lists into that of the term.
+    pub fn settle(&self, epoch: u64, drives: usize) {
+        let mut state = lock(&self.0);
+        let mut places = merge_members(state.received.iter().map(|list| (list.epoch, &list.places)).collect());
+        places.resize(drives, (Uuid::nil(), 0));
+        state.settled = Some(MemberList { epoch, places });
+    }
+
+    /// Returns the list with the current positions, once it is settled.
+    pub fn list(&self) -> Option<MemberList> {
+        let State { settled, admitted, .. } = &mut *lock(&self.0);
+        let list = settled.as_mut()?;
+        for (slot, drive) in admitted {
+            list.places[*slot].1 = list.places[*slot].1.max(*drive.head.borrow());
+        }
+        Some(list.clone())
+    }
+
+    /// Follows the log of a drive that has passed the check against the list.
+    pub fn admit(&self, slot: usize, incarnation: Uuid, handle: u64, head: watch::Receiver<Lsn>) {
+        let mut state = lock(&self.0);
+        state.settled.iter_mut().for_each(|list| list.places[slot].0 = incarnation);
+        state.admitted.insert(slot, Admitted { handle, head });
+    }
+
+    /// Expects a new drive in the slot, from the next epoch on (commit protocol rule 27).
+    pub fn announce(&self, slot: usize, incarnation: Uuid) {
+        let mut state = lock(&self.0);
+        state.admitted.remove(&slot);
+        if let Some(list) = &mut state.settled {
+            list.places[slot] = (incarnation, 0);
+            list.epoch += 1;
+        }
+    }
+
+    /// Returns the handle of the drive that was last admitted to the slot.
+    pub fn handle(&self, slot: usize) -> Option<u64> {
+        lock(&self.0).admitted.get(&slot).map(|drive| drive.handle)
+    }
+}

@@ -1,0 +1,145 @@
+//! [`ClusterDrives`]: takes over the drives of all nodes (commit protocol rule 35), or attaches them for reading (rule 40).
+use super::host::DriveHost;
+use super::link::{DriveNetwork, Links};
+use super::message::{Fence, Reply};
+use super::source::NodeSource;
+use crate::Layout;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_engine::drive::DriveSlot;
+use storage_engine::drive::interface::DriveMirror;
+use storage_engine::drive::slot::SlotState;
+use storage_engine::object::Term;
+use storage_engine::quorum::SetQuorum;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
+
+/// How long each step waits for its quorum.
+const STEP_MAX: Duration = Duration::from_secs(3);
+/// How long a step waits for the rest once it has its quorum. The healer attaches what comes later.
+const GRACE: Duration = Duration::from_millis(250);
+
+/// One node's position in a store, and its ways to all drives.
+#[derive(Clone)]
+pub struct Placement {
+    pub layout: Layout,
+    pub node: usize,
+    pub host: Arc<DriveHost>,
+    pub network: Arc<dyn DriveNetwork>,
+}
+
+/// Why a node has not become the primary.
+#[derive(Debug, thiserror::Error)]
+pub enum TakeoverError {
+    #[error("the drives have already seen term {}", .0.term)]
+    Fenced(Fence),
+    #[error("only {found} of the {needed} nodes needed for a takeover answer")]
+    TooFewNodes { found: usize, needed: usize },
+    #[error("only {found} of the {needed} drives needed for a takeover are intact and online")]
+    TooFewDrives { found: usize, needed: usize },
+}
+
+/// The drives of all nodes, for one term. When it is dropped, heartbeats stop and lost sessions are not renewed.
+pub struct ClusterDrives {
+    pub term: Term,
+    links: Arc<Links>,
+    keepers: Vec<AbortOnDropHandle<()>>,
+}
+
+impl ClusterDrives {
+    /// Fences a read quorum of drives, so that no earlier primary can complete a write. Every other drive is fenced before
+    /// it is used, so after the first write no earlier primary can complete a read either.
+    ///
+    /// # Errors
+    /// [`TakeoverError`]. The next attempt needs a higher fence.
+    pub async fn take_over(placement: Placement, fence: Fence, quorum: SetQuorum) -> Result<Self, TakeoverError> {
+        let needed = placement.layout.nodes / 2 + 1;
+        let mut drives = ClusterDrives::connect(placement, Some(fence), quorum, needed).await;
+        drives.check_fence()?;
+        // The member lists of a minority may all be outdated.
+        let found = drives.links.all().len();
+        if found < needed {
+            return Err(TakeoverError::TooFewNodes { found, needed });
+        }
+        drives.attach().await;
+        drives.check_fence()?;
+        let found = drives.term.slots.iter().filter(|slot| slot.incarnation().is_some()).count();
+        if found < quorum.read() {
+            return Err(TakeoverError::TooFewDrives { found, needed: quorum.read() });
+        }
+        Ok(drives)
+    }
+
+    /// Attaches the drives that can be reached, without changing them.
+    pub async fn for_reading(placement: Placement, quorum: SetQuorum) -> ClusterDrives {
+        let needed = quorum.read().max(quorum.k).div_ceil(placement.layout.drives_per_node);
+        let mut drives = ClusterDrives::connect(placement, None, quorum, needed).await;
+        drives.attach().await;
+        drives
+    }
+
+    /// Begins the sessions, and waits for `needed` of them unless fewer nodes are up.
+    async fn connect(placement: Placement, fence: Option<Fence>, quorum: SetQuorum, needed: usize) -> ClusterDrives {
+        let Placement { layout, node, .. } = placement;
+        let up = (0..layout.nodes).filter(|other| *other == node || placement.network.is_up(*other)).count();
+        let links = Arc::new(Links::new(placement, fence));
+        let keepers = (0..layout.nodes).map(|node| crate::spawn(links.clone().keep(node))).collect();
+        let mut current = links.current.subscribe();
+        for (wanted, limit) in [(needed.min(up), STEP_MAX), (up, GRACE)] {
+            let is_deposed = || links.deposed_by.borrow().is_some();
+            drop(timeout(limit, current.wait_for(|all| all.iter().flatten().count() >= wanted || is_deposed())).await);
+        }
+        let term =
+            Term { slots: Vec::new(), quorum, epoch: fence.map(Fence::epoch), local_slots: layout.slots_of(node) };
+        ClusterDrives { term, links, keepers }
+    }
+
+    async fn attach(&mut self) {
+        let Term { slots, quorum, epoch, .. } = &mut self.term;
+        self.links.members.settle(epoch.unwrap_or_default(), quorum.n);
+        let mut attaching = FuturesUnordered::new();
+        for slot in 0..quorum.n {
+            let source = Arc::new(NodeSource { links: self.links.clone(), slot, runtime: Handle::current() });
+            let late = source.error(Reply::Gone("the drive has not answered yet".into()));
+            slots.push(Arc::new(DriveSlot::with_storage(slot, source.clone(), Err(late))));
+            attaching.push(async move { (slot, source.attach().await) });
+        }
+        let (mut deadline, mut attached) = (Instant::now() + STEP_MAX, 0);
+        while let Ok(Some((slot, drive))) = timeout_at(deadline, attaching.next()).await {
+            attached += usize::from(drive.is_ok());
+            slots[slot].set_state(SlotState::of(drive));
+            if attached >= quorum.write() {
+                deadline = deadline.min(Instant::now() + GRACE);
+            }
+        }
+        self.links.slots.get_or_init(|| slots.iter().map(Arc::downgrade).collect());
+    }
+
+    /// Checks that no node has reported a later primary.
+    ///
+    /// # Errors
+    /// [`TakeoverError::Fenced`].
+    pub fn check_fence(&self) -> Result<(), TakeoverError> {
+        self.links.deposed_by.borrow().map_or(Ok(()), |fence| Err(TakeoverError::Fenced(fence)))
+    }
+
+    /// Returns the handles of the drives that are known to have every write.
+    pub fn in_sync(&self) -> Vec<u64> {
+        let handle = |slot: &Arc<DriveSlot>| {
+            // The handle is read first. It changes just before the slot's state does, while the old drive takes no writes.
+            let handle = self.links.members.handle(slot.slot());
+            handle
+                .filter(|_| matches!(slot.state(), SlotState::Voting { healing: None, drive } if drive.takes_writes()))
+        };
+        self.term.slots.iter().filter_map(handle).collect()
+    }
+
+    /// Ends all sessions, and fails the requests that are waiting for other nodes.
+    pub fn close(&self) {
+        self.keepers.iter().for_each(AbortOnDropHandle::abort);
+        self.links.all().iter().for_each(|link| link.close("the term has ended"));
+    }
+}

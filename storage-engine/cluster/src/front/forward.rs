@@ -1,0 +1,198 @@
+//! [`Forwarder`]: passes S3 requests to the primary unchanged, so that their signatures stay valid.
+//!
+//! Each request has an HTTP/1.1 connection to itself, so the primary's memory budget and timeouts apply as they do to a client.
+use crate::lock;
+use crate::net::Purpose;
+use crate::shared::Shared;
+use bytes::Bytes;
+use http_body_util::combinators::UnsyncBoxBody;
+use hyper::body::{Body, Frame, Incoming};
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::header::{EXPECT, HeaderName, HeaderValue};
+use hyper::{HeaderMap, Request};
+use hyper_util::rt::TokioIo;
+use s3s::HttpResponse;
+use std::collections::VecDeque;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use storage_engine::s3::{Connection, forwarded_body};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+/// The header with a forwarded request's [`Origin`]. It is only read on connections from other nodes.
+static ORIGIN: HeaderName = HeaderName::from_static("x-isthmus-origin");
+/// How long an unused connection is kept. The primary closes it only after twice that time.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+/// How long a connection may take to finish its previous request.
+const READY_MAX: Duration = Duration::from_millis(50);
+const BUFFER_BYTES: usize = 128 << 10;
+/// A response can have all headers of the request that stored the object, and those of S3.
+const HEADERS_MAX: usize = 160;
+
+/// Where a request comes from.
+#[derive(Clone, Copy)]
+pub struct Origin {
+    pub client: Connection,
+    /// How often the request has been forwarded.
+    pub hops: u8,
+}
+
+impl Origin {
+    /// Removes the origin from the headers of a forwarded request.
+    pub fn take(headers: &mut HeaderMap) -> Option<Origin> {
+        let value = headers.remove(&ORIGIN)?;
+        let mut fields = value.to_str().ok()?.split(' ');
+        let client = Connection { client: fields.next()?.parse().ok()?, is_encrypted: fields.next()? == "https" };
+        Some(Origin { client, hops: fields.next()?.parse().ok()? })
+    }
+
+    fn put(self, headers: &mut HeaderMap) {
+        let scheme = if self.client.is_encrypted { "https" } else { "http" };
+        let value = HeaderValue::try_from(format!("{} {scheme} {}", self.client.client, self.hops + 1));
+        headers.insert(&ORIGIN, value.expect("an address and a number are a header value"));
+    }
+}
+
+pub enum Forwarded {
+    Answered(HttpResponse),
+    /// The request was not sent, or is a read, so it can be tried again.
+    Repeatable(Request<Incoming>),
+    /// The outcome is unknown. Only the client may repeat the request.
+    Lost,
+}
+
+struct Upstream {
+    node: usize,
+    sender: SendRequest<RequestBody>,
+    _task: AbortOnDropHandle<()>,
+}
+
+type Pool = Arc<Mutex<VecDeque<(Instant, Upstream)>>>;
+
+pub struct Forwarder {
+    shared: Arc<Shared>,
+    idle: Pool,
+}
+
+impl Forwarder {
+    pub fn new(shared: Arc<Shared>) -> Forwarder {
+        Forwarder { shared, idle: Pool::default() }
+    }
+
+    pub async fn forward(&self, node: usize, request: Request<Incoming>, origin: Origin) -> Forwarded {
+        let Ok(mut upstream) = self.upstream(node).await else { return Forwarded::Repeatable(request) };
+        let (head, body) = request.into_parts();
+        let (again, body) = if head.method.is_safe() && body.is_end_stream() {
+            (Some(Request::from_parts(head.clone(), body)), UnsyncBoxBody::default())
+        } else {
+            (None, UnsyncBoxBody::new(forwarded_body(body)))
+        };
+        let mut request = Request::from_parts(head, RequestBody { body, go_ahead: None });
+        origin.put(request.headers_mut());
+        if request.headers().get(EXPECT).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"))
+            && request.version() > hyper::Version::HTTP_10
+        {
+            let (allow, go_ahead) = oneshot::channel();
+            let allow = Mutex::new(Some(allow));
+            request.body_mut().go_ahead = Some(go_ahead);
+            hyper::ext::on_informational(&mut request, move |_| _ = lock(&allow).take().map(|allow| allow.send(())));
+        }
+        match upstream.sender.send_request(request).await {
+            Ok(response) => Forwarded::Answered(response.map(|body| {
+                s3s::Body::http_body_unsync(ResponseBody { body, upstream: Some(upstream), idle: self.idle.clone() })
+            })),
+            Err(error) => {
+                tracing::debug!(?error, "A forwarded request has failed.");
+                again.map_or(Forwarded::Lost, Forwarded::Repeatable)
+            }
+        }
+    }
+
+    async fn upstream(&self, node: usize) -> io::Result<Upstream> {
+        loop {
+            let Some((since, mut upstream)) = lock(&self.idle).pop_front() else { break };
+            let sender = &mut upstream.sender;
+            if upstream.node == node
+                && since.elapsed() < IDLE_MAX
+                && (sender.is_ready() || matches!(timeout(READY_MAX, sender.ready()).await, Ok(Ok(()))))
+            {
+                return Ok(upstream);
+            }
+        }
+        Box::pin(self.connect(node)).await
+    }
+
+    async fn connect(&self, node: usize) -> io::Result<Upstream> {
+        let socket = TokioIo::new(self.shared.dial_while_up(node, Purpose::S3).await?);
+        let mut builder = http1::Builder::new();
+        builder.max_buf_size(BUFFER_BYTES).max_headers(HEADERS_MAX);
+        let (sender, connection) = builder.handshake(socket).await.map_err(io::Error::other)?;
+        let shared = self.shared.clone();
+        let _task = crate::spawn(async move {
+            tokio::select! {
+                biased;
+                _ = connection => {}
+                () = shared.until_silent(node) => {}
+            }
+        });
+        Ok(Upstream { node, sender, _task })
+    }
+}
+
+/// The body of a forwarded request. Its length is that of the request's headers.
+struct RequestBody {
+    body: UnsyncBoxBody<Bytes, io::Error>,
+    /// Completes when the primary has sent `100 Continue`. Reading the body then sends the same to the client.
+    go_ahead: Option<oneshot::Receiver<()>>,
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let this = self.get_mut();
+        if let Some(go_ahead) = &mut this.go_ahead {
+            // After a final response instead, the body is never read, and the primary closes the connection.
+            if go_ahead.is_terminated() || ready!(Pin::new(go_ahead).poll(context)).is_err() {
+                return Poll::Pending;
+            }
+            this.go_ahead = None;
+        }
+        Pin::new(&mut this.body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}
+
+/// The body of the primary's response. It has no size hint, because the listener would count that much memory.
+struct ResponseBody {
+    body: Incoming,
+    upstream: Option<Upstream>,
+    idle: Pool,
+}
+
+impl Body for ResponseBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        Pin::new(&mut self.get_mut().body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}
+
+impl Drop for ResponseBody {
+    fn drop(&mut self) {
+        lock(&self.idle).extend(self.upstream.take().map(|upstream| (Instant::now(), upstream)));
+    }
+}

@@ -1,0 +1,188 @@
+//! Connections between nodes. Each one begins with a byte that selects its [`Plane`], a mutual TLS handshake and a [`Hello`].
+//!
+//! A node is recognised by the URI in its certificate, which all nodes of a store share. Host names are not checked, so nodes
+//! can move to other addresses.
+mod tls;
+
+pub use tls::NodeTls;
+
+use crate::Layout;
+use crate::admin::Command;
+use crate::state::GroupId;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::time::Duration;
+use storage_engine::listen::Stream;
+use storage_engine::s3::ArchivedFile;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use uuid::Uuid;
+
+/// This program's release.
+pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
+/// The versions of the node protocol that this release speaks. A release that changes the protocol must still speak the
+/// newest version of the release before it.
+pub const PROTOCOLS: Protocols = Protocols { oldest: 1, newest: 1 };
+/// How long it may take to resolve an address and connect. A short limit finds a node soon after a partition has ended.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// How long the handshake and the hello may take.
+pub const HELLO_MAX: Duration = Duration::from_secs(10);
+/// The largest JSON message.
+const MESSAGE_BYTES_MAX: u32 = 1 << 20;
+
+pub type Socket = Box<dyn Stream>;
+
+/// A range of protocol versions. Two nodes use the newest one that both speak.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Protocols {
+    pub oldest: u32,
+    pub newest: u32,
+}
+
+/// The thread that serves a connection. Elections have their own, so that they do not wait behind requests.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Plane {
+    Control = b'C',
+    Data = b'D',
+}
+
+/// What a connection is for.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Purpose {
+    /// The node sends its state whenever it changes, and as a heartbeat.
+    State,
+    Raft(GroupId),
+    Command(Command),
+    Drives,
+    /// Forwarded S3 requests, as HTTP/1.1.
+    S3,
+    /// A replicator's connection to the private API, with its own TLS inside.
+    Api,
+    /// The bytes of an audit file for the audit bucket.
+    Audit(ArchivedFile),
+}
+
+impl Purpose {
+    fn plane(&self) -> Plane {
+        if matches!(self, Purpose::State | Purpose::Raft(_) | Purpose::Command(_)) {
+            Plane::Control
+        } else {
+            Plane::Data
+        }
+    }
+}
+
+/// The settings in which all nodes of a store must agree.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Agreement {
+    pub site: String,
+    pub names: Vec<String>,
+    pub layout: Layout,
+    /// The name of the node that is being called.
+    pub called: String,
+    /// `None` while a node has not found its store.
+    pub store: Option<Uuid>,
+}
+
+/// The first message of each side.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Hello {
+    pub protocols: Protocols,
+    pub release: String,
+    /// `None` from an operator's command.
+    pub agreement: Option<Agreement>,
+    /// `None` in the reply.
+    pub purpose: Option<Purpose>,
+}
+
+impl Hello {
+    /// Returns why this side cannot work with the node that sent `other`.
+    pub fn mismatch(&self, other: &Hello) -> Option<String> {
+        if self.protocols.oldest > other.protocols.newest || other.protocols.oldest > self.protocols.newest {
+            let (its, own) = (&other.release, &self.release);
+            return Some(format!("its release {its} is too far from release {own}; upgrade one release at a time"));
+        }
+        let (own, its) = self.agreement.as_ref().zip(other.agreement.as_ref())?;
+        let shape =
+            |layout: Layout| format!("{} drives per node with parity {}", layout.drives_per_node, layout.parity);
+        let stores = its.store.zip(own.store).unwrap_or_default();
+        let compared = [
+            ("site", its.site.clone(), own.site.clone()),
+            ("member list", its.names.join(", "), own.names.join(", ")),
+            ("layout", shape(its.layout), shape(own.layout)),
+            ("name", its.called.clone(), own.called.clone()),
+            ("store", stores.0.to_string(), stores.1.to_string()),
+        ];
+        let (what, its, own) = compared.into_iter().find(|(_, its, own)| its != own)?;
+        Some(format!("its {what} is {its:?}, but {own:?} was expected"))
+    }
+}
+
+/// Returns the error for a node that answers, but must not be used.
+pub fn refusal(why: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
+/// Connects to a node. An error of the kind `InvalidData` means that the node answers, but does not match.
+pub async fn connect(address: &str, tls: &NodeTls, mut hello: Hello, purpose: Purpose) -> io::Result<Socket> {
+    let silent = |_| io::Error::new(io::ErrorKind::TimedOut, "it does not answer");
+    let mut tcp = timeout(CONNECT_MAX, TcpStream::connect(address)).await.map_err(silent)??;
+    tcp.set_nodelay(true)?;
+    let greet = async {
+        tcp.write_u8(purpose.plane() as u8).await?;
+        let mut socket = tls.connect(tcp).await?;
+        hello.purpose = Some(purpose);
+        send(&mut socket, &hello).await?;
+        match hello.mismatch(&receive(&mut socket).await?) {
+            Some(why) => Err(refusal(why)),
+            None => Ok(socket),
+        }
+    };
+    timeout(HELLO_MAX, greet).await.map_err(silent)?
+}
+
+/// Authenticates a connection whose first byte has been read, and returns its purpose.
+pub async fn accept(tcp: TcpStream, tls: &NodeTls, own: Hello) -> io::Result<(Socket, Purpose)> {
+    let greet = async {
+        let mut socket = tls.accept(tcp).await?;
+        // The caller learns of a mismatch from this message, even if its own cannot be read here.
+        send(&mut socket, &own).await?;
+        let hello: Hello = receive(&mut socket).await?;
+        match (own.mismatch(&hello), hello.purpose) {
+            (None, Some(purpose)) => Ok((socket, purpose)),
+            (why, _) => Err(refusal(why.unwrap_or_else(|| "its hello has no purpose".into()))),
+        }
+    };
+    timeout(HELLO_MAX, greet).await?
+}
+
+pub async fn send(socket: &mut Socket, message: &impl Serialize) -> io::Result<()> {
+    send_bytes(socket, &serde_json::to_vec(message)?).await
+}
+
+pub async fn receive<T: DeserializeOwned>(socket: &mut Socket) -> io::Result<T> {
+    Ok(serde_json::from_slice(&receive_bytes(socket).await?)?)
+}
+
+/// Sends a message with its length.
+pub async fn send_bytes(socket: &mut Socket, message: &[u8]) -> io::Result<()> {
+    socket.write_all(&[&(message.len() as u32).to_be_bytes(), message].concat()).await?;
+    socket.flush().await
+}
+
+pub async fn receive_bytes(socket: &mut Socket) -> io::Result<Vec<u8>> {
+    let length = socket.read_u32().await.map_err(|error| match error.kind() {
+        io::ErrorKind::UnexpectedEof => io::Error::new(error.kind(), "the connection has closed"),
+        _ => error,
+    })?;
+    if length > MESSAGE_BYTES_MAX {
+        return Err(refusal(format!("it sent a message of {length} bytes, which exceeds the limit")));
+    }
+    let mut message = vec![0; length as usize];
+    socket.read_exact(&mut message).await?;
+    Ok(message)
+}

@@ -1,0 +1,100 @@
+//! Mutual TLS between the nodes of a store, with the certificate of its private API.
+use super::{Socket, refusal};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use std::io;
+use std::sync::Arc;
+use storage_engine::identity::{self, CaBundle, Configs, Identity};
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+/// The certificate of a store, and the CAs that issue those of its other nodes.
+pub struct NodeTls {
+    pub identity: Arc<Identity>,
+    pub authorities: Vec<CaBundle>,
+}
+
+impl NodeTls {
+    fn verifier(&self) -> SameStore {
+        let configs = self.identity.configs();
+        let algorithms = configs.client.crypto_provider().signature_verification_algorithms;
+        SameStore { configs, authorities: self.authorities.clone(), uri: self.identity.uri(), algorithms }
+    }
+
+    pub(super) async fn connect(&self, tcp: TcpStream) -> io::Result<Socket> {
+        let verifier = self.verifier();
+        let mut config = ClientConfig::clone(&verifier.configs.client);
+        config.dangerous().set_certificate_verifier(Arc::new(verifier));
+        let name = ServerName::from(tcp.peer_addr()?.ip());
+        Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, tcp).await?))
+    }
+
+    pub(super) async fn accept(&self, tcp: TcpStream) -> io::Result<Socket> {
+        let verifier = self.verifier();
+        let stream = TlsAcceptor::from(verifier.configs.server.clone()).accept(tcp).await?;
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        verifier.verify(chain, UnixTime::now()).map_err(|error| refusal(error.to_string()))?;
+        Ok(Box::new(stream))
+    }
+}
+
+/// Accepts a valid certificate that has the same URI as this node's.
+#[derive(Debug)]
+struct SameStore {
+    configs: Configs,
+    authorities: Vec<CaBundle>,
+    uri: Option<String>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl SameStore {
+    fn verify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), identity::Error> {
+        let checks =
+            self.authorities.iter().map(|bundle| self.configs.verify_under(bundle, chain, now.as_secs() * 1000));
+        checks.reduce(Result::or).unwrap_or_else(|| Err(identity::Error::Name("has no trusted CA".into())))?;
+        let uri = identity::subject_of(Some(chain))?.uri;
+        if Some(&uri) != self.uri.as_ref() {
+            return Err(identity::Error::Name(format!("was issued for {uri}, which is not this store")));
+        }
+        Ok(())
+    }
+}
+
+impl ServerCertVerifier for SameStore {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let chain = [std::slice::from_ref(leaf), intermediates].concat();
+        self.verify(&chain, now).map_err(|error| rustls::Error::General(error.to_string()))?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,128 @@
+//! Decides where this node sends requests, and tells the other nodes about its role and its drives.
+use crate::primary::Primary;
+use crate::reader::Readers;
+use crate::shared::Shared;
+use crate::state::Nodes;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use storage_engine::node::Standby;
+use storage_engine::object::cluster::{ClusterView, NodeRole};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+const TICK: Duration = Duration::from_millis(100);
+/// How long requests wait for a new primary while an election is possible, and while it is not.
+const ELECTION_WAIT: Duration = Duration::from_secs(5);
+const MINORITY_WAIT: Duration = Duration::from_secs(1);
+/// How often the configuration is compared and problems are logged.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Where a request goes.
+#[derive(Clone, Default)]
+pub enum Route {
+    Here(Arc<Primary>),
+    /// To the primary on this other node.
+    To(usize),
+    /// Nowhere yet, because a primary is expected soon.
+    #[default]
+    Wait,
+    ReadOnly,
+}
+
+impl PartialEq for Route {
+    fn eq(&self, other: &Route) -> bool {
+        match (self, other) {
+            (Route::Here(a), Route::Here(b)) => Arc::ptr_eq(a, b),
+            (Route::To(a), Route::To(b)) => a == b,
+            _ => self.role() == other.role(),
+        }
+    }
+}
+
+impl Route {
+    fn role(&self) -> NodeRole {
+        match self {
+            Route::Here(_) => NodeRole::Primary,
+            Route::To(_) => NodeRole::Follower,
+            Route::Wait => NodeRole::Waiting,
+            Route::ReadOnly => NodeRole::ReadOnly,
+        }
+    }
+
+    /// Returns the route of a node that is not the primary, and has had none for `vacant`.
+    fn elsewhere(nodes: &Nodes, vacant: Duration) -> Route {
+        let wait = if nodes.has_majority(|_| true) { ELECTION_WAIT } else { MINORITY_WAIT };
+        match nodes.primary() {
+            Some((node, _)) if node != nodes.own => Route::To(node),
+            _ if vacant < wait => Route::Wait,
+            _ => Route::ReadOnly,
+        }
+    }
+}
+
+/// Keeps `route` and this node's state current until the future is dropped.
+pub async fn follow(
+    readers: &Readers,
+    mut serving: watch::Receiver<Option<Arc<Primary>>>,
+    route: &watch::Sender<Route>,
+) {
+    let shared = &readers.shared;
+    let (mut changes, mut vacant_since) = (shared.nodes.subscribe(), None);
+    loop {
+        shared.is_responsive.store(true, Ordering::Relaxed);
+        let nodes = changes.borrow_and_update().clone();
+        let primary = serving.borrow_and_update().clone().filter(|primary| primary.has_lease());
+        let primacy = primary.as_ref().map(|primary| primary.primacy());
+        let vacant = vacant_since.get_or_insert_with(Instant::now).elapsed();
+        let next = primary.map_or_else(|| Route::elsewhere(&nodes, vacant), Route::Here);
+        let role = next.role();
+        if matches!(next, Route::Here(_) | Route::To(_)) {
+            vacant_since = None;
+            readers.release();
+        }
+        route.send_if_modified(|route| std::mem::replace(route, next) != *route);
+        let drives = readers.placement.get().map(|placement| {
+            let host = &placement.host;
+            let has_caught_up = nodes.primary().is_some_and(|(_, primacy)| host.has_caught_up(&primacy.in_sync));
+            (host.fence().term, host.voting_drives(), has_caught_up)
+        });
+        let (fenced_term, voting_drives, has_caught_up) = drives.unwrap_or_default();
+        shared.update(|state| {
+            (state.role, state.primacy) = (role, primacy);
+            (state.fenced_term, state.voting_drives) = (fenced_term, voting_drives);
+            state.has_caught_up |= has_caught_up;
+        });
+        tokio::select! {
+            Ok(()) = changes.changed() => {}
+            Ok(()) = serving.changed() => {}
+            () = sleep(TICK) => {}
+        }
+    }
+}
+
+/// Tells the other nodes which master keys and accounts this one has.
+pub fn publish_configuration(shared: &Shared, standby: &Standby) {
+    let keys = standby.objects().keys().held().keys.iter().map(|key| key.name.clone()).collect();
+    let digest = standby.accounts().configuration_digest();
+    shared.update(|state| (state.master_keys, state.accounts_digest) = (keys, digest));
+}
+
+/// Publishes the configuration regularly, and logs each problem of this node or of the store that lasts.
+pub async fn review(shared: &Shared, standby: &Standby) {
+    let (mut previous, mut logged) = (Vec::new(), Vec::new());
+    loop {
+        sleep(REVIEW_INTERVAL).await;
+        publish_configuration(shared, standby);
+        let mut report = shared.report();
+        let problems = [report.nodes.swap_remove(shared.node).problems, report.problems].concat();
+        logged.retain(|problem| problems.contains(problem));
+        for problem in problems.iter().filter(|problem| previous.contains(*problem)) {
+            if !logged.contains(problem) {
+                tracing::warn!(error = problem, "This node or its store needs attention.");
+                logged.push(problem.clone());
+            }
+        }
+        previous = problems;
+    }
+}
