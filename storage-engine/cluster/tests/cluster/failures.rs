@@ -1,0 +1,202 @@
+//! What a store does when nodes fail, fall silent, restart or lose their drives.
+use crate::client::Call;
+use crate::rig::{Cluster, NODES, content, send};
+use futures::future::join_all;
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+use storage_cluster::admin::Command;
+use storage_engine::object::cluster::NodeRole;
+
+#[tokio::test]
+async fn writes_continue_without_a_follower_and_it_catches_up() {
+    let mut cluster = Cluster::healthy().await;
+    let [primary, a, b, c] = cluster.until_healthy().await;
+    cluster.put(a, &["before"]).await;
+    cluster.kill(c).await;
+    cluster.put(a, &["during", "large"]).await;
+    let racers = (0..16).map(|_| cluster.try_put(b, "raced"));
+    join_all(racers).await.into_iter().for_each(|answer| drop(answer.expect(200)));
+    let create = |_| cluster.call(b, Call::new("PUT", "/box/once").header("if-none-match", "*").body(&content("once")));
+    let mut statuses: Vec<u16> = join_all((0..4).map(create)).await.iter().map(|answer| answer.status).collect();
+    statuses.sort_unstable();
+    assert_eq!(statuses, [200, 412, 412, 412]);
+    cluster.start(c).await;
+    cluster.until_healthy().await;
+    // Two nodes are enough only if the one that was away has everything.
+    cluster.kill(primary).await;
+    cluster.kill(a).await;
+    cluster.holds(c, &["before", "during", "large", "once", "raced"]).await;
+    assert_eq!(cluster.handle(c).readiness(), Ok(()));
+    assert!(cluster.try_put(b, "refused").await.expect(503).text().contains("needs 3 of the 4"));
+}
+
+#[tokio::test]
+async fn every_acknowledged_write_survives_the_primary() {
+    let mut cluster = Cluster::healthy().await;
+    let [primary, a, b, _] = cluster.until_healthy().await;
+    let (s3, is_done) = (cluster.s3(a), &Cell::new(false));
+    let writers = (0..8).map(|writer| async move {
+        let mut written = Vec::new();
+        while !is_done.get() {
+            let key = format!("{writer}-{}", written.len());
+            let request = Call::new("PUT", &format!("/box/{key}")).body(&content(&key)).sign(s3);
+            written.push((key, send(s3, &request).await.status));
+        }
+        written
+    });
+    let fail = async {
+        tokio::time::sleep(Duration::from_millis(700)).await;
+        let killed = Instant::now();
+        cluster.kill(primary).await;
+        cluster.put(b, &["after"]).await;
+        println!("Writes resumed after {:?}.", killed.elapsed());
+        is_done.set(true);
+    };
+    let written = tokio::join!(join_all(writers), fail).0.concat();
+    assert!(written.iter().filter(|(_, status)| *status == 200).count() >= 8);
+    for (key, status) in written {
+        let read = cluster.call(b, Call::new("GET", &format!("/box/{key}"))).await;
+        assert!(read.body == content(&key) || (status, read.status) == (503, 404), "{key}: {status}, {}", read.text());
+    }
+}
+
+#[tokio::test]
+async fn a_primary_that_is_cut_off_is_replaced_and_answers_nothing_stale() {
+    let cluster = Cluster::healthy().await;
+    let [old, a, ..] = cluster.until_healthy().await;
+    cluster.put(old, &["deleted"]).await;
+    cluster.partition(&[old]);
+    let cut = Instant::now();
+    cluster.put(a, &["new"]).await;
+    println!("Writes resumed after {:?}.", cut.elapsed());
+    cluster.call(a, Call::new("DELETE", "/box/deleted")).await.expect(204);
+    for path in ["/box/deleted", "/box"] {
+        cluster.call(old, Call::new("HEAD", path)).await.expect(503);
+    }
+    cluster.try_put(old, "refused").await.expect(503);
+    assert!(cluster.handle(old).readiness().is_err());
+    let term = cluster.handle(a).report().term;
+    cluster.partition(&[]);
+    cluster.until_healthy().await;
+    cluster.holds(old, &["new"]).await;
+    assert_eq!(cluster.handle(old).report().term, term, "the returning node has caused a takeover");
+}
+
+#[tokio::test]
+async fn a_silent_follower_stops_nothing_and_both_halves_of_a_split_read() {
+    let cluster = Cluster::healthy().await;
+    let [primary, a, b, c] = cluster.until_healthy().await;
+    cluster.partition(&[c]);
+    cluster.put(a, &["key", "large"]).await;
+    cluster.holds(b, &["key", "large"]).await;
+    cluster.partition(&[]);
+    cluster.until_healthy().await;
+    cluster.partition(&[b, c]);
+    for node in [primary, a, b, c] {
+        cluster.until_role(node, NodeRole::ReadOnly).await;
+        cluster.holds(node, &["key", "large"]).await;
+        cluster.try_put(node, "refused").await.expect(503);
+    }
+    cluster.partition(&[]);
+    cluster.until_healthy().await;
+    cluster.put(c, &["later"]).await;
+    cluster.holds(a, &["key", "large", "later"]).await;
+}
+
+#[tokio::test]
+async fn a_node_and_a_drive_down_leave_the_store_readable() {
+    let mut cluster = Cluster::healthy().await;
+    cluster.put(0, &["key"]).await;
+    let [primary, a, b, _] = cluster.until_healthy().await;
+    cluster.stop(a).await;
+    std::fs::remove_dir_all(&cluster.configurations[a].store.drives[0]).unwrap();
+    cluster.kill(primary).await;
+    cluster.start(a).await;
+    cluster.until_reported(b, "primary: None").await;
+    cluster.until_reported(b, "primary: Some").await;
+    cluster.holds(b, &["key"]).await;
+    cluster.try_put(b, "refused").await.expect(503);
+}
+
+#[tokio::test]
+async fn nodes_that_return_empty_or_restored_are_rebuilt() {
+    let mut cluster = Cluster::healthy().await;
+    cluster.put(0, &["deleted", "large"]).await;
+    cluster.until_healthy().await;
+    let (node, copy) = (cluster.dir.path().join("n1"), cluster.dir.path().join("copy"));
+    cluster.stop(1).await;
+    assert!(std::process::Command::new("cp").arg("-a").args([&node, &copy]).status().unwrap().success());
+    cluster.start(1).await;
+    cluster.until_healthy().await;
+    cluster.put(0, &["later"]).await;
+    cluster.call(0, Call::new("DELETE", "/box/deleted")).await.expect(204);
+    cluster.kill(0).await;
+    cluster.wipe(0);
+    cluster.start(0).await;
+    cluster.until_healthy().await;
+    cluster.kill(1).await;
+    std::fs::remove_dir_all(&node).unwrap();
+    std::fs::rename(copy, &node).unwrap();
+    let incarnation = || storage_engine::drive::folder::inspect(&node.join("d0")).unwrap().incarnation;
+    let restored = incarnation();
+    cluster.start(1).await;
+    cluster.until_healthy().await;
+    assert_ne!(incarnation(), restored);
+    cluster.kill(2).await;
+    cluster.kill(3).await;
+    cluster.until_role(1, NodeRole::ReadOnly).await;
+    cluster.holds(1, &["large", "later"]).await;
+}
+
+#[tokio::test]
+async fn after_all_nodes_stop_two_read_and_two_lost_ones_need_recovery() {
+    let mut cluster = Cluster::healthy().await;
+    cluster.put(0, &["key", "large"]).await;
+    cluster.until_healthy().await;
+    assert!(cluster.command(2, Command::Recover).await.unwrap_err().to_string().contains("needs no recovery"));
+    for node in 0..NODES {
+        cluster.kill(node).await;
+    }
+    cluster.start(2).await;
+    cluster.start(3).await;
+    cluster.until("two nodes are ready", || cluster.handle(2).readiness().is_ok()).await;
+    cluster.holds(2, &["key", "large"]).await;
+    assert!(cluster.command(2, Command::Recover).await.unwrap_err().to_string().contains("start a replacement"));
+    cluster.wipe(0);
+    cluster.wipe(1);
+    cluster.start_all().await;
+    cluster.until_reported(2, "isthmus store recover").await;
+    cluster.command(2, Command::Recover).await.unwrap();
+    cluster.until_healthy().await;
+    cluster.put(0, &["later"]).await;
+    cluster.kill(3).await;
+    cluster.holds(1, &["key", "large", "later"]).await;
+}
+
+#[tokio::test]
+async fn restarts_and_moves_of_the_primary_fail_no_request() {
+    let mut cluster = Cluster::healthy().await;
+    let (s3, is_done) = (cluster.s3(3), Cell::new(false));
+    let write = async {
+        let mut slowest = Duration::ZERO;
+        while !is_done.get() {
+            let (begun, body) = (Instant::now(), format!("{:?}", Instant::now()));
+            send(s3, &Call::new("PUT", "/box/key").body(body.as_bytes()).sign(s3)).await.expect(200);
+            assert_eq!(send(s3, &Call::new("GET", "/box/key").sign(s3)).await.text(), body);
+            slowest = slowest.max(begun.elapsed());
+            tokio::time::sleep(Duration::from_millis(30)).await;
+        }
+        println!("The slowest write and read took {slowest:?}.");
+    };
+    let roll = async {
+        for node in 0..3 {
+            let to = Some(format!("n{node}"));
+            assert_eq!(cluster.command(3, Command::MovePrimary { to: to.clone() }).await.unwrap().primary, to);
+            cluster.stop(node).await;
+            cluster.start(node).await;
+            cluster.until("the node is ready", || cluster.handle(node).readiness().is_ok()).await;
+        }
+        is_done.set(true);
+    };
+    tokio::join!(write, roll);
+}

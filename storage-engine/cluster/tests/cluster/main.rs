@@ -1,0 +1,10 @@
+//! Whole nodes on real directories and sockets, each with its own runtime, and driven through S3.
+#![allow(clippy::disallowed_methods)]
+
+#[allow(dead_code)]
+#[path = "../../../tests/client.rs"]
+mod client;
+mod failures;
+mod forwarding;
+mod rig;
+mod setup;
