@@ -310,7 +310,7 @@ impl DriveMirror for NodeDrive {
             matches!(&self.link.route, Route::Local(session) if session.host.drive(self.handle).is_none());
         DriveStatus {
             offline: gone.or(status.offline.as_deref()).map(|why| format!("node {}: {why}", self.link.name)),
-            has_lost_folder: gone.is_some() || was_closed_here || status.has_lost_folder,
+            has_lost_folder: self.link.ended().is_some() || was_closed_here || status.has_lost_folder,
             // Nodes number their file systems independently.
             device: status.device.map(|device| device.rotate_left(8) ^ self.link.node as u64),
             ..status

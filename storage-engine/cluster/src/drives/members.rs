@@ -54,11 +54,15 @@ impl TermMembers {
         Some(list.clone())
     }
 
-    /// Follows the log of a drive that has passed the check against the list.
-    pub fn admit(&self, slot: usize, incarnation: Uuid, handle: u64, head: watch::Receiver<Lsn>) {
+    /// Follows the log of a drive that has passed the check against the list. Returns `false` if another drive has been
+    /// announced for the slot since.
+    pub fn admit(&self, slot: usize, incarnation: Uuid, handle: u64, head: watch::Receiver<Lsn>) -> bool {
         let mut state = lock(&self.0);
-        state.settled.iter_mut().for_each(|list| list.places[slot].0 = incarnation);
+        let expected = state.settled.as_mut().map(|list| &mut list.places[slot].0);
+        let Some(expected) = expected.filter(|id| id.is_nil() || **id == incarnation) else { return false };
+        *expected = incarnation;
         state.admitted.insert(slot, Admitted { handle, head });
+        true
     }
 
     /// Expects a new drive in the slot, from the next epoch on (commit protocol rule 27).

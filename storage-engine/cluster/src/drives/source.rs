@@ -52,8 +52,8 @@ impl NodeSource {
         };
         let (incarnation, handle) = (opened.incarnation, opened.report.handle);
         let drive = NodeDrive::new(link, self.slot, opened);
+        let drive = drive.filter(|drive| self.links.members.admit(self.slot, incarnation, handle, drive.head()));
         let drive = drive.ok_or_else(|| self.error(Reply::Gone("the drive has been closed".into())))?;
-        self.links.members.admit(self.slot, incarnation, handle, drive.head());
         Ok(Arc::new(drive))
     }
 }

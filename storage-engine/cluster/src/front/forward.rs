@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Body, Frame, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{EXPECT, HeaderName, HeaderValue};
+use hyper::header::{EXPECT, Entry, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Request};
 use hyper_util::rt::TokioIo;
 use s3s::HttpResponse;
@@ -44,7 +44,11 @@ pub struct Origin {
 impl Origin {
     /// Removes the origin from the headers of a forwarded request.
     pub fn take(headers: &mut HeaderMap) -> Option<Origin> {
-        let value = headers.remove(&ORIGIN)?;
+        let Entry::Occupied(entry) = headers.entry(&ORIGIN) else { return None };
+        let mut values: Vec<_> = entry.remove_entry_mult().1.collect();
+        let value = values.pop()?;
+        // Any other value comes from the client, and makes the primary refuse the request as it would without forwarding.
+        headers.extend(values.into_iter().map(|value| (ORIGIN.clone(), value)));
         let mut fields = value.to_str().ok()?.split(' ');
         let client = Connection { client: fields.next()?.parse().ok()?, is_encrypted: fields.next()? == "https" };
         Some(Origin { client, hops: fields.next()?.parse().ok()? })
@@ -53,7 +57,7 @@ impl Origin {
     fn put(self, headers: &mut HeaderMap) {
         let scheme = if self.client.is_encrypted { "https" } else { "http" };
         let value = HeaderValue::try_from(format!("{} {scheme} {}", self.client.client, self.hops + 1));
-        headers.insert(&ORIGIN, value.expect("an address and a number are a header value"));
+        headers.append(&ORIGIN, value.expect("an address and a number are a header value"));
     }
 }
 

@@ -61,7 +61,8 @@ async fn a_follower_answers_as_the_primary_does() {
         cluster.command(a, Command::MovePrimary { to: Some(format!("n{primary}")) }).await.unwrap();
         for s3 in [primary, b].map(|node| cluster.s3(node)) {
             let claim = Call::new("GET", "/box/empty").header("x-isthmus-origin", "192.0.2.1 https 1");
-            send(s3, &claim.unsigned(s3)).await.expect(status);
+            send(s3, &claim.unsigned(s3)).await.error(400, "InvalidRequest");
+            send(s3, &Call::new("GET", "/box/empty").unsigned(s3)).await.expect(status);
         }
     }
 }
