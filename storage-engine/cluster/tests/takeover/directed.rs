@@ -1,0 +1,212 @@
+//! Fixed schedules for narrow races. Each must pass as it is, and break an invariant with its injected bug.
+//!
+//! No healer runs here, so the drives keep the state that a schedule has arranged.
+use crate::client::{Found, Key, LARGE, SMALL, UNVERSIONED, VERSIONED};
+use crate::cluster::{Cluster, Server};
+use crate::network::{NODES, Path, Step};
+use crate::{DEADLINE, Verdict, Violation, simulate};
+use futures::FutureExt;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use storage_engine::clock::{Clock, SystemClock};
+use storage_engine::drive::interface::DriveMirror;
+use storage_engine::drive::memory::Loss;
+use storage_engine::object::{ListQuery, Versioning};
+use storage_engine::quorum::withdrawal::MARK;
+
+const KEY: Key = (VERSIONED, "key");
+const NULL_KEY: Key = (UNVERSIONED, "key");
+
+/// Leaves a write of the primary on node 0 undecided on the nodes in `holders`, and cuts that primary's power.
+async fn interrupt_write(
+    cluster: &mut Cluster,
+    primary: &Server,
+    key: Key,
+    expected: Option<Found>,
+    holders: &[usize],
+) {
+    primary.objects.settle().await;
+    let others: Vec<_> = (0..NODES).filter(|node| !holders.contains(node)).collect();
+    cluster.network.stall(0, &others, Step::Accept);
+    let (clients, objects) = (cluster.clients.clone(), primary.objects.clone());
+    cluster.spawn(0, &primary.stop, async move { _ = clients.put(&objects, key, SMALL, expected).await }.boxed());
+    cluster.network.until_stalled(0, others[0]).await;
+    cluster.until_stored(key, holders, |view| view.records.iter().any(|record| !record.acked)).await;
+    cluster.power_cut(0, Loss::None);
+    cluster.network.repair();
+}
+
+/// Checks all invariants on a new primary, while only the node `down` is off.
+async fn check_without(cluster: &mut Cluster, down: usize, key: Key) -> Verdict {
+    cluster.power_cut(down, Loss::None);
+    cluster.network.repair();
+    for node in (0..NODES).filter(|node| *node != down) {
+        cluster.start(node).await;
+    }
+    let primary = cluster.take_over((down + 1) % NODES).await;
+    cluster.clients.get(&primary.objects, key).await?;
+    cluster.clients.check_histories()?;
+    cluster.clients.check_versions(&primary.objects).await?;
+    assert!(cluster.clients.put(&primary.objects, (VERSIONED, "later"), SMALL, None).await);
+    cluster.clients.check_feed(&primary.objects, DEADLINE).await?;
+    primary.objects.settle().await;
+    Ok(())
+}
+
+/// A write reaches five of eight drives, and then the primary's two are lost.
+async fn write_to_five_drives(has_quorum_of_one_machine: bool) -> Verdict {
+    let (mut cluster, _) = Cluster::new(2).await;
+    if has_quorum_of_one_machine {
+        cluster.quorum = cluster.layout.on_one_machine().into();
+    }
+    cluster.power_cut(3, Loss::All);
+    let primary = cluster.take_over(0).await;
+    cluster.bays[5].disk().set_fault(Some(std::io::ErrorKind::Other));
+    cluster.clients.put(&primary.objects, KEY, SMALL, None).await;
+    primary.objects.settle().await;
+    cluster.restart(2).await;
+    check_without(&mut cluster, 0, KEY).await
+}
+
+/// Node 1 recreates a bucket that node 0 has cached. Node 0 then reads, first in its old term and then in a new one.
+async fn recreate_a_cached_bucket(keeps_cache: bool) -> Verdict {
+    let (mut cluster, first) = Cluster::new(1).await;
+    cluster.clients.get(&first.objects, KEY).await?;
+    let second = cluster.take_over(1).await;
+    second.objects.delete_bucket(VERSIONED).await.unwrap();
+    second.objects.create_bucket(VERSIONED, Versioning::Enabled).await.unwrap();
+    assert!(cluster.clients.put(&second.objects, KEY, SMALL, None).await);
+    second.objects.settle().await;
+    drop(cluster.clients.get(&first.objects, KEY).await);
+    let third = cluster.take_over(0).await;
+    let mut objects = &third.objects;
+    if keeps_cache {
+        first.drives.term.slots.iter().zip(&third.drives.term.slots).for_each(|(old, new)| old.set_state(new.state()));
+        objects = &first.objects;
+    }
+    cluster.clients.get(objects, KEY).await?;
+    cluster.clients.check_histories()
+}
+
+/// Two nodes restart after they have stored the shard files of a write, and before they get its record.
+async fn restart_before_the_record() -> Verdict {
+    let (mut cluster, primary) = Cluster::new(1).await;
+    cluster.network.stall(0, &[1, 2, 3], Step::Prepare);
+    let clients = cluster.clients.clone();
+    let restart = async {
+        for node in [1, 2] {
+            cluster.network.until_stalled(0, node).await;
+            cluster.restart(node).await;
+            let is_offline = async || !primary.drives.term.slots[node].takes_writes();
+            assert!(crate::within(DEADLINE, is_offline).await);
+            primary.attach(node).await;
+        }
+        cluster.network.repair();
+    };
+    tokio::join!(clients.put(&primary.objects, KEY, LARGE, Some(None)), restart);
+    check_without(&mut cluster, 0, KEY).await
+}
+
+/// Two primaries write one null version in the same millisecond, and a drive that has the first write gets the second.
+async fn write_in_the_same_millisecond() -> Verdict {
+    let (mut cluster, first) = Cluster::new(1).await;
+    let millis = SystemClock.now_millis() + 600_000;
+    cluster.clocks[0].least_millis.store(millis, Relaxed);
+    interrupt_write(&mut cluster, &first, NULL_KEY, None, &[0]).await;
+    let second = cluster.take_over(1).await;
+    cluster.start(0).await;
+    second.attach(0).await;
+    cluster.power_cut(3, Loss::All);
+    cluster.clocks[1].least_millis.store(millis, Relaxed);
+    assert!(cluster.clients.put(&second.objects, NULL_KEY, SMALL, None).await);
+    check_without(&mut cluster, 1, NULL_KEY).await
+}
+
+/// A primary fails when only its own drive has an abort. The next one decides the attempt without that drive.
+async fn fail_during_an_abort() -> Verdict {
+    let (mut cluster, first) = Cluster::new(1).await;
+    interrupt_write(&mut cluster, &first, KEY, None, &[0, 1]).await;
+    cluster.start(0).await;
+    let second = cluster.take_over(2).await;
+    cluster.network.stall(2, &[0, 1, 3], Step::Abort);
+    // A listing reads the local drive and the first one, so it meets the attempt.
+    let (objects, query) = (second.objects.clone(), ListQuery { limit: 10, ..ListQuery::default() });
+    cluster.spawn(2, &second.stop, async move { drop(objects.list(VERSIONED, query).await) }.boxed());
+    cluster.until_stored(KEY, &[2], |view| view.aborts.iter().any(|(version, _)| *version != MARK)).await;
+    check_without(&mut cluster, 2, KEY).await?;
+    check_without(&mut cluster, 1, KEY).await
+}
+
+/// A write is acknowledged by exactly W drives, and its primary fails before another node has the flag.
+async fn fail_before_the_flags(drives_per_node: usize) -> Verdict {
+    let (mut cluster, primary) = Cluster::new(drives_per_node).await;
+    cluster.network.stall(0, &[3], Step::Accept);
+    cluster.network.stall(0, &[1, 2], Step::Ack);
+    assert!(cluster.clients.put(&primary.objects, KEY, SMALL, None).await);
+    check_without(&mut cluster, 0, KEY).await
+}
+
+/// A conditional write is interrupted. A primary with a slower clock misses it, and acknowledges one with the same condition.
+async fn overtake_a_conditional_write(key: Key) -> Verdict {
+    let (mut cluster, first) = Cluster::new(1).await;
+    assert!(cluster.clients.put(&first.objects, key, SMALL, None).await);
+    let found = cluster.clients.get(&first.objects, key).await?;
+    cluster.clocks[0].ahead_millis.store(30_000, Relaxed);
+    interrupt_write(&mut cluster, &first, key, Some(found.clone()), &[0, 1]).await;
+    cluster.start(0).await;
+    let second = cluster.take_over(2).await;
+    cluster.network.set(2, &[0, 1], Path { delay: Duration::from_millis(200), ..Path::default() });
+    cluster.clients.put(&second.objects, key, SMALL, Some(found)).await;
+    second.objects.settle().await;
+    check_without(&mut cluster, 3, key).await
+}
+
+#[test]
+fn an_overtaken_conditional_write_is_not_adopted() -> Verdict {
+    simulate(overtake_a_conditional_write(KEY))
+}
+
+#[test]
+fn an_overtaken_conditional_write_of_a_null_version_is_not_adopted() -> Verdict {
+    simulate(overtake_a_conditional_write(NULL_KEY))
+}
+
+#[test]
+fn finds_a_write_quorum_of_five() {
+    simulate(write_to_five_drives(false)).unwrap();
+    let verdict = simulate(write_to_five_drives(true));
+    assert!(matches!(verdict, Err(Violation::Unreadable(_))), "{verdict:?}");
+}
+
+#[test]
+fn finds_a_cache_that_is_kept_over_a_takeover() {
+    simulate(recreate_a_cached_bucket(false)).unwrap();
+    let verdict = simulate(recreate_a_cached_bucket(true));
+    assert!(matches!(verdict, Err(Violation::NotLinearizable(_))), "{verdict:?}");
+}
+
+macro_rules! finds {
+    ($($name:ident: $bug:ident, $schedule:expr => $violation:ident;)*) => {$(
+        #[test]
+        fn $name() {
+            simulate($schedule).unwrap();
+            #[cfg(debug_assertions)]
+            {
+                use storage_engine::drive::planted::{Planted, plant};
+                plant(Some(Planted::$bug));
+                let verdict = simulate($schedule);
+                plant(None);
+                assert!(matches!(verdict, Err(Violation::$violation(_))), "with the bug: {verdict:?}");
+            }
+        }
+    )*};
+}
+
+finds! {
+    finds_reads_that_are_not_fenced: UnfencedReads, recreate_a_cached_bucket(false) => NotLinearizable;
+    finds_an_accept_without_its_file: AcceptWithoutFile, restart_before_the_record() => Unreadable;
+    finds_equal_ballots: EqualBallots, write_in_the_same_millisecond() => Unreadable;
+    finds_an_abort_without_its_mark: AbortWithoutMark, fail_during_an_abort() => NotLinearizable;
+    finds_a_write_that_is_never_adopted_on_four_drives: NeverAdopted, fail_before_the_flags(1) => Unreadable;
+    finds_a_write_that_is_never_adopted_on_eight_drives: NeverAdopted, fail_before_the_flags(2) => Unreadable;
+}

@@ -1,0 +1,265 @@
+//! Random faults and takeovers under load. A seed reproduces the choices of a run, but not its timing.
+//!
+//! `TAKEOVER_SEEDS=100` runs more seeds, and `SEED=7` runs one. Even seeds have one drive per node, and odd seeds two.
+use crate::client::{Key, LARGE, SMALL, UNVERSIONED, VERSIONED};
+use crate::cluster::{Cluster, Server};
+use crate::network::{NODES, Path, Step};
+use crate::{DEADLINE, Verdict, simulate, within};
+use futures::FutureExt;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use storage_engine::drive::interface::DriveMirror;
+use storage_engine::drive::memory::{Loss, MemoryDisk};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+const KEYS: [Key; 4] = [(VERSIONED, "a"), (VERSIONED, "b"), (UNVERSIONED, "c"), (UNVERSIONED, "d")];
+const ROUNDS: usize = 3;
+const FAULTS_PER_ROUND: usize = 20;
+const REQUESTS_PER_FAULT: usize = 6;
+
+struct Rng(u64);
+
+impl Rng {
+    fn below(&mut self, bound: usize) -> usize {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) as usize % bound
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.below(choices.len())]
+    }
+}
+
+struct Simulation {
+    rng: Rng,
+    cluster: Cluster,
+    /// The primaries and read-only nodes of this round, oldest first.
+    servers: Arc<Mutex<Vec<Arc<Server>>>>,
+    /// Stop the takeovers and workers of this round.
+    tasks: Vec<CancellationToken>,
+    /// The node that has last tried to take over.
+    leader: usize,
+}
+
+impl Simulation {
+    /// Starts a request, usually on the latest primary.
+    fn request(&mut self) {
+        let (kind, key, choice) = (self.rng.below(12), self.rng.pick(&KEYS), self.rng.below(300));
+        let size = if self.rng.below(60) == 0 { LARGE } else { SMALL };
+        let limit = Duration::from_millis(self.rng.pick(&[3, 50, 2_000, 2_000, 2_000]));
+        let mut servers = self.servers.lock().unwrap();
+        servers.retain(|server| !server.stop.is_cancelled());
+        let latest = servers.iter().max_by_key(|server| server.drives.term.epoch);
+        let Some(server) = latest.map(|latest| if choice < 100 { &servers[choice % servers.len()] } else { latest })
+        else {
+            return;
+        };
+        let (clients, objects) = (self.cluster.clients.clone(), server.objects.clone());
+        let is_primary = server.drives.term.epoch.is_some();
+        let request = async move {
+            match kind {
+                0..=2 if is_primary => _ = clients.put(&objects, key, size, None).await,
+                3..=6 if is_primary => {
+                    if let Ok(found) = clients.get(&objects, key).await {
+                        clients.put(&objects, key, size, Some(found)).await;
+                    }
+                }
+                7 if is_primary => clients.delete(&objects, key).await,
+                8 if is_primary => clients.follow(&objects).await,
+                _ => drop(clients.get(&objects, key).await),
+            }
+        };
+        self.cluster.spawn(server.node, &server.stop, timeout(limit, request).map(drop).boxed());
+    }
+
+    /// Lets a node take over or attach the drives for reading, in the background.
+    async fn add_server(&mut self, node: usize, is_primary: bool) {
+        self.cluster.start(node).await;
+        let fence = is_primary.then(|| self.cluster.next_fence(node));
+        let (serving, servers) = (self.cluster.serve(node, node, fence), self.servers.clone());
+        let work = async move {
+            let Some(server) = serving.await else { return };
+            servers.lock().unwrap().push(server.clone());
+            if is_primary {
+                server.workers().await;
+            }
+        };
+        let stop = self.cluster.power(node).child_token();
+        self.cluster.spawn(node, &stop, work.boxed());
+        self.tasks.push(stop);
+        if is_primary {
+            self.leader = node;
+        }
+    }
+
+    fn power_cut(&mut self, node: usize) {
+        let torn = Loss::Torn { sector_bytes: 512, seed: self.rng.below(1 << 20) as u64 };
+        self.cluster.power_cut(node, self.rng.pick(&[Loss::All, Loss::None, torn]));
+    }
+
+    async fn inject_fault(&mut self) {
+        let (network, leader) = (self.cluster.network.clone(), self.leader);
+        let (node, other) = (self.rng.below(NODES), self.rng.below(NODES));
+        let (from, to) = self.rng.pick(&[(leader, node), (node, leader), (node, other)]);
+        let delay = Duration::from_millis(1 << self.rng.below(7));
+        let step = self.rng.pick(&[Step::Accept, Step::Accept, Step::Ack, Step::Mark, Step::Abort, Step::Insert]);
+        match self.rng.below(20) {
+            0..=1 => network.set(from, &[to], Path { delay, ..Path::default() }),
+            2..=3 => network.set(from, &[to], Path { is_cut: true, ..Path::default() }),
+            4..=6 => network.stall(leader, &[node, other], step),
+            7 => network.0.send_modify(|state| state.paused[node] = true),
+            8 => self.cluster.clocks[node].ahead_millis.store(self.rng.pick(&[0, 500, 30_000, 300_000]), Relaxed),
+            9 => self.power_cut(node),
+            10 => {
+                self.power_cut(leader);
+                self.add_server(node, true).await;
+            }
+            11..=14 => self.add_server(node, true).await,
+            15 => self.add_server(node, false).await,
+            _ => self.repair(None).await,
+        }
+    }
+
+    /// Repairs the network, and starts all nodes except `down`.
+    async fn repair(&mut self, down: Option<usize>) {
+        self.cluster.network.repair();
+        for node in (0..NODES).filter(|node| Some(*node) != down) {
+            self.cluster.start(node).await;
+        }
+    }
+
+    /// Whether a primary has failed while it was deciding an attempt, which may then need all nodes (see rule 40).
+    async fn has_interrupted_decision(&self, key: Key) -> bool {
+        let views = self.cluster.views(key).await;
+        let records = || views.iter().flat_map(|view| &view.records);
+        records().any(|record| {
+            let is_decided = records().any(|other| other.ballot == record.ballot && other.acked)
+                || views.iter().any(|view| view.aborted(record.id(), record.ballot));
+            !is_decided && views.iter().any(|view| view.withdrawn(record.ballot))
+        })
+    }
+
+    async fn check(&self, primary: &Server, is_node_down: bool) -> Verdict {
+        let clients = &self.cluster.clients;
+        clients.check_histories()?;
+        clients.check_versions(&primary.objects).await?;
+        for key in KEYS {
+            if let Err(violation) = clients.get(&primary.objects, key).await
+                && !(is_node_down && self.has_interrupted_decision(key).await)
+            {
+                return Err(violation);
+            }
+        }
+        clients.check_histories()?;
+        assert!(clients.put(&primary.objects, (VERSIONED, "later"), SMALL, None).await, "three nodes accept writes");
+        for key in KEYS.into_iter().filter(|key| is_node_down && key.0 == VERSIONED) {
+            if self.has_interrupted_decision(key).await {
+                return Ok(());
+            }
+        }
+        clients.check_feed(&primary.objects, DEADLINE).await
+    }
+
+    async fn run(&mut self, mut primary: Arc<Server>) -> Verdict {
+        let copies: Vec<_> = self.cluster.bays.iter().map(|bay| bay.disk().power_cut(Loss::All)).collect();
+        // A copy is only recognised once the other nodes have saved a later position of its log. Two takeovers ensure that.
+        assert!(self.cluster.clients.put(&primary.objects, KEYS[0], SMALL, None).await);
+        primary.objects.settle().await;
+        primary = self.cluster.take_over(0).await;
+        for slot in &primary.drives.term.slots {
+            assert!(slot.with_source(|source| source.open().is_ok()).await);
+        }
+        self.cluster.take_over(0).await;
+        // A node that has lost its data counts as the one that is down, until it has been rebuilt.
+        let mut emptied = None;
+        for round in 0..ROUNDS {
+            self.add_server(self.leader, true).await;
+            for _ in 0..FAULTS_PER_ROUND {
+                self.inject_fault().await;
+                for _ in 0..REQUESTS_PER_FAULT {
+                    self.request();
+                    sleep(Duration::from_millis(self.rng.pick(&[0, 2, 10, 40]))).await;
+                }
+            }
+            let any = self.rng.below(NODES);
+            let down = emptied.unwrap_or(self.rng.pick(&[self.leader, any]));
+            self.power_cut(down);
+            self.tasks.drain(..).for_each(|task| task.cancel());
+            self.repair(Some(down)).await;
+            primary = self.cluster.take_over((down + 1 + self.rng.below(NODES - 1)) % NODES).await;
+            println!(
+                "round {round}: node {down} is down, {} requests have succeeded",
+                self.cluster.clients.successes()
+            );
+            self.check(&primary, true).await?;
+            self.servers.lock().unwrap().drain(..).for_each(|server| server.stop.cancel());
+            let fate = self.rng.below(4);
+            for slot in self.cluster.layout.slots_of(down).filter(|_| fate < 2) {
+                let disk = if fate == 0 { MemoryDisk::default() } else { copies[slot].power_cut(Loss::None) };
+                self.cluster.bays[slot].replace(disk);
+                emptied = Some(down);
+            }
+            self.cluster.start(down).await;
+            if round + 1 == ROUNDS || self.rng.below(2) == 0 {
+                heal(&primary).await;
+                self.check(&primary, false).await?;
+                emptied = None;
+            }
+            self.servers.lock().unwrap().push(primary);
+        }
+        assert!(!self.cluster.has_panicked.load(Relaxed), "a request or a worker has panicked");
+        Ok(())
+    }
+
+    /// Prints the latest attempts on each drive, to explain a violation.
+    async fn print_drives(&self) {
+        for key in KEYS {
+            for (slot, view) in self.cluster.views(key).await.iter().enumerate() {
+                let mut attempts: Vec<_> = view
+                    .records
+                    .iter()
+                    .map(|r| (r.ballot.bits(), r.acked, r.missing, view.withdrawn(r.ballot)))
+                    .collect();
+                attempts.sort_unstable();
+                let newest = attempts.last().copied();
+                attempts.retain(|attempt| !attempt.1 || attempt.2 != 0 || Some(*attempt) == newest);
+                println!("{key:?}, drive {slot}, (ballot, acked, missing, marked): {attempts:x?}");
+            }
+        }
+    }
+}
+
+async fn heal(primary: &Server) {
+    let slots = &primary.drives.term.slots;
+    for slot in 0..slots.len() {
+        primary.attach(slot).await;
+    }
+    let is_healed = async || {
+        primary.healer.heal().await;
+        primary.healer.is_done()
+    };
+    let states = || slots.iter().map(|slot| slot.health().offline).collect::<Vec<_>>();
+    assert!(within(DEADLINE, is_healed).await, "healing does not end: {:?}", states());
+}
+
+async fn run(seed: u64) -> Verdict {
+    let (cluster, primary) = Cluster::new(1 + seed as usize % 2).await;
+    let mut simulation = Simulation { rng: Rng(seed), cluster, servers: Arc::default(), tasks: Vec::new(), leader: 0 };
+    let verdict = simulation.run(primary).await;
+    if verdict.is_err() {
+        simulation.print_drives().await;
+    }
+    verdict
+}
+
+#[test]
+fn competing_primaries_lose_nothing_and_stay_linearizable() -> Verdict {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+    for seed in number("SEED").map_or(0..number("TAKEOVER_SEEDS").unwrap_or(2), |seed| seed..seed + 1) {
+        println!("seed {seed}");
+        simulate(run(seed))?;
+    }
+    Ok(())
+}
