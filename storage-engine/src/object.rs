@@ -9,6 +9,7 @@
 //!   versions, or moves their data to a storage `tier`.
 //! - `damage` lists the versions that are damaged or lost, and `redundancy` tells how many more drives may fail.
 //! - `term` creates the object layer of a store that spans nodes, and `cluster` describes those nodes.
+//!   `direct` lets them transfer large bodies for the primary.
 //! - `watchdog` takes hung drives offline and marks slow ones.
 //! - `system` stores the store's own metadata as system objects.
 //! - `encryption` manages the master keys, and encrypts and decrypts object data.
@@ -21,6 +22,7 @@ pub mod bucket;
 pub mod cluster;
 mod collect;
 mod damage;
+pub mod direct;
 mod encryption;
 mod error;
 mod feed;

@@ -14,6 +14,8 @@ mod request;
 mod security;
 mod server;
 
+pub mod direct;
+
 #[doc(hidden)]
 pub mod catalogue;
 

@@ -1,9 +1,10 @@
 //! [`Front`]: takes the requests that arrive at this node, and sends them along the current route.
 //!
 //! `s3` routes S3 requests, and `forward` passes them to another node. `api` does the same for the replicator's connections,
-//! and `audit` for finished audit files.
+//! and `audit` for finished audit files. `direct` keeps large bodies away from the primary.
 mod api;
 mod audit;
+mod direct;
 mod forward;
 mod s3;
 
@@ -43,6 +44,7 @@ pub struct Front {
     /// The number of S3 requests that were passed to another node.
     pub forwarded: AtomicU64,
     forwarder: Forwarder,
+    transfers: direct::Transfers,
 }
 
 /// The data connections that the control thread has accepted.
@@ -60,8 +62,8 @@ impl ListeningSocket for HandedOver {
 impl Front {
     pub fn new(readers: Readers) -> Front {
         let shared = readers.shared.clone();
-        let (route, forwarded) = Default::default();
-        Front { forwarder: Forwarder::new(shared.clone()), shared, readers, route, forwarded }
+        let (route, forwarded, transfers) = Default::default();
+        Front { forwarder: Forwarder::new(shared.clone()), shared, readers, route, forwarded, transfers }
     }
 
     /// Waits for a route that can be used. It is [`Route::Wait`] only if the request, which began at `begun`, has to give up.
@@ -117,6 +119,7 @@ impl Front {
             (Purpose::Drives, Some(placement)) => placement.host.clone().serve(socket).await,
             (Purpose::S3, _) => s3.send((socket, client)).await.map_err(|_| io::ErrorKind::BrokenPipe)?,
             (Purpose::Api, _) => self.serve_api_here(socket, client, activity).await,
+            (Purpose::Transfer(ticket), _) => self.transfers.deliver(ticket, socket),
             (Purpose::Audit(file), _) => self.receive_audit_file(file, socket).await?,
             _ => return Err(io::ErrorKind::Unsupported.into()),
         }

@@ -29,8 +29,8 @@ pub const PROTOCOLS: Protocols = Protocols { oldest: 1, newest: 1 };
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// How long the handshake and the hello may take.
 pub const HELLO_MAX: Duration = Duration::from_secs(10);
-/// The largest JSON message.
-const MESSAGE_BYTES_MAX: u32 = 1 << 20;
+/// The largest JSON message. It can hold the record of an object with 10,000 parts.
+const MESSAGE_BYTES_MAX: u32 = 16 << 20;
 
 pub type Socket = Box<dyn Stream>;
 
@@ -64,6 +64,8 @@ pub enum Purpose {
     Api,
     /// The bytes of an audit file for the audit bucket.
     Audit(ArchivedFile),
+    /// The primary's order to transfer the body of the forwarded request with this ticket.
+    Transfer(u64),
 }
 
 impl Purpose {

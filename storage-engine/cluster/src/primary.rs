@@ -68,6 +68,7 @@ enum TermError {
 enum End {
     /// Another node is, or may be, the primary.
     Deposed,
+    StaleCaches,
     Stopping,
     MovedTo(usize),
     /// Every drive of a converted store is in sync, so the write quorum can rise.
@@ -151,7 +152,7 @@ impl Leader {
         match end {
             End::MovedTo(node) => self.transfer(node).await,
             End::Converted => finish_conversion(&primary, map).await?,
-            End::Deposed | End::Stopping => {}
+            End::Deposed | End::StaleCaches | End::Stopping => {}
         }
         Ok(())
     }
@@ -195,6 +196,9 @@ impl Leader {
             if !leads || leased_at.elapsed() > LEASE_GAP_MAX || primary.drives.check_fence().is_err() || !self.is_fit()
             {
                 return End::Deposed;
+            }
+            if primary.store.objects().has_stale_caches() {
+                return End::StaleCaches;
             }
             if let Some(node) = self.shared.move_to.send_replace(None) {
                 return End::MovedTo(node);

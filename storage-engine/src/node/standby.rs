@@ -246,6 +246,11 @@ impl TermStore {
         })
     }
 
+    /// Returns the secret key with which a request claims to be signed.
+    pub fn secret_of(&self, request: &hyper::http::request::Parts) -> Option<String> {
+        crate::s3::direct::secret_of(&self.node.accounts, request, self.node.objects.now_millis())
+    }
+
     /// Returns the object layer.
     pub fn objects(&self) -> &Objects {
         &self.node.objects

@@ -43,6 +43,11 @@ impl Objects {
         objects
     }
 
+    /// Whether the term must end, because a write of an earlier one was adopted that the caches may have missed (rule 39).
+    pub fn has_stale_caches(&self) -> bool {
+        self.0.set.has_stale_caches()
+    }
+
     /// Sets the view of the store's nodes. Only the first call has an effect.
     pub fn set_cluster(&self, cluster: Arc<dyn ClusterView>) {
         let _ = self.0.encryptor.cluster.set(cluster);

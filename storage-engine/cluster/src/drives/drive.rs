@@ -317,7 +317,7 @@ impl DriveMirror for NodeDrive {
         }
     }
     fn takes_writes(&self) -> bool {
-        self.link.members.is_some() && self.link.ended().or(self.retired()).is_none() && self.mirror.takes_writes()
+        self.link.takes_writes && self.link.ended().or(self.retired()).is_none() && self.mirror.takes_writes()
     }
 }
 

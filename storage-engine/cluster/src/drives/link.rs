@@ -51,6 +51,7 @@ pub(super) struct Link {
     pub node: usize,
     pub name: String,
     pub route: Route,
+    pub takes_writes: bool,
     /// Why the session has ended.
     ended: OnceLock<String>,
     /// The mirrors that heartbeats update.
@@ -105,6 +106,8 @@ pub(super) struct Links {
     pub placement: Placement,
     /// `None` on a node that only reads.
     pub fence: Option<Fence>,
+    /// Whether the drives are used for direct transfers, which read and write nothing but shards.
+    pub is_for_shards: bool,
     pub members: Arc<TermMembers>,
     /// By node, the current session, or why there is none.
     pub current: watch::Sender<Vec<Result<Arc<Link>, String>>>,
@@ -117,7 +120,12 @@ impl Links {
     pub fn new(placement: Placement, fence: Option<Fence>) -> Links {
         let current = watch::Sender::new(vec![Err("it is not connected".to_owned()); placement.layout.nodes]);
         let (members, deposed_by, slots) = Default::default();
-        Links { placement, fence, members, current, deposed_by, slots }
+        Links { placement, fence, is_for_shards: false, members, current, deposed_by, slots }
+    }
+
+    pub fn nodes_up(&self) -> usize {
+        let Placement { layout, node, network, .. } = &self.placement;
+        (0..layout.nodes).filter(|other| other == node || network.is_up(*other)).count()
     }
 
     /// Returns the sessions that exist now.
@@ -157,7 +165,7 @@ impl Links {
         let greeting = self.fence.map_or(Greeting::Read, |fence| Greeting::Lead { fence, resumes });
         let begun = |reply| match reply {
             Reply::Begun { session, members } => {
-                self.members.receive(members);
+                self.members.receive(node, members);
                 Ok(session)
             }
             refusal => Err(io::Error::other(self.note_refusal(refusal))),
@@ -178,7 +186,8 @@ impl Links {
         };
         let (ended, mirrors) = Default::default();
         let members = self.fence.map(|_| self.members.clone());
-        Ok(Arc::new(Link { node, name: network.name(node), route, ended, mirrors, members }))
+        let takes_writes = self.fence.is_some() || self.is_for_shards;
+        Ok(Arc::new(Link { takes_writes, node, name: network.name(node), route, ended, mirrors, members }))
     }
 
     fn note_refusal(&self, reply: Reply) -> String {

@@ -16,7 +16,7 @@ pub(super) struct TermMembers(Mutex<State>);
 #[derive(Default)]
 struct State {
     /// The lists that the nodes have sent, until the term's own is settled.
-    received: Vec<MemberList>,
+    received: BTreeMap<usize, MemberList>,
     settled: Option<MemberList>,
     admitted: BTreeMap<usize, Admitted>,
 }
@@ -28,18 +28,23 @@ struct Admitted {
 
 impl TermMembers {
     /// Adds the list of a node. A node that comes late may know later positions, but no longer decides about drives.
-    pub fn receive(&self, list: MemberList) {
+    pub fn receive(&self, node: usize, list: MemberList) {
         let mut state = lock(&self.0);
         match &mut state.settled {
             Some(own) => own.places = merge_members(vec![(1, &own.places), (0, &list.places)]),
-            None => state.received.push(list),
+            None => drop(state.received.insert(node, list)),
         }
+    }
+
+    /// Returns the number of nodes that have sent a list with any drive in it.
+    pub fn informed_nodes(&self) -> usize {
+        lock(&self.0).received.values().filter(|list| !list.places.is_empty()).count()
     }
 
     /// Combines the received lists into that of the term.
     pub fn settle(&self, epoch: u64, drives: usize) {
         let mut state = lock(&self.0);
-        let mut places = merge_members(state.received.iter().map(|list| (list.epoch, &list.places)).collect());
+        let mut places = merge_members(state.received.values().map(|list| (list.epoch, &list.places)).collect());
         places.resize(drives, (Uuid::nil(), 0));
         state.settled = Some(MemberList { epoch, places });
     }

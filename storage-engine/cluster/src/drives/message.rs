@@ -82,7 +82,7 @@ wire_struct!(Vacancy { why, can_be_filled });
 
 /// The first message on a connection.
 pub(super) enum Greeting {
-    /// Begin a session that only reads.
+    /// Begin a session that changes no record.
     Read,
     /// Begin a primary's session, and end any other. Unless the primary `resumes` its term, the fence must be a new one.
     Lead { fence: Fence, resumes: bool },

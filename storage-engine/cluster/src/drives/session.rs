@@ -23,7 +23,7 @@ type OpenShard = Arc<tokio::sync::Mutex<Option<Box<dyn ShardStream>>>>;
 /// What the connections of a session share.
 pub(super) struct SessionState {
     pub id: Uuid,
-    /// `None` if the session only reads.
+    /// `None` unless the session is a primary's.
     fence: Option<Fence>,
     ended: CancellationToken,
     /// Shared with all earlier sessions. It is held for reading by the changes that carry no epoch of their own.
@@ -70,6 +70,8 @@ impl Session {
             Request::Heartbeat(None) | Request::Source { op: SourceOp::Open { .. } | SourceOp::Holds(_), .. } => {
                 !has_ended
             }
+            // A node writes the shard files of the new blobs that the primary gives it.
+            Request::Shard { .. } | Request::Change { op: ChangeOp::Probe(_), .. } => !has_ended,
             _ => !has_ended && self.state.fence.is_some(),
         };
         if !is_allowed {

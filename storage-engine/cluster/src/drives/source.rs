@@ -42,7 +42,9 @@ impl NodeSource {
     /// Checks the drive against the member list, fences it, and returns it.
     pub async fn attach(&self) -> Result<Arc<dyn StoreDrive>, OpenError> {
         let list = self.links.members.list().expect("sources are created after the member list is settled");
-        self.admit(SourceOp::Open { expected: list.places[self.slot], epoch: list.epoch }).await
+        // Shards have checksums, and only count once the primary has committed them, so any drive will do for them.
+        let expected = if self.links.is_for_shards { Default::default() } else { list.places[self.slot] };
+        self.admit(SourceOp::Open { expected, epoch: list.epoch }).await
     }
 
     async fn admit(&self, op: SourceOp) -> Result<Arc<dyn StoreDrive>, OpenError> {
@@ -52,7 +54,9 @@ impl NodeSource {
         };
         let (incarnation, handle) = (opened.incarnation, opened.report.handle);
         let drive = NodeDrive::new(link, self.slot, opened);
-        let drive = drive.filter(|drive| self.links.members.admit(self.slot, incarnation, handle, drive.head()));
+        let drive = drive.filter(|drive| {
+            self.links.is_for_shards || self.links.members.admit(self.slot, incarnation, handle, drive.head())
+        });
         let drive = drive.ok_or_else(|| self.error(Reply::Gone("the drive has been closed".into())))?;
         Ok(Arc::new(drive))
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use storage_engine::drive::DriveSlot;
 use storage_engine::drive::interface::DriveMirror;
 use storage_engine::drive::slot::SlotState;
-use storage_engine::object::Term;
+use storage_engine::object::{Term, Watchdog};
 use storage_engine::quorum::SetQuorum;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -21,6 +21,8 @@ use tokio_util::task::AbortOnDropHandle;
 const STEP_MAX: Duration = Duration::from_secs(3);
 /// How long a step waits for the rest once it has its quorum. The healer attaches what comes later.
 const GRACE: Duration = Duration::from_millis(250);
+/// How often a slot without a drive is tried again for direct transfers.
+const REATTACH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// One node's position in a store, and its ways to all drives.
 #[derive(Clone)]
@@ -57,9 +59,15 @@ impl ClusterDrives {
     /// [`TakeoverError`]. The next attempt needs a higher fence.
     pub async fn take_over(placement: Placement, fence: Fence, quorum: SetQuorum) -> Result<Self, TakeoverError> {
         let needed = placement.layout.nodes / 2 + 1;
-        let mut drives = ClusterDrives::connect(placement, Some(fence), quorum, needed).await;
+        let mut drives = ClusterDrives::connect(Links::new(placement, Some(fence)), quorum, needed).await;
         drives.check_fence()?;
-        // The member lists of a minority may all be outdated.
+        // The member lists of a minority may all be outdated, and a node with empty drives has none.
+        let needed =
+            if drives.links.members.informed_nodes() < needed { needed.max(drives.links.nodes_up()) } else { needed };
+        let mut current = drives.links.current.subscribe();
+        if drives.links.nodes_up() >= needed {
+            drop(timeout(STEP_MAX, current.wait_for(|all| all.iter().flatten().count() >= needed)).await);
+        }
         let found = drives.links.all().len();
         if found < needed {
             return Err(TakeoverError::TooFewNodes { found, needed });
@@ -76,16 +84,43 @@ impl ClusterDrives {
     /// Attaches the drives that can be reached, without changing them.
     pub async fn for_reading(placement: Placement, quorum: SetQuorum) -> ClusterDrives {
         let needed = quorum.read().max(quorum.k).div_ceil(placement.layout.drives_per_node);
-        let mut drives = ClusterDrives::connect(placement, None, quorum, needed).await;
+        let mut drives = ClusterDrives::connect(Links::new(placement, None), quorum, needed).await;
         drives.attach().await;
         drives
     }
 
+    /// Attaches the drives for direct transfers, and keeps attaching those that return.
+    pub async fn for_shards(placement: Placement) -> ClusterDrives {
+        let layout = placement.layout;
+        let links = Links { is_for_shards: true, ..Links::new(placement, None) };
+        let mut drives = ClusterDrives::connect(links, layout.quorum(), layout.nodes - 1).await;
+        drives.attach().await;
+        let watchdog = Watchdog::new(drives.term.slots.clone(), layout.parity).with_quorum(layout.quorum());
+        drives.keepers.push(crate::spawn(watchdog.run()));
+        for slot in drives.term.slots.clone() {
+            let source = NodeSource { links: drives.links.clone(), slot: slot.slot(), runtime: Handle::current() };
+            drives.keepers.push(crate::spawn(async move {
+                loop {
+                    if slot.watched().is_none() || slot.health().has_lost_folder {
+                        slot.set_state(SlotState::of(source.attach().await));
+                    }
+                    // The primary decides whether a shard that is missing on a new drive counts as damage.
+                    if let SlotState::Joining { drive, .. } = slot.state() {
+                        slot.set_state(SlotState::Voting { drive, healing: None });
+                    }
+                    drop(timeout(REATTACH_INTERVAL, slot.check_requested()).await);
+                }
+            }));
+        }
+        drives
+    }
+
     /// Begins the sessions, and waits for `needed` of them unless fewer nodes are up.
-    async fn connect(placement: Placement, fence: Option<Fence>, quorum: SetQuorum, needed: usize) -> ClusterDrives {
-        let Placement { layout, node, .. } = placement;
-        let up = (0..layout.nodes).filter(|other| *other == node || placement.network.is_up(*other)).count();
-        let links = Arc::new(Links::new(placement, fence));
+    async fn connect(links: Links, quorum: SetQuorum, needed: usize) -> ClusterDrives {
+        let Links { ref placement, fence, .. } = links;
+        let Placement { layout, node, .. } = *placement;
+        let up = links.nodes_up();
+        let links = Arc::new(links);
         let keepers = (0..layout.nodes).map(|node| crate::spawn(links.clone().keep(node))).collect();
         let mut current = links.current.subscribe();
         for (wanted, limit) in [(needed.min(up), STEP_MAX), (up, GRACE)] {

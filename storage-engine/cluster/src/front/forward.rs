@@ -39,6 +39,8 @@ pub struct Origin {
     pub client: Connection,
     /// How often the request has been forwarded.
     pub hops: u8,
+    /// The node that has the client's connection, and its number for the request, if it offers a direct transfer.
+    pub ticket: Option<(usize, u64)>,
 }
 
 impl Origin {
@@ -51,12 +53,15 @@ impl Origin {
         headers.extend(values.into_iter().map(|value| (ORIGIN.clone(), value)));
         let mut fields = value.to_str().ok()?.split(' ');
         let client = Connection { client: fields.next()?.parse().ok()?, is_encrypted: fields.next()? == "https" };
-        Some(Origin { client, hops: fields.next()?.parse().ok()? })
+        let hops = fields.next()?.parse().ok()?;
+        let ticket = fields.next().and_then(|node| Some((node.parse().ok()?, fields.next()?.parse().ok()?)));
+        Some(Origin { client, hops, ticket })
     }
 
     fn put(self, headers: &mut HeaderMap) {
         let scheme = if self.client.is_encrypted { "https" } else { "http" };
-        let value = HeaderValue::try_from(format!("{} {scheme} {}", self.client.client, self.hops + 1));
+        let ticket = self.ticket.map(|(node, number)| format!(" {node} {number}")).unwrap_or_default();
+        let value = HeaderValue::try_from(format!("{} {scheme} {}{ticket}", self.client.client, self.hops + 1));
         headers.append(&ORIGIN, value.expect("an address and a number are a header value"));
     }
 }
@@ -87,11 +92,23 @@ impl Forwarder {
         Forwarder { shared, idle: Pool::default() }
     }
 
-    pub async fn forward(&self, node: usize, request: Request<Incoming>, origin: Origin) -> Forwarded {
+    /// Sends a request to `node`. If `held_back` is given, the request's body is put there, and is only sent if the primary
+    /// asks for it.
+    pub async fn forward(
+        &self,
+        node: usize,
+        request: Request<Incoming>,
+        origin: Origin,
+        held_back: Option<&SharedBody>,
+    ) -> Forwarded {
         let Ok(mut upstream) = self.upstream(node).await else { return Forwarded::Repeatable(request) };
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
         let (again, body) = if head.method.is_safe() && body.is_end_stream() {
             (Some(Request::from_parts(head.clone(), body)), UnsyncBoxBody::default())
+        } else if let Some(shared) = held_back {
+            *lock(&shared.0) = UnsyncBoxBody::new(forwarded_body(body));
+            head.headers.entry(EXPECT).or_insert(HeaderValue::from_static("100-continue"));
+            (None, UnsyncBoxBody::new(shared.clone()))
         } else {
             (None, UnsyncBoxBody::new(forwarded_body(body)))
         };
@@ -144,6 +161,23 @@ impl Forwarder {
             }
         });
         Ok(Upstream { node, sender, _task })
+    }
+}
+
+/// A client's body that is read either by the connection to the primary or by a direct transfer, and never by both.
+#[derive(Clone, Default)]
+pub struct SharedBody(Arc<Mutex<UnsyncBoxBody<Bytes, io::Error>>>);
+
+impl Body for SharedBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        Pin::new(&mut *lock(&self.0)).poll_frame(context)
+    }
+
+    fn size_hint(&self) -> hyper::body::SizeHint {
+        lock(&self.0).size_hint()
     }
 }
 

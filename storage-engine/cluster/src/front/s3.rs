@@ -25,7 +25,9 @@ impl RequestRouter for Front {
         mut request: Request<Incoming>,
         client: Option<Connection>,
     ) -> Result<HttpResponse, HttpError> {
-        let origin = client.map(|client| Origin { client, hops: 0 }).or_else(|| Origin::take(request.headers_mut()));
+        let origin = client
+            .map(|client| Origin { client, hops: 0, ticket: None })
+            .or_else(|| Origin::take(request.headers_mut()));
         let Some(origin) = origin.filter(|origin| origin.hops <= HOPS_MAX) else {
             return self.refuse("the nodes disagree about their primary");
         };
@@ -34,9 +36,9 @@ impl RequestRouter for Front {
             match self.usable_route(begun).await {
                 Route::Here(primary) => {
                     let _in_progress = primary.requests.token();
-                    return primary.store.answer(request, origin.client).await;
+                    return self.answer_here(&primary.store, request, origin).await;
                 }
-                Route::To(node) => match self.forwarder.forward(node, request, origin).await {
+                Route::To(node) => match self.forward(node, request, origin).await {
                     Forwarded::Answered(response) => {
                         self.forwarded.fetch_add(1, Ordering::Relaxed);
                         return Ok(response);

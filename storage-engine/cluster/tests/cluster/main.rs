@@ -4,6 +4,7 @@
 #[allow(dead_code)]
 #[path = "../../../tests/client.rs"]
 mod client;
+mod direct;
 mod failures;
 mod forwarding;
 mod rig;

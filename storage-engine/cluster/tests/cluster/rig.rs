@@ -4,6 +4,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair,
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use storage_cluster::admin::{self, Command, CommandError};
 use storage_cluster::{ClusterHandle, ClusterNode, ClusterSettings, Member, PROTOCOLS, Protocols};
@@ -20,6 +21,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::task::JoinHandle;
+use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 
 pub const NODES: usize = 4;
@@ -58,6 +60,8 @@ struct Network {
     ports: [Option<SocketAddr>; NODES],
     /// The nodes on one side of a partition.
     apart: Vec<usize>,
+    /// The bytes that each node has sent to and received from the others.
+    traffic: Arc<[AtomicUsize; NODES]>,
 }
 
 pub struct Cluster {
@@ -69,12 +73,16 @@ pub struct Cluster {
 }
 
 async fn relay(listener: TcpListener, from: usize, to: usize, network: watch::Receiver<Network>) {
-    while let Ok((mut near, _)) = listener.accept().await {
+    while let Ok((near, _)) = listener.accept().await {
         let mut network = network.clone();
         tokio::spawn(async move {
             let port = network.borrow().ports[to];
-            let mut far = TcpStream::connect(port?).await.ok()?;
+            let far = TcpStream::connect(port?).await.ok()?;
             near.set_nodelay(true).and(far.set_nodelay(true)).ok()?;
+            let traffic = network.borrow().traffic.clone();
+            let count =
+                |bytes: &[u8]| _ = [from, to].map(|node| traffic[node].fetch_add(bytes.len(), Ordering::Relaxed));
+            let (mut near, mut far) = (InspectReader::new(near, count), InspectReader::new(far, count));
             let mut copy = std::pin::pin!(tokio::io::copy_bidirectional(&mut near, &mut far));
             let is_cut = |network: &Network| network.apart.contains(&from) != network.apart.contains(&to);
             loop {
@@ -217,6 +225,11 @@ impl Cluster {
     /// Holds back all traffic between these nodes and the others. An empty list ends the partition.
     pub fn partition(&self, apart: &[usize]) {
         self.network.send_modify(|network| network.apart = apart.to_vec());
+    }
+
+    /// Returns the bytes that a node has exchanged with the others since the last call.
+    pub fn take_traffic(&self, node: usize) -> usize {
+        self.network.borrow().traffic[node].swap(0, Ordering::Relaxed)
     }
 
     pub fn handle(&self, node: usize) -> &ClusterHandle {

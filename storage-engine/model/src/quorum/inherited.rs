@@ -17,13 +17,19 @@ pub fn rivals<'v>(attempt: &Record, views: &'v [KeyView]) -> Vec<&'v EncodedReco
         record.version.birth.as_ref().map(|birth| &birth.order)
     }
     let records = || views.iter().flat_map(|view| &view.records);
-    let is_older = |tested: Ballot| {
-        tested == Ballot::ZERO || records().any(|record| record.ballot == tested && order(record) < order(attempt))
+    // A null version is also replaced by its delete, and by a rewrite that keeps its order.
+    let replaces = |old: &Record| {
+        attempt.id().is_null() && old.id().is_null() && (order(old), old.ballot) < (order(attempt), attempt.ballot)
+    };
+    let hides = |old: &Record| replaces(old) || (attempt.version.is_live() && order(old) < order(attempt));
+    let is_older = |tested: Ballot| match tested {
+        Ballot::ZERO => attempt.version.is_live(),
+        _ => records().any(|record| record.ballot == tested && hides(record)),
     };
     let is_rival = |rival: &&EncodedRecord| {
         rival.ballot > attempt.ballot
             && rival.tested.is_some_and(is_older)
             && !views.iter().any(|view| view.aborted(rival.id(), rival.ballot))
     };
-    if attempt.version.is_live() { records().filter(is_rival).collect() } else { Vec::new() }
+    records().filter(is_rival).collect()
 }

@@ -385,6 +385,7 @@ impl AttemptResolver {
             && self.withdrawn == 0
             && count(read) >= self.quorum.write()
             && count(read & !self.held) < self.quorum.read()
+            && count(self.held) >= self.quorum.read()
             && count(self.with_shard) >= self.holders_needed
     }
 

@@ -3,6 +3,7 @@
 //! `write` hashes and encodes a body and spreads it over the drives. `read` returns it with every block verified. `rebuild`
 //! recreates a drive's missing shard, `digest` computes checksums, and `unread` decides what goes
 //! through the page cache. This module commits nothing: a blob is garbage until a record refers to it.
+pub(in crate::object) mod delegate;
 mod digest;
 mod read;
 mod rebuild;

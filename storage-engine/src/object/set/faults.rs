@@ -1,6 +1,7 @@
 //! [`Faults`]: the queue through which reads report missing and corrupt shards to the healer.
 use crate::record::{BucketId, Record};
 use crate::version::VersionId;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
@@ -25,12 +26,19 @@ impl FaultyBlob {
 }
 
 /// What reads have found out about a blob.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fault {
     /// A bitmask of the slots whose drives returned no shard or a corrupt one.
     pub(crate) slots: u64,
     /// Whether a read failed because too few shards were left.
     pub(crate) is_unreadable: bool,
+}
+
+/// What a read on another node has found out about a blob.
+#[derive(Serialize, Deserialize)]
+pub struct FaultReport {
+    pub(crate) blob: Uuid,
+    pub(crate) fault: Fault,
 }
 
 /// The faults that have been reported and not examined yet.
@@ -53,6 +61,16 @@ impl Faults {
 
     pub(super) fn reporter(self: &Arc<Self>, record: &Record, blob: Uuid) -> FaultReporter {
         FaultReporter { faults: self.clone(), blob: FaultyBlob::of(record, blob) }
+    }
+
+    /// Adds the reports of another node that has read `record`.
+    pub(super) fn add(self: &Arc<Self>, record: &Record, reports: Vec<FaultReport>) {
+        for FaultReport { blob, fault } in reports {
+            self.reporter(record, blob).report(|known| {
+                known.slots |= fault.slots;
+                known.is_unreadable |= fault.is_unreadable;
+            });
+        }
     }
 
     /// Removes and returns all reports.

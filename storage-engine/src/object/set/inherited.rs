@@ -1,6 +1,7 @@
 //! Decides the write attempts of earlier primaries, even while a node is down (commit protocol rules 37 and 38).
 //! `quorum/inherited.rs` explains why that is safe.
 use super::ErasureSet;
+use super::blob::BlobSet;
 use super::resolve::{Extent, view_of};
 use crate::drive::planted::{self, Planted};
 use crate::object::Error;
@@ -8,15 +9,18 @@ use crate::quorum::inherited::rivals;
 use crate::quorum::participant::{DriveOp, DriveVerdict, KeyView};
 use crate::quorum::reader::{AttemptFate, AttemptResolver};
 use crate::quorum::withdrawal::MARK;
-use crate::record::{EncodedRecord, Record};
+use crate::record::{BucketId, EncodedRecord, Record};
 use crate::version::Ballot;
 use futures::future::{BoxFuture, join_all};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::RwLockReadGuard;
 use tokio::time::timeout;
 
 /// How long a request waits for adoptions, and an adoption for those requests.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long an adoption waits for each further promise once it has a write quorum of them.
+const PROMISE_GRACE: Duration = Duration::from_millis(100);
 /// How often an adoption starts again, with a higher ballot or after deciding a rival.
 const ROUNDS_MAX: usize = 16;
 
@@ -56,19 +60,24 @@ impl ErasureSet {
     /// Commits an attempt of an earlier primary, or aborts it if a conditional write proves that it was not committed.
     pub(super) fn adopt_inherited<'a>(&'a self, record: &'a Record) -> BoxFuture<'a, Result<AttemptFate, Error>> {
         Box::pin(async move {
-            let mut floor = record.ballot;
+            let (mut floor, mut gone) = (record.ballot, Vec::new());
             for _ in 0..ROUNDS_MAX {
-                match self.try_adoption(record, floor).await? {
+                match self.try_adoption(record, floor, &gone).await? {
                     Adoption::Decided(fate) => return Ok(fate),
                     Adoption::Stale(max) => floor = max,
-                    Adoption::After(rival) => _ = self.resolve(&rival).await?,
+                    Adoption::After(rival) => {
+                        if let AttemptFate::Tombstoned | AttemptFate::Superseded = self.resolve(&rival).await? {
+                            gone.push(rival.ballot);
+                        }
+                    }
                 }
             }
             Err(busy())
         })
     }
 
-    async fn try_adoption(&self, record: &Record, floor: Ballot) -> Result<Adoption, Error> {
+    /// `gone` has the ballots of the rivals that were deleted before anybody flagged them, and so prove nothing.
+    async fn try_adoption(&self, record: &Record, floor: Ballot, gone: &[Ballot]) -> Result<Adoption, Error> {
         let nodes = self.nodes.as_ref().filter(|_| !planted::has(Planted::NeverAdopted)).ok_or_else(busy)?;
         let _alone = timeout(LOCK_WAIT_MAX, nodes.adoption.write()).await.map_err(|_| busy())?;
         // After these promises, a conditional write that has missed the attempt is either visible or can never commit.
@@ -76,7 +85,8 @@ impl ErasureSet {
         let mut asked =
             self.ask_all(record.bucket, record.key(), |_| DriveOp::Prepare { ballot, version: record.id() });
         let mut reads = Vec::new();
-        while let Some((slot, reply)) = asked.next().await {
+        let patience = |promises| if promises < self.quorum.write() { LOCK_WAIT_MAX } else { PROMISE_GRACE };
+        while let Ok(Some((slot, reply))) = timeout(patience(reads.len()), asked.next()).await {
             if reply.is_some_and(|reply| reply.voting && matches!(reply.verdict, DriveVerdict::State(_))) {
                 reads.push(view_of(self.drives[slot].clone(), record.bucket, record.key(), Extent::All));
             }
@@ -102,9 +112,25 @@ impl ErasureSet {
         if rivals.iter().any(|rival| rival.acked) {
             return self.conclude(record, AttemptFate::Aborted).await.map(Adoption::Decided);
         }
-        if let Some(rival) = rivals.first() {
+        if let Some(rival) = rivals.iter().find(|rival| !gone.contains(&rival.ballot)) {
             return Ok(Adoption::After((*rival).clone()));
         }
-        self.commit_by_insert(record, self.without_shards(record, &resolver)).await.map(Adoption::Decided)
+        if record.bucket == BucketId::SYSTEM && nodes.has_read_narrowly.load(Ordering::Relaxed) {
+            nodes.has_stale_caches.store(true, Ordering::Relaxed);
+        }
+        // The attempt may replace an acknowledged null version, so it should be as safe as that one before it is committed.
+        let mut decided = self.without_shards(record, &resolver);
+        let mut data = BlobSet { shards: vec![Vec::new(); self.quorum.n], ..BlobSet::default() };
+        for slot in 0..self.quorum.n {
+            if read & u64::from(decided.missing) & (1 << slot) != 0
+                && let Some(shards) = self.rebuild_inline(&decided, slot).await
+            {
+                data.shards[slot] = shards;
+            }
+        }
+        let rebuilt = (0..self.quorum.n).filter(|slot| !data.shards[*slot].is_empty());
+        decided.to_mut().missing &= !rebuilt.fold(0, |slots, slot| slots | 1 << slot);
+        // A drive that was not read may have the attempt's mark.
+        self.commit_by_insert(record, decided, read, &data).await.map(Adoption::Decided)
     }
 }

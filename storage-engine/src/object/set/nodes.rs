@@ -4,6 +4,7 @@ use crate::drive::interface::StoreDrive;
 use crate::quorum::SetQuorum;
 use crate::record::BucketId;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::RwLock;
 
@@ -19,6 +20,10 @@ pub(super) struct AcrossNodes {
     pub(super) adoption: RwLock<()>,
     /// Whether this node only reads, while another one may be the primary.
     pub(super) is_read_only: bool,
+    /// Whether a system object was read from too few drives to meet every attempt that can be adopted.
+    pub(super) has_read_narrowly: AtomicBool,
+    /// Whether a change of a system object was adopted after such a read.
+    pub(super) has_stale_caches: AtomicBool,
 }
 
 fn hash(key: &str) -> usize {
@@ -45,7 +50,11 @@ impl ErasureSet {
             sending: Default::default(),
             adoption: RwLock::default(),
             is_read_only: epoch.is_none(),
+            has_read_narrowly: false.into(),
+            has_stale_caches: false.into(),
         };
+        // Even if the wall clock steps back, no attempt of this term may look inherited.
+        self.clock.observe(self.started_at);
         self.enter_epoch(epoch.unwrap_or_default());
         ErasureSet { quorum, nodes: Some(Box::new(nodes)), ..self }
     }
@@ -67,10 +76,14 @@ impl ErasureSet {
     /// Returns how many drives a read asks. A primary caches system objects, so it must meet every attempt that it might adopt
     /// later (rule 39).
     pub(super) fn drives_to_read(&self, bucket: BucketId) -> usize {
-        if bucket != BucketId::SYSTEM || self.nodes.is_none() {
-            return self.quorum.read();
-        }
+        let Some(nodes) = self.nodes.as_ref().filter(|_| bucket == BucketId::SYSTEM) else { return self.quorum.read() };
         let voters = self.drives.iter().filter(|drive| drive.takes_writes() && drive.incarnation().is_some());
-        voters.count().clamp(self.quorum.read(), self.quorum.wide_read())
+        let drives = voters.count().clamp(self.quorum.read(), self.quorum.wide_read());
+        nodes.has_read_narrowly.fetch_or(drives < self.quorum.wide_read(), Ordering::Relaxed);
+        drives
+    }
+
+    pub(in crate::object) fn has_stale_caches(&self) -> bool {
+        self.nodes.as_ref().is_some_and(|nodes| nodes.has_stale_caches.load(Ordering::Relaxed))
     }
 }

@@ -8,6 +8,7 @@
 //! For a key with many versions, the drives first return only the newest version and the requested one. All versions
 //! are read if the newest turns out to be aborted or deleted.
 use super::ErasureSet;
+use super::blob::BlobSet;
 use super::hedge::ask_every;
 pub(in crate::object) use super::hedge::ask_some;
 use crate::drive::interface::{RequestError, StoreDrive};
@@ -522,14 +523,20 @@ impl ErasureSet {
             }
             None => {}
         }
-        self.commit_by_insert(record, decided).await
+        self.commit_by_insert(record, decided, u64::MAX, &BlobSet::default()).await
     }
 
-    /// Stores an attempt on a write quorum regardless of promises, and commits it.
-    pub(super) async fn commit_by_insert(&self, record: &Record, decided: EncodedRecord) -> Result<AttemptFate, Error> {
+    /// Stores an attempt on a write quorum of the drives in the bitmask `slots`, regardless of promises, and commits it.
+    pub(super) async fn commit_by_insert(
+        &self,
+        record: &Record,
+        decided: EncodedRecord,
+        slots: u64,
+        data: &BlobSet,
+    ) -> Result<AttemptFate, Error> {
         let watch = self.misses.watch();
-        let op = |_| DriveOp::Insert { record: decided.clone(), shards: Vec::new() };
-        let mut asked = self.ask_all(record.bucket, record.key(), op);
+        let op = |slot| DriveOp::Insert { record: decided.clone(), shards: data.shards_of(slot) };
+        let mut asked = self.ask_some(self.epoch(), record.bucket, record.key(), |slot| slots & (1 << slot) != 0, op);
         match asked.outcome().await {
             TallyState::Held => {
                 let without_shard = u64::from(decided.missing);

@@ -68,6 +68,7 @@ pub fn uploaded_body(
     }
     let trailers = trailers.or_else(|| extensions.get::<Trailers>().map(|Trailers(trailers)| trailers.clone()));
     let (expect, announced) = checksum::expect(headers, trailers)?;
+    object::direct::note_upload();
     let body = incoming(blob, expect.size_bytes.unwrap_or_default(), announced);
     Ok((expect, body))
 }

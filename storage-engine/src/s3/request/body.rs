@@ -1,5 +1,6 @@
 //! Object bodies in requests and responses. A request body is accepted only if it arrives complete and valid. A small
 //! response body is sent in one write.
+use crate::object::direct::DIRECT_BYTES_MIN;
 use crate::object::{Body, Error, OpenedVersion};
 use crate::s3::error;
 use crate::s3::server::budget::{self, Need, NoMemory, SMALL_BYTES};
@@ -124,7 +125,7 @@ fn invalid(why: &str) -> io::Error {
 /// unreadable object is answered with an error and not with a truncated body.
 pub async fn outgoing(opened: &OpenedVersion, range: Range<u64>) -> S3Result<StreamingBlob> {
     let size = range.end - range.start;
-    if size == 0 {
+    if size == 0 || (size > DIRECT_BYTES_MIN && Box::pin(opened.is_sent_directly(range.clone())).await) {
         return Ok(StreamingBlob::from(s3s::Body::empty()));
     }
     if size > SMALL_BYTES {

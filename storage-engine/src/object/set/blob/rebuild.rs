@@ -87,6 +87,14 @@ impl ErasureSet {
         }
     }
 
+    /// Rebuilds a record's shards like [`rebuild`](Self::rebuild), but only if none of them needs a file.
+    pub(in crate::object) async fn rebuild_inline(&self, record: &Record, slot: usize) -> Option<Vec<(Uuid, Bytes)>> {
+        if record.blobs.iter().map(shard_bytes).sum::<u64>() > INLINE_SHARD_BYTES as u64 {
+            return None;
+        }
+        self.rebuild(record, &*self.drives[slot]).await.ok()
+    }
+
     /// Rebuilds the shards of a record that `target` lacks. Large shards are written to files on that drive, and small
     /// ones are returned, to be stored inline with the record.
     pub(crate) async fn rebuild(

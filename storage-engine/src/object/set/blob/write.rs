@@ -75,6 +75,44 @@ impl ErasureSet {
         expect: BodyClaims,
         cipher: Option<&BodyCipher>,
     ) -> Result<StoredBody, Error> {
+        if let Some(order) = self.write_order(&expect, cipher)
+            && let Some(stored) = Box::pin(self.delegate_write(*order)).await
+        {
+            return stored;
+        }
+        self.store_body_as(self.new_blob_id(), body, expect, cipher).await
+    }
+
+    /// IDs that rise with time put new rows of the index side by side, so its older files are not written again.
+    pub(super) fn new_blob_id(&self) -> Uuid {
+        entropy::id_at(self.clock.now_millis())
+    }
+
+    /// Returns a blob with this set's erasure code, and no data yet.
+    pub(super) fn empty_blob(&self, id: Uuid) -> Blob {
+        let (n, k) = (self.quorum.n, self.quorum.k);
+        let narrow = |x: usize| u8::try_from(x).expect("Code::new allows no more than 32 shards");
+        let first = narrow(usize::from(id.as_bytes()[15]) % n); // spreads the data shards over the drives
+        Blob {
+            id,
+            size_bytes: 0,
+            k: narrow(k),
+            m: narrow(n - k),
+            first,
+            stripe_bytes: STRIPE_BYTES,
+            seal: None,
+            unknown: Fields::default(),
+        }
+    }
+
+    /// Stores a body like [`store_body`](Self::store_body), on this node and as the blob `id`.
+    pub(in crate::object) async fn store_body_as(
+        &self,
+        id: Uuid,
+        body: Body,
+        expect: BodyClaims,
+        cipher: Option<&BodyCipher>,
+    ) -> Result<StoredBody, Error> {
         let sums = Checksums::new(&expect)?;
         self.check_writable()?;
         let key = cipher.map(|cipher| cipher.key.clone());
@@ -84,7 +122,7 @@ impl ErasureSet {
         let mut stripe = reader.gather().await?;
         self.backpressure.admit(|| self.lacks_room()).await;
         let mut writer =
-            BlobWriter::new(self, size_bytes.unwrap_or(stripe.len() as u64), key, expect.is_replica).await?;
+            BlobWriter::new(self, id, size_bytes.unwrap_or(stripe.len() as u64), key, expect.is_replica).await?;
         let sealed = cipher.is_some_and(|cipher| cipher.needs_crc);
         let sealed = sealed.then(|| crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme));
         let mut hashes = Hashes { md5: (!expect.is_replica).then(Md5::new), sums, sealed };
@@ -105,7 +143,7 @@ impl ErasureSet {
     }
 
     /// Whether so many drives are nearly full that a write may miss its quorum.
-    fn lacks_room(&self) -> bool {
+    pub(super) fn lacks_room(&self) -> bool {
         let mut with_room = self.drives.iter().filter(|drive| !Space::from(drive.space()).is_nearly_full());
         with_room.nth(self.quorum.write() - 1).is_none()
     }
@@ -209,26 +247,14 @@ struct BlobWriter<'a> {
 impl<'a> BlobWriter<'a> {
     async fn new(
         set: &'a ErasureSet,
+        id: Uuid,
         size_hint: u64,
         key: Option<Arc<DataKey>>,
         is_replica: bool,
     ) -> Result<Self, Error> {
-        let (n, k) = (set.quorum.n, set.quorum.k);
+        let k = set.quorum.k;
         let code = set.code.clone().map_err(|e| Error::Invalid(e.to_string()))?;
-        // Ids that rise with time put new rows of the index side by side, so its older files are not written again.
-        let id = entropy::id_at(set.clock.now_millis());
-        let narrow = |x: usize| u8::try_from(x).expect("Code::new allows no more than 32 shards");
-        let first = narrow(usize::from(id.as_bytes()[15]) % n); // spreads the data shards over the drives
-        let blob = Blob {
-            id,
-            size_bytes: 0,
-            k: narrow(k),
-            m: narrow(n - k),
-            first,
-            stripe_bytes: STRIPE_BYTES,
-            seal: None,
-            unknown: Fields::default(),
-        };
+        let blob = set.empty_blob(id);
         let mut writer = BlobWriter {
             drives: &set.drives,
             write_quorum: set.quorum.write(),

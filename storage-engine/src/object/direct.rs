@@ -1,0 +1,62 @@
+//! Direct transfers: a node reads or writes the shards of a large body itself, on the order of the primary.
+pub(crate) use super::set::blob::delegate::note_upload;
+pub use super::set::blob::delegate::{
+    BodyDelegate, DIRECT_BYTES_MIN, ReadLease, ReadOrder, WriteOrder, WrittenBody, with_delegate,
+};
+pub use super::set::faults::FaultReport;
+
+use super::set::blob::BodyCipher;
+use super::{Body, BodyClaims, Error, Objects, OpenedVersion};
+use crate::record::EncodedRecord;
+use crate::seal::{CustomerKey, DataKey};
+use std::ops::Range;
+use std::sync::Arc;
+
+impl OpenedVersion {
+    /// Returns whether the node that has forwarded the request sends this range to the client itself.
+    pub(crate) async fn is_sent_directly(&self, range: Range<u64>) -> bool {
+        let is_on_drives = self.cold.is_none() && self.elsewhere.is_none();
+        is_on_drives && self.objects.0.set.delegate_read(&self.record, range, self.customer_key.as_ref()).await
+    }
+}
+
+impl Objects {
+    /// Opens the version of an order. Returns `None` if this node lacks one of its master keys.
+    pub(crate) fn open_ordered(&self, order: &ReadOrder) -> Option<OpenedVersion> {
+        let record = EncodedRecord::from_bytes(&hex::decode(&order.record).ok()?).ok()?;
+        record.blobs.iter().try_for_each(|blob| self.0.encryptor.data_key(&record, blob).map(drop)).ok()?;
+        let (objects, customer_key) = (self.clone(), order.customer_key.map(CustomerKey::new));
+        Some(OpenedVersion {
+            is_latest: false,
+            versioned: false,
+            record,
+            objects,
+            customer_key,
+            elsewhere: None,
+            cold: None,
+        })
+    }
+
+    /// Writes the shard files of an order. `trailer` has the request's trailer. Returns `None`, without reading the body, if
+    /// this node reaches too few drives.
+    pub(crate) async fn store_ordered(
+        &self,
+        order: WriteOrder,
+        trailer: BodyClaims,
+        body: Body,
+    ) -> Option<Result<WrittenBody, Error>> {
+        self.0.set.check_writable().ok()?;
+        let cipher = match order.cipher {
+            Some((key, needs_crc)) => Some(BodyCipher { key: Arc::new(DataKey::new(key.try_into().ok()?)), needs_crc }),
+            None => None,
+        };
+        let expect =
+            BodyClaims { md5: order.md5, checksums: order.checksums, size_bytes: Some(order.size_bytes), ..trailer };
+        Some(self.0.set.store_body_as(order.blob, body, expect, cipher.as_ref()).await.map(WrittenBody::from))
+    }
+
+    /// Removes and returns the damage that reads have met, for the primary's healer.
+    pub fn take_faults(&self) -> Vec<FaultReport> {
+        self.0.set.faults.take().into_iter().map(|(of, fault)| FaultReport { blob: of.blob, fault }).collect()
+    }
+}
