@@ -55,6 +55,7 @@ pub mod locks;
 pub mod lost;
 pub mod man;
 pub mod metrics;
+pub mod nodes;
 pub mod output;
 pub mod release;
 pub mod replicate;
@@ -249,6 +250,12 @@ pub enum StoreVerb {
         #[command(flatten)]
         volumes: VolumeArgs,
     },
+    /// Show the role and problems of each node of a store that spans several.
+    Nodes(nodes::Args),
+    /// Make another node the primary, and wait until it has taken over.
+    MovePrimary(nodes::MoveArgs),
+    /// Elect a primary again after too many nodes have permanently lost their drives.
+    Recover(nodes::Args),
     /// Show drive health and rebuild progress.
     #[command(name = "heal-status", visible_alias = "heal")]
     Heal(heal::Args),

@@ -84,6 +84,9 @@ async fn run(verb: Verb) -> u8 {
             StoreVerb::Run { config, new_store, volumes } => {
                 with_telemetry(role::store::run_with(&config, new_store, volumes.into())).await
             }
+            StoreVerb::Nodes(args) => cli::nodes::status(&args).await,
+            StoreVerb::MovePrimary(args) => cli::nodes::move_primary(&args).await,
+            StoreVerb::Recover(args) => cli::nodes::recover(&args).await,
             StoreVerb::Usage(args) => args.watch.run(async || cli::usage::run(&args.request).await).await,
             StoreVerb::Lost(args) => args.watch.run(async || cli::lost::run(&args.request).await).await,
             StoreVerb::Locks(args) => cli::locks::run(&args).await,

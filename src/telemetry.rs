@@ -6,6 +6,7 @@ mod drill;
 pub mod exported_spans;
 mod log;
 pub mod metrics;
+mod nodes;
 pub mod peer_listener;
 mod redundancy;
 pub mod report_gauges;
@@ -17,7 +18,8 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 
 /// Default filter. The S3 codec (s3s) logs every refused request as an error, and those are counted in a metric instead.
-const QUIET: &str = "info,s3s=off";
+/// openraft logs every step of an election, and every message that a stopped node misses.
+const QUIET: &str = "info,s3s=off,openraft=error";
 
 /// Starts logging to standard error: text on a terminal, JSON elsewhere, filtered by `ISTHMUS_LOG`. Also starts the
 /// export of traces if the environment asks for it. Must be called inside the runtime, which sends the traces.

@@ -21,4 +21,11 @@ mod trend;
 mod verify;
 
 /// The source directories of the crates that make up the binary.
-const SOURCE_DIRS: [&str; 4] = ["src", "storage-engine/src", "storage-engine/drive/src", "storage-engine/model/src"];
+const SOURCE_DIRS: [&str; 6] = [
+    "src",
+    "storage-engine/src",
+    "storage-engine/drive/src",
+    "storage-engine/model/src",
+    "storage-engine/cluster/src",
+    "storage-engine/consensus/src",
+];

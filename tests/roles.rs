@@ -1,5 +1,6 @@
 //! Tests separate roles with real processes: site `a` runs its store and replicator as two processes connected over
 //! TLS, and site `b` runs both in one. Objects replicate both ways, and killing either process of `a` loses nothing.
+mod nodes;
 mod volumes;
 
 use crate::process;

@@ -4,6 +4,7 @@
 //! It runs real processes and uses only public interfaces: configuration files, resources, S3 and the status report.
 pub mod compare;
 pub mod load;
+mod nodes;
 pub mod sites;
 pub mod verdict;
 
@@ -30,12 +31,24 @@ pub struct Args {
     /// Upload the files in this directory, up to 200 MiB, skipping `.git` and build output.
     #[arg(long, value_name = "DIR", default_value = ".")]
     from: PathBuf,
+    /// Run one store on this many nodes (4 to 8) instead of three sites, and kill its primary.
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = node_count)]
+    nodes: usize,
     /// Leave the sites running and print how to reach them.
     #[arg(long)]
     keep: bool,
     /// Choose the output format; `json` prints one object on the last line.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
+}
+
+/// Parses `--nodes`. Each node gets two drives.
+fn node_count(text: &str) -> anyhow::Result<usize> {
+    let count: usize = text.parse()?;
+    if count != 1 {
+        storage_cluster::Layout::new(count, 2, None)?;
+    }
+    Ok(count)
 }
 
 /// Runs the demo. Exit code 0 only if all sites are identical.
@@ -46,6 +59,9 @@ pub async fn run(args: Args) -> anyhow::Result<u8> {
     let started = Instant::now();
     let inputs =
         load::inputs(&args.from).with_context(|| format!("cannot read the files in {}", args.from.display()))?;
+    if args.nodes > 1 {
+        return Box::pin(nodes::run(&args, &inputs, started)).await;
+    }
     eprintln!("Starting three sites in a full mesh, with {} input files.", inputs.len());
     let mut sites = Sites::start().await.context("cannot start the three sites")?;
     match play(&mut sites, inputs, started).await {

@@ -16,6 +16,7 @@ const MAIN: Groups = &[
 
 const STORE: Groups = &[
     ("Run a store", &["run"]),
+    ("Manage nodes", &["nodes", "move-primary", "recover"]),
     (
         "Manage drives and buckets",
         &["heal-status", "lost", "usage", "locks", "lifecycle", "consumers", "drop-consumer"],

@@ -180,6 +180,9 @@ fn render(report: &SiteReport, is_wide: bool) -> String {
     out += &output::table(&head, report.links.iter().map(row).collect());
     out.push('\n');
     if let Some(store) = &report.store {
+        if let Some(cluster) = &store.cluster {
+            out += &format!("\n{}\n", super::nodes::table(cluster));
+        }
         out += &format!("\nSTORE  {}\n", store_line(store));
         out += &format!("\nSAFETY  {}\n", store.redundancy_details());
     }

@@ -1,4 +1,5 @@
 //! The configuration file of a standalone store. A site's configuration file uses the same `store` section.
+mod cluster;
 mod services;
 
 use super::{Problems, admin_listen};
@@ -23,6 +24,8 @@ pub struct Settings {
     pub store: engine::Settings,
     /// The settings of the private API, which the replicator uses.
     pub api: api::ApiSettings,
+    /// The store's nodes, or `None` if it runs on one machine.
+    pub cluster: Option<storage_cluster::ClusterSettings>,
     /// The listen address of the health probes and metrics.
     pub admin_listen: SocketAddr,
     /// The file that the listeners' actual addresses are written to, as JSON.
@@ -40,6 +43,10 @@ pub struct File {
     store: StoreFile,
     /// The private API, through which the replicator reaches the store.
     api: ApiFile,
+    /// Makes this process one node of a store that spans several. `store.drives` then lists this node's drives.
+    /// `store.parity` refers to the drives of all nodes, and is at least the number of drives on two nodes. Changes need
+    /// a restart. Default: the store runs on one machine.
+    cluster: Option<cluster::ClusterFile>,
     /// IP address and port of the health probes and metrics. Port 0 picks a free port. Default: `127.0.0.1:9090`.
     #[serde(default = "admin_listen")]
     admin_listen: String,
@@ -312,10 +319,15 @@ struct BucketFile {
 impl super::File for File {
     type Settings = Settings;
 
-    fn resolve(self, base: &Path, problems: &mut Problems<'_>) -> Settings {
+    fn resolve(mut self, base: &Path, problems: &mut Problems<'_>) -> Settings {
+        // On several nodes, the parity is checked against the drives of all of them instead of this node's.
+        let parity = self.store.parity;
+        self.store.parity = parity.filter(|_| self.cluster.is_none());
+        let store = engine::Settings { parity, ..self.store.resolve(base, problems) };
         let settings = Settings {
             origin: self.origin,
-            store: self.store.resolve(base, problems),
+            cluster: self.cluster.map(|cluster| cluster.resolve(&store, problems)),
+            store,
             api: api::ApiSettings {
                 listen: problems.address("api.listen", &self.api.listen),
                 files: IdentityFiles::in_folder(&base.join(self.api.tls_dir)),
@@ -331,16 +343,19 @@ impl super::File for File {
                 problems.add(&format!("api.clients[{index}]"), message);
             }
         }
-        problems.distinct(&[
+        let mut listeners = vec![
             ("store.s3_listen", settings.store.s3_listen),
             ("api.listen", settings.api.listen),
             ("admin_listen", settings.admin_listen),
-        ]);
+        ];
+        listeners.extend(settings.cluster.as_ref().map(|cluster| ("cluster.listen", cluster.listen)));
+        problems.distinct(&listeners);
         settings
     }
 
     fn missing(settings: &Settings) -> Vec<(&'static str, String)> {
         let mut missing = missing_files(&settings.store);
+        missing.extend(settings.cluster.as_ref().and_then(cluster::unlisted_host));
         let files = &settings.api.files;
         let authorities = files.authorities.iter().map(|bundle| &bundle.authorities);
         for file in [&files.certificate, &files.key].into_iter().chain(authorities) {

@@ -9,6 +9,7 @@ use crate::words::utc;
 use std::collections::BTreeSet;
 use storage_engine::clock::SKEW_MAX_MILLIS;
 use storage_engine::drive::Space;
+use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
 
 /// The largest harmless clock offset between two sites, in milliseconds. Up to it, the slower site's hybrid logical
 /// clock follows the faster one.
@@ -48,6 +49,34 @@ fn space(drive: &DriveReport) -> Space {
     Space::from((drive.free_bytes, drive.total_bytes))
 }
 
+/// Returns the reasons why the nodes of a store are not healthy, the worst first.
+pub fn node_reasons(cluster: &ClusterReport) -> Vec<HealthReason> {
+    let mut all = Reasons::default();
+    let command = "isthmus store nodes";
+    let mut problems = cluster.problems.clone();
+    if cluster.primary.is_none() {
+        let message = if problems.is_empty() { "the store has no primary".into() } else { problems.join("; ") };
+        all.add("NoPrimary", 1, "stores without a primary", command, message);
+        problems.clear();
+    }
+    let mut down = Vec::new();
+    for NodeReport { name, role, problems: own, .. } in &cluster.nodes {
+        // Without a primary, no node can be expected to follow one.
+        let has_expected_role = cluster.primary.is_none() || matches!(role, NodeRole::Primary | NodeRole::Follower);
+        if *role == NodeRole::Down {
+            down.push(name.as_str());
+        } else if !own.is_empty() {
+            problems.push(format!("node {name}: {}", own.join("; ")));
+        } else if !has_expected_role {
+            problems.push(format!("node {name} is {}", role.name()));
+        }
+    }
+    let message = format!("{} of {} nodes down ({})", down.len(), cluster.nodes.len(), down.join(", "));
+    all.add("NodeDown", down.len(), "nodes down", command, message);
+    all.add("NodeProblem", problems.len(), "problems with the store's nodes", command, problems.join("; "));
+    all.0
+}
+
 impl SiteReport {
     /// All reasons why the site is not healthy, the worst first.
     pub fn reasons(&self) -> Vec<HealthReason> {
@@ -66,6 +95,7 @@ impl SiteReport {
             );
             all.add("DataLost", 1, "stores resyncing after data loss", status, message);
         }
+        all.0.extend(self.store.iter().flat_map(|store| &store.cluster).flat_map(node_reasons));
         self.add_write_quorum(&mut all);
         self.add_redundancy(&mut all);
         self.add_drives(&mut all);
@@ -285,6 +315,14 @@ mod tests {
         SiteReport { store: Some(store), ..SiteReport::default() }
     }
 
+    fn nodes(change: impl FnOnce(&mut ClusterReport)) -> SiteReport {
+        let nodes = [NodeRole::Primary, NodeRole::Follower].map(|role| NodeReport { role, ..NodeReport::default() });
+        let mut cluster = ClusterReport { primary: Some("a".into()), nodes: nodes.into(), ..ClusterReport::default() };
+        change(&mut cluster);
+        let store = StoreReport { cluster: Some(cluster), ..StoreReport::default() };
+        SiteReport { store: Some(store), ..SiteReport::default() }
+    }
+
     /// Each situation in which a site is not healthy, with the words expected for it.
     fn situations() -> Vec<(&'static str, SiteReport)> {
         let (good, gone, full) = ((None, 1 << 30), (Some("gone"), 0), (None, 51 << 20));
@@ -300,6 +338,12 @@ mod tests {
         vec![
             ("StoreUnreachable", SiteReport { store_error: Some("the store is down".into()), ..SiteReport::default() }),
             ("DataLost", SiteReport { refill: Some(RefillReport::default()), ..SiteReport::default() }),
+            ("NoPrimary", nodes(|c| c.primary = None)),
+            ("NodeDown", nodes(|c| c.nodes[1].role = NodeRole::Down)),
+            ("NodeProblem", nodes(|c| c.nodes[1].role = NodeRole::Refused)),
+            ("NodeProblem", nodes(|c| c.nodes[1].role = NodeRole::Unknown)),
+            ("NodeProblem", nodes(|c| c.nodes[0].problems.push("its clock is ahead".into()))),
+            ("NodeProblem", nodes(|c| c.problems.push("the conversion has not ended".into()))),
             ("VersionsLost", redundancy::site(redundancy::with_lost_versions("....", 1))),
             ("RedundancyReduced", redundancy::site(redundancy::store("....", Some(1)))),
             ("RedundancyUnknown", redundancy::site(redundancy::store("....", None))),
@@ -373,7 +417,8 @@ mod tests {
     #[test]
     fn a_site_without_a_reason_is_healthy() {
         let standby = |l: &mut LinkReport| (l.state, l.lag_seconds) = ("standby".into(), None);
-        for report in [SiteReport::default(), link(|_| ()), link(standby), store(&[(None, 1 << 30); 4])] {
+        for report in [SiteReport::default(), link(|_| ()), link(standby), nodes(|_| ()), store(&[(None, 1 << 30); 4])]
+        {
             assert!(report.is_healthy() && verdict(&report).starts_with("HEALTHY"), "{:?}", report.reasons());
         }
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use storage_engine::api::{DeadBytes, DriveHealth, ShownCertificate, StoreHealth};
 use storage_engine::drive::HealingStage;
 use storage_engine::object::BucketUsage;
+use storage_engine::object::cluster::ClusterReport;
 
 /// The state of a peer at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -163,6 +164,9 @@ pub struct StoreReport {
     /// How many more drives may fail; absent if the store is too old to report it.
     #[serde(default)]
     pub redundancy: Option<RedundancyReport>,
+    /// The state of the nodes; absent if the store runs on one machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterReport>,
 }
 
 /// Bytes on all drives that no version uses but that are not reclaimed yet, by cause.
@@ -324,6 +328,7 @@ impl From<StoreHealth> for StoreReport {
             buckets: health.buckets.into_iter().map(bucket).collect(),
             usage_error: health.usage_error,
             redundancy: health.redundancy.map(RedundancyReport::from),
+            cluster: health.cluster,
             dead: health.dead.map(|DeadBytes { in_logs, kept }| DeadReport {
                 log_bytes: in_logs,
                 lock_bytes: kept.for_locks,

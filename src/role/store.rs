@@ -1,4 +1,6 @@
 //! The role `store`: a store in its own process, which serves the private API to its replicator.
+mod node;
+
 use super::Failed;
 use super::Failed::{Configuration, Internal};
 use super::private_files::PrivateFiles;
@@ -16,15 +18,16 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use prometheus_client::registry::Registry;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use storage_cluster::NotReady;
 use storage_engine::clock::{Clock, SystemClock};
 use storage_engine::node::{OpenOptions, StoreNode};
-use storage_engine::object::{Completeness, Objects};
+use storage_engine::object::Completeness;
 use storage_engine::version::Origin;
 use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 /// Runs the `store` role until it receives a shutdown signal, and returns the exit code. `new_store` allows starting on empty
 /// drives although they held a store before.
@@ -35,7 +38,10 @@ pub async fn run(file: &Path, new_store: bool) -> u8 {
 /// Runs the `store` role like [`run`], and treats empty volumes as `options` say.
 pub async fn run_with(file: &Path, new_store: bool, options: OpenOptions) -> u8 {
     match config::store(file) {
-        Ok(settings) => exit_code(serve(file, settings, new_store, options).await),
+        Ok(mut settings) => exit_code(match settings.cluster.take() {
+            Some(cluster) => Box::pin(node::serve(file, settings, cluster, new_store, options)).await,
+            None => serve(file, settings, new_store, options).await,
+        }),
         Err(problems) => print_problems(&problems),
     }
 }
@@ -43,20 +49,12 @@ pub async fn run_with(file: &Path, new_store: bool, options: OpenOptions) -> u8 
 async fn serve(file: &Path, mut settings: config::Store, new_store: bool, options: OpenOptions) -> Result<(), Failed> {
     let stop = shutdown::on_signal().context("cannot install the signal handlers").map_err(Internal)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
-    // Without a journal, a note beside the configuration remembers that there was a store.
-    let (note, text) = (file.with_added_extension("started"), format!("{} has a store\n", settings.origin));
-    let is_noted = std::fs::read_to_string(&note).is_ok_and(|noted| noted == text);
-    settings.store.had_store = is_noted && !new_store;
+    let marker = StartMarker::beside(file, &settings.origin);
+    settings.store.had_store = marker.exists() && !new_store;
     let private_files = PrivateFiles::prepare(Some(&settings.store), None).with_secret(&settings.api.files.key);
     let node = StoreNode::open_with(&settings.store, clock, Origin::new(&settings.origin), options).await;
     let node = node.context("cannot open the store").map_err(Configuration)?;
-    // A store that waits for its replicator is safe on empty drives even without the note.
-    if !is_noted
-        && let Err(error) = std::fs::write(&note, text)
-        && !options.wait_for_replicator
-    {
-        tracing::info!(note = %note.display(), %error, "Cannot write the marker file; if all drives are empty at the next start, they will be formatted as a new store.");
-    }
+    marker.write(options);
     private_files.restrict();
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Store)));
     attach_services(&mut node, &settings.store).await.map_err(Configuration)?;
@@ -69,26 +67,73 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool, option
     tracing::info!(origin = settings.origin, %addresses, "Listening.");
     write_ports(settings.ports_file.as_deref(), &addresses).map_err(Internal)?;
 
-    let mut registry = metrics::registry(&settings.origin);
-    registry.register_collector(Box::new(StoreMetrics::of(&node)));
-    trace::at_site(&settings.origin);
+    let objects = node.objects();
+    let readiness = Box::new(move || match objects.completeness() {
+        Some(Completeness::Unchecked) => Err(NotReady::Unchecked),
+        _ => Ok(()),
+    });
+    let state =
+        AdminState { registry: registry(&settings.origin, StoreMetrics::of(&node)), readiness, stop: stop.clone() };
+    serve_until_stopped(admin, state, tokio::spawn(async { node.run(stop).await.context("cannot serve S3") })).await
+}
+
+/// A file beside the configuration, which records that there was a store. This role has no journal to remember that.
+struct StartMarker {
+    path: PathBuf,
+    text: String,
+}
+
+impl StartMarker {
+    fn beside(config: &Path, origin: &str) -> StartMarker {
+        StartMarker { path: config.with_added_extension("started"), text: format!("{origin} has a store\n") }
+    }
+
+    fn exists(&self) -> bool {
+        std::fs::read_to_string(&self.path).is_ok_and(|text| text == self.text)
+    }
+
+    fn write(&self, options: OpenOptions) {
+        // A store that waits for its replicator is safe on empty drives even without the marker.
+        if !self.exists()
+            && let Err(error) = std::fs::write(&self.path, &self.text)
+            && !options.wait_for_replicator
+        {
+            tracing::info!(note = %self.path.display(), %error, "Cannot write the marker file; if all drives are empty at the next start, they will be formatted as a new store.");
+        }
+    }
+}
+
+/// Registers the metrics of the process, and names its site in traces.
+fn registry(origin: &str, store: StoreMetrics) -> Registry {
+    let mut registry = metrics::registry(origin);
+    registry.register_collector(Box::new(store));
+    trace::at_site(origin);
     if let Some(counts) = trace::counts() {
         registry.register_collector(Box::new(SpanMetrics(counts)));
     }
-    let (tasks, admin_stop) = (TaskTracker::new(), CancellationToken::new());
-    let state = AdminState { registry, objects: node.objects(), stop: stop.clone() };
-    tasks.spawn(serve_admin(admin, Arc::new(state), admin_stop.clone()));
-    let store = tasks.spawn(node.run(stop.clone()));
+    registry
+}
 
-    stop.cancelled().await;
-    let drained = tokio::time::timeout(shutdown::DEADLINE, store).await;
+/// Serves the admin listener until the store's task ends, or has missed its deadline after a shutdown signal.
+async fn serve_until_stopped(
+    admin: TcpListener,
+    state: AdminState,
+    mut store: JoinHandle<anyhow::Result<()>>,
+) -> Result<(), Failed> {
+    let stop = state.stop.clone();
+    let admin_stop = CancellationToken::new();
+    tokio::spawn(serve_admin(admin, Arc::new(state), admin_stop.clone()));
+    let drained = match stop.run_until_cancelled(&mut store).await {
+        Some(ended) => Ok(ended),
+        None => tokio::time::timeout(shutdown::DEADLINE, store).await,
+    };
     admin_stop.cancel();
     match drained {
         Ok(Ok(Ok(()))) => {
             tracing::info!("Stopped.");
             Ok(())
         }
-        Ok(Ok(Err(e))) => Err(Internal(anyhow!(e).context("cannot serve S3"))),
+        Ok(Ok(Err(e))) => Err(Internal(e)),
         Ok(Err(e)) => Err(Internal(anyhow!(e).context("the store task failed"))),
         Err(_) => Err(Internal(anyhow!("the store did not stop within {}s", shutdown::DEADLINE.as_secs()))),
     }
@@ -97,7 +142,7 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool, option
 /// What the admin listener serves from.
 struct AdminState {
     registry: Registry,
-    objects: Objects,
+    readiness: Box<dyn Fn() -> Result<(), NotReady> + Send + Sync>,
     stop: CancellationToken,
 }
 
@@ -112,12 +157,10 @@ async fn serve_admin(listener: TcpListener, admin: Arc<AdminState>, stop: Cancel
 }
 
 async fn readyz(State(admin): State<Arc<AdminState>>) -> impl IntoResponse {
-    if admin.stop.is_cancelled() {
-        (StatusCode::SERVICE_UNAVAILABLE, "stopping\n")
-    } else if admin.objects.completeness() == Some(Completeness::Unchecked) {
-        (StatusCode::SERVICE_UNAVAILABLE, "waiting for the replicator to check for data loss\n")
-    } else {
-        (StatusCode::OK, "ready\n")
+    let readiness = if admin.stop.is_cancelled() { Err(NotReady::Stopping) } else { (admin.readiness)() };
+    match readiness {
+        Ok(()) => (StatusCode::OK, "ready\n".to_owned()),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }
 }
 

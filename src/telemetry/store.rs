@@ -1,6 +1,6 @@
 //! Metrics of a store node, `isthmus_store_*`, read at each scrape. Registered by `role/site.rs` and `role/store.rs`.
 use super::metrics::{TraceLabels, add, counter};
-use super::redundancy;
+use super::{nodes, redundancy};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
@@ -9,6 +9,7 @@ use prometheus_client::metrics::family::Family;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use storage_cluster::ClusterHandle;
 use storage_engine::drive::{Drive, DriveStatus, HealingStage};
 use storage_engine::identity::{Identity, ServerCertificate};
 use storage_engine::metrics::{Distribution, Metrics, Times};
@@ -47,7 +48,8 @@ pub struct StoreMetrics {
     metrics: Arc<Metrics>,
     seconds: Seconds,
     objects: Objects,
-    drives: Vec<Arc<dyn Drive>>,
+    /// The running node, if the store spans several. `objects` then has no drives.
+    cluster: Option<ClusterHandle>,
     /// Certificate of the S3 listener, if it uses TLS.
     certificate: Option<Arc<ServerCertificate>>,
     /// Identity of the private API, if there is one.
@@ -60,13 +62,18 @@ impl StoreMetrics {
         let (metrics, seconds) = (node.metrics(), Seconds::default());
         metrics.time_with(Box::new(seconds.clone()));
         let (certificate, api) = (node.certificate(), node.api_identity());
-        StoreMetrics { metrics, seconds, objects: node.objects(), drives: node.drives().to_vec(), certificate, api }
+        StoreMetrics { metrics, seconds, objects: node.objects(), cluster: None, certificate, api }
+    }
+
+    /// Adds the metrics of a cluster's nodes. Drives and redundancy are then reported only while this node is the primary.
+    pub fn in_cluster(self, cluster: ClusterHandle) -> Self {
+        StoreMetrics { cluster: Some(cluster), ..self }
     }
 }
 
 impl fmt::Debug for StoreMetrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "StoreMetrics({} drives)", self.drives.len())
+        write!(f, "StoreMetrics({} drives)", self.objects.drives().len())
     }
 }
 
@@ -133,8 +140,16 @@ impl Collector for StoreMetrics {
         for (reason, count) in &snapshot.callers_refused {
             add(&mut refused, &[("reason", reason)], *count)?;
         }
-        redundancy::encode(&self.objects.store_health().into(), &mut to)?;
-        self.encode_drives(&mut to)
+        let objects = match &self.cluster {
+            Some(cluster) => {
+                nodes::encode(cluster, &mut to)?;
+                cluster.primary_objects()
+            }
+            None => Some(self.objects.clone()),
+        };
+        let Some(objects) = objects else { return Ok(()) };
+        redundancy::encode(&objects.store_health().into(), &mut to)?;
+        self.encode_drives(objects.drives(), &mut to)
     }
 }
 
@@ -209,9 +224,9 @@ impl StoreMetrics {
         Ok(())
     }
 
-    fn encode_drives(&self, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    fn encode_drives(&self, all: &[Arc<dyn Drive>], to: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let drives: Vec<(String, DriveStatus, u64)> =
-            self.drives.iter().map(|d| (d.slot().to_string(), d.health(), d.space().0)).collect();
+            all.iter().map(|d| (d.slot().to_string(), d.health(), d.space().0)).collect();
         let help = "1 for the drive's current state; filled means rebuilding";
         let mut states = to.encode_descriptor("store_drive_state", help, None, MetricType::Gauge)?;
         for (drive, health, _) in &drives {
@@ -236,7 +251,7 @@ impl StoreMetrics {
         let help = "Start time of the drive's last complete scrub";
         let mut scrubbed =
             to.encode_descriptor("store_drive_scrubbed_timestamp_seconds", help, None, MetricType::Gauge)?;
-        for drive in &self.drives {
+        for drive in all {
             let at = drive.standing().scrub.whole_millis;
             if at > 0 {
                 let slot = drive.slot().to_string();

@@ -3,8 +3,8 @@ use isthmus::telemetry::catalogue::{self, Described, Kind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What three sites without Kubernetes have no reason to show: an API server, S3 over TLS, a quota, a rule's promise, receivers
-/// of events; what is absent where all is well.
-const ELSEWHERE: [&str; 16] = [
+/// of events, several nodes; what is absent where all is well.
+const ELSEWHERE: [&str; 22] = [
     "site_degraded",
     "bucket_quota_used_ratio",
     "leader",
@@ -21,6 +21,12 @@ const ELSEWHERE: [&str; 16] = [
     "store_bucket_transferred_bytes",
     "store_event_receiver_refuses",
     "peer_frames_refused",
+    "store_node_role",
+    "store_node_problems",
+    "store_cluster_problems",
+    "store_has_primary",
+    "store_term",
+    "store_forwarded_requests",
 ];
 
 /// What was shown, held against the catalogue.

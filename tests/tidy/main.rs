@@ -5,7 +5,9 @@ mod modules;
 mod replicator;
 mod sources;
 
-use sources::{STORE, assert_only_in, code_lines, is_within, package_dirs, read_all_sources, read_sources};
+use sources::{
+    CLUSTER, CONSENSUS, STORE, assert_only_in, code_lines, is_within, package_dirs, read_all_sources, read_sources,
+};
 
 /// A longer file is to be split, each part with its own subject.
 const LINES_MAX: usize = 700;
@@ -99,4 +101,5 @@ fn drive_files_are_opened_by_the_drive_alone() {
         "storage-engine/src/worker/tests.rs",
     ];
     assert_only_in(&STORE, "std::fs", &allowed);
+    assert_only_in(&[CLUSTER, CONSENSUS], "std::fs", &["storage-engine/cluster/src/control/directories"]);
 }

@@ -2,16 +2,18 @@
 //!
 //! "Module" here means a top-level module of a crate, including its submodules. The store's three crates share one set
 //! of names, as `storage_engine` exports them: the drive crate is the module `drive`, apart from its `entropy`.
-use crate::sources::{STORE, code_lines, is_within, packages, read, read_sources};
+use crate::sources::{CLUSTER, CONSENSUS, STORE, code_lines, is_within, packages, read, read_sources};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DRIVE: &str = "storage-engine/drive/src";
 /// Each source directory, and the heading of its table.
-const TABLES: [(&str, &str); 4] = [
+const TABLES: [(&str, &str); 6] = [
     ("src", "### Modules of the root package"),
     ("storage-engine/src", "### Modules of the store"),
     (DRIVE, "### Modules of the drive crate"),
     ("storage-engine/model/src", "### Modules of the data model"),
+    (CLUSTER, "### Modules of the cluster crate"),
+    (CONSENSUS, "### Modules of the consensus crate"),
 ];
 
 /// The name under which the tables list an item of the drive crate.
@@ -113,13 +115,13 @@ fn architecture_md_lists_every_package() {
     let packages: Vec<String> = packages().into_iter().filter(|package| !package.is_empty()).collect();
     assert_eq!(listed.keys().collect::<BTreeSet<_>>(), packages.iter().collect());
     for package in packages.iter().filter(|p| p.starts_with("storage-engine/") && !p.ends_with("/test-support/")) {
-        assert!(STORE.contains(&format!("{package}src").as_str()), "add {package}src to STORE and TABLES");
+        assert!(TABLES.iter().any(|(src, _)| *src == format!("{package}src")), "add {package}src to TABLES");
     }
 }
 
 #[test]
 fn modules_have_no_dependency_cycle() {
-    for dirs in [&["src"][..], &STORE[..]] {
+    for dirs in [&["src"][..], &STORE[..], &[CLUSTER], &[CONSENSUS]] {
         let mut left = modules_in_code(dirs);
         // Removes modules that use none of the remaining ones. If some cannot be removed, they use each other in a
         // circle.

@@ -4,6 +4,9 @@ use std::path::Path;
 
 /// The source directories of the store's three crates.
 pub const STORE: [&str; 3] = ["storage-engine/src", "storage-engine/drive/src", "storage-engine/model/src"];
+/// The source directories of the crates that spread a store over several nodes. Each has its own module names.
+pub const CLUSTER: &str = "storage-engine/cluster/src";
+pub const CONSENSUS: &str = "storage-engine/consensus/src";
 
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this package is in tests/tidy")

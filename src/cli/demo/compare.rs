@@ -67,6 +67,15 @@ pub async fn all(sites: &[Site]) -> anyhow::Result<Comparison> {
     })
 }
 
+/// Lists all versions through each client, and describes where a listing differs from the first.
+pub(super) async fn listings(clients: &[Client], name: fn(usize) -> String) -> anyhow::Result<Vec<String>> {
+    let mut all: Vec<Versions> = Vec::new();
+    for client in clients {
+        all.push(list(client).await?.into_iter().map(|(key, id, version)| ((key, id), version)).collect());
+    }
+    Ok((1..all.len()).flat_map(|other| differences(&name(0), &all[0], &name(other), &all[other])).collect())
+}
+
 fn differences(a_name: &str, a: &Versions, b_name: &str, b: &Versions) -> Vec<String> {
     let mut differences = Vec::new();
     for (id, version) in a {

@@ -16,12 +16,12 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 const NAMES: [&str; 3] = ["fra", "ams", "waw"];
-const TRUST_DOMAIN: &str = "demo.isthmus.dev";
+pub(super) const TRUST_DOMAIN: &str = "demo.isthmus.dev";
 /// Drives of each site: EC 4+4.
 const DRIVES: usize = 8;
 /// Longest time a site may take to start.
 const START: Duration = Duration::from_secs(20);
-const ACCESS_KEY: &str = "demo";
+pub(super) const ACCESS_KEY: &str = "demo";
 
 /// A running site, and how to reach it.
 #[derive(Clone)]
@@ -237,7 +237,7 @@ impl Site {
     }
 }
 
-async fn client(endpoint: &str, secret: &str) -> Client {
+pub(super) async fn client(endpoint: &str, secret: &str) -> Client {
     let shared = aws_config::defaults(BehaviorVersion::latest())
         .http_client(aws_smithy_http_client::Builder::new().build_http())
         .region(Region::new("us-east-1"))
@@ -249,7 +249,7 @@ async fn client(endpoint: &str, secret: &str) -> Client {
 }
 
 /// Finds free ports. All stay bound until the last is found, so that they differ.
-fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
+pub(super) fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
     let listeners: Vec<TcpListener> = (0..count)
         .map(|_| TcpListener::bind("127.0.0.1:0"))
         .collect::<Result<_, _>>()
@@ -304,7 +304,7 @@ fn peer_document(name: &str, port: u16) -> String {
 }
 
 /// The last lines of a log.
-fn tail(path: &Path) -> String {
+pub(super) fn tail(path: &Path) -> String {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(5)..].join(" | ")

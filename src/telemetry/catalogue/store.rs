@@ -145,5 +145,21 @@ pub(super) const STORE: Section = Section {
             &["reason"],
             "Clients rejected by the private API: handshake, certificate, name or unknown_client",
         ),
+        gauge(
+            &["store_node_role"],
+            &["member", "role"],
+            "On [several nodes](operations/nodes.md), 1 for each member's role as this node sees it: \
+             `primary`, `follower`, `read-only`, `waiting`, `refused`, \
+             `down` or `unknown`. Only the primary exports the drive and redundancy metrics",
+        ),
+        gauge(&["store_node_problems"], &["member"], "Problems of a member, which `isthmus store nodes` lists"),
+        gauge(
+            &["store_cluster_problems"],
+            &[],
+            "Problems that belong to no single node, such as a missing primary or an unfinished conversion",
+        ),
+        gauge(&["store_has_primary"], &[], "1 if this node is the primary or reaches it"),
+        gauge(&["store_term"], &[], "A number that increases with every takeover"),
+        counter(&["store_forwarded_requests"], &[], "S3 requests that another node has answered for this one"),
     ],
 };

@@ -1,4 +1,6 @@
 //! The commands that an operator sends to a node. They use the node port, so they work without a primary or a replicator.
+pub use crate::net::Command;
+
 use crate::net::{self, Hello, NodeTls, PROTOCOLS, Purpose, RELEASE};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -11,18 +13,6 @@ use tokio::time::timeout;
 
 /// How long a command may take. The node gives up earlier.
 const COMMAND_MAX: Duration = Duration::from_secs(60);
-
-/// A command for any node of a store.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Command {
-    /// Report on the nodes.
-    Status,
-    /// Make the named node the primary, or without a name any other node, and wait until it is.
-    MovePrimary { to: Option<String> },
-    /// Found a new Raft group after a majority has lost its state, and wait for a primary.
-    Recover,
-}
 
 /// A node's answer to a command.
 #[derive(Serialize, Deserialize)]

@@ -1,11 +1,10 @@
 //! The control plane of a node. It has its own thread, so that a busy node neither looks dead nor causes an election.
 //!
 //! - `gossip` exchanges the nodes' states, and `directories` finds out what the drive directories contain.
-//! - `founding` decides which store the node belongs to, and `group` runs its part of the Raft group.
+//! - `group` finds the node's store, and runs its part of the Raft group.
 //! - `commands` executes the operator's commands.
 mod commands;
 mod directories;
-pub mod founding;
 mod gossip;
 mod group;
 

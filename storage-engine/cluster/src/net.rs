@@ -7,7 +7,6 @@ mod tls;
 pub use tls::NodeTls;
 
 use crate::Layout;
-use crate::admin::Command;
 use crate::state::GroupId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -47,6 +46,18 @@ pub struct Protocols {
 pub enum Plane {
     Control = b'C',
     Data = b'D',
+}
+
+/// A command for any node of a store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Command {
+    /// Report on the nodes.
+    Status,
+    /// Make the named node the primary, or without a name any other node, and wait until it is.
+    MovePrimary { to: Option<String> },
+    /// Found a new Raft group after a majority has lost its state, and wait for a primary.
+    Recover,
 }
 
 /// What a connection is for.

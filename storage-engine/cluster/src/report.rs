@@ -1,6 +1,6 @@
 //! Describes the nodes for operators, and decides whether this one is ready for requests. Pure.
 use crate::Member;
-use crate::control::founding;
+use crate::state::founding;
 use crate::state::{NodeState, Nodes, Peer, Stage};
 use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
 

@@ -1,6 +1,8 @@
 //! What each node tells the others about itself, and the conclusions that follow from it. Pure.
 //!
 //! These types are sent and saved as JSON. Adjacent releases ignore the fields that they do not know.
+pub mod founding;
+
 use crate::Layout;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

@@ -14,7 +14,6 @@ mod lease;
 mod network;
 mod node;
 mod storage;
-mod timers;
 mod types;
 
 use std::io;
@@ -107,7 +106,7 @@ impl Consensus {
         Box::pin(async move {
             let node = Arc::new(Node::start(options).await?);
             let mut tasks = JoinSet::new();
-            tasks.spawn(timers::run(node.clone()));
+            tasks.spawn(node::timers::run(node.clone()));
             Ok(Consensus { node, _timers: Arc::new(tasks) })
         })
     }

@@ -1,5 +1,7 @@
 //! One running Raft node: the caller's operations, the replies to other nodes, and the view.
 
+pub(crate) mod timers;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
@@ -18,9 +20,9 @@ use crate::format::{Append, Candidacy, Reply, Request, Saved};
 use crate::lease::Lease;
 use crate::network::Network;
 use crate::storage::Storage;
-use crate::timers::{LEADER_LEASE, VOTER_LEASE, raft_config};
 use crate::types::{Types, Vote};
 use crate::{Error, Options, View};
+use timers::{LEADER_LEASE, VOTER_LEASE, raft_config};
 
 const MAX_VOTERS: usize = 5;
 /// A write takes two saves, and each may take seconds on a busy disk.

@@ -2,6 +2,7 @@
 //!
 //! This crate depends only on the data model, so the drive's tests run without building the engine.
 mod fuzz;
+pub mod s3;
 
 pub use fuzz::fuzz;
 use storage_model::record::Blob;

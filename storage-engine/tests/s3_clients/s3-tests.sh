@@ -3,15 +3,17 @@
 #   s3-tests.sh SUITE [PYTEST ARGUMENTS...]
 # SUITE: a checkout of the suite; PYTHON: an interpreter with its requirements (SUITE/venv/bin/python).
 # ISTHMUS: the binary to test (target/debug/isthmus).
+# NODES=4: test a store on that many nodes instead, through one that is not the primary.
 set -euo pipefail
 suite=$(realpath "${1:?usage: $0 SUITE [PYTEST ARGUMENTS...]}"); shift
 python=${PYTHON:-$suite/venv/bin/python} isthmus=$(realpath "${ISTHMUS:-target/debug/isthmus}")
-work=$(mktemp -d) && site=
-trap '[ -z "$site" ] || { kill "$site"; wait "$site" || true; }; rm -rf "$work"' EXIT
-read -r s3 peer admin < <("$python" -c 'import socket
-all = [socket.socket() for _ in range(3)]
+work=$(mktemp -d) && servers=()
+trap '[ ${#servers[@]} = 0 ] || { kill "${servers[@]}"; wait || true; }; rm -rf "$work"' EXIT
+read -ra ports < <("$python" -c 'import socket
+all = [socket.socket() for _ in range(19)]
 [one.bind(("127.0.0.1", 0)) for one in all]
 print(*[one.getsockname()[1] for one in all])')
+s3=${ports[16]} peer=${ports[17]} admin=${ports[18]}
 
 mkdir -p "$work"/rules "$work"/refs/secrets/own
 "$isthmus" certs "$work/certs" --trust-domain suite.test --site suite=127.0.0.1 >/dev/null
@@ -58,7 +60,29 @@ user() { printf '[%s]\ndisplay_name = %s@suite.test\nuser_id = %s@suite.test\nem
   user iam iam; user "iam root" iam; user "iam alt root" alt
 } > "$work/suite.conf"
 
-"$isthmus" site --config "$work/site.yaml" > "$work/log" 2>&1 & site=$!
-for _ in $(seq 100); do "$isthmus" status --socket "$work/admin.sock" >/dev/null 2>&1 && break; sleep 0.1; done
+start_nodes() {
+  local node members="" port=$s3
+  for node in $(seq 0 $((NODES - 1))); do members+="{name: n$node, address: \"127.0.0.1:${ports[node]}\"}, "; done
+  for node in $(seq 0 $((NODES - 1))); do
+    sed -e '/^rules_dir/,$d' -e "s|drives: .*|drives: [n$node/0, n$node/1]|" -e "s|:$s3\"|:$port\"|" "$work/site.yaml" > "$work/n$node.yaml"
+    cat >> "$work/n$node.yaml" <<END
+origin: suite
+api: {listen: "127.0.0.1:0", tls_dir: certs/suite/store, clients: ["spiffe://suite.test/site/suite/replicator"]}
+admin_listen: "127.0.0.1:0"
+cluster: {node: n$node, listen: "127.0.0.1:${ports[node]}", members: [$members]}
+END
+    "$isthmus" store --config "$work/n$node.yaml" >> "$work/log" 2>&1 & servers+=($!)
+    port=0
+  done
+  for _ in $(seq 100); do "$isthmus" store move-primary n1 --config "$work/n0.yaml" 2>/dev/null && return; sleep 0.2; done
+  cat "$work/log" >&2
+  return 1
+}
+if [ "${NODES:-1}" -gt 1 ]; then
+  start_nodes
+else
+  "$isthmus" site --config "$work/site.yaml" > "$work/log" 2>&1 & servers+=($!)
+  for _ in $(seq 100); do "$isthmus" status --socket "$work/admin.sock" >/dev/null 2>&1 && break; sleep 0.1; done
+fi
 cd "$suite"
 S3TEST_CONF=$work/suite.conf "$python" -m pytest -q --tb=line s3tests/functional/test_s3.py "$@"

@@ -1,9 +1,9 @@
 //! Runs this node's part of the Raft group: joins or founds it, restarts it after a failure, and leaves it for a later one.
 use super::directories::{Directories, Saved};
-use super::founding;
 use crate::lock;
 use crate::net::{self, Purpose, Socket};
 use crate::shared::Shared;
+use crate::state::founding;
 use crate::state::{ClusterMap, Group, GroupId, Stage};
 use async_trait::async_trait;
 use std::io;

@@ -1,9 +1,9 @@
 //! Large bodies, which a follower exchanges with the drives itself.
-use crate::client::{Answer, Call, Payload, crc32, etag, md5};
 use crate::rig::{Cluster, content, send};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use std::path::{Path, PathBuf};
+use storage_test_support::s3::{Answer, Call, Payload, crc32, etag, md5};
 
 /// Sends a request, and checks that the primary has handled no more than its own two shards, which are half of the body.
 async fn directly(cluster: &Cluster, [primary, follower]: [usize; 2], request: &[u8]) -> Answer {

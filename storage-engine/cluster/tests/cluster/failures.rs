@@ -1,11 +1,11 @@
 //! What a store does when nodes fail, fall silent, restart or lose their drives.
-use crate::client::Call;
 use crate::rig::{Cluster, NODES, content, send};
 use futures::future::join_all;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 use storage_cluster::admin::Command;
 use storage_engine::object::cluster::NodeRole;
+use storage_test_support::s3::Call;
 
 #[tokio::test]
 async fn writes_continue_without_a_follower_and_it_catches_up() {

@@ -1,9 +1,9 @@
 //! S3 features through a follower, and across a change of the primary.
-use crate::client::{Call, PLAIN_KEY};
 use crate::rig::{Cluster, NODES, content, send};
 use serde_json::json;
 use storage_cluster::admin::Command;
 use storage_engine::config::AuditBucket;
+use storage_test_support::s3::{Call, PLAIN_KEY};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -1,9 +1,6 @@
 //! Whole nodes on real directories and sockets, each with its own runtime, and driven through S3.
 #![allow(clippy::disallowed_methods)]
 
-#[allow(dead_code)]
-#[path = "../../../tests/client.rs"]
-mod client;
 mod direct;
 mod failures;
 mod forwarding;

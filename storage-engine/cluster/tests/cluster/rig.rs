@@ -1,5 +1,4 @@
 //! [`Cluster`]: four nodes with two drives each. Every connection between two nodes passes a relay that can fall silent.
-use crate::client::{self, Answer, Call};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -10,11 +9,12 @@ use storage_cluster::admin::{self, Command, CommandError};
 use storage_cluster::{ClusterHandle, ClusterNode, ClusterSettings, Member, PROTOCOLS, Protocols};
 use storage_engine::api::serve::ApiSettings;
 use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::config::{BucketSettings, Settings};
+use storage_engine::config::{BucketSettings, Settings, User};
 use storage_engine::identity::IdentityFiles;
 use storage_engine::node::{OpenOptions, Standby, StoreNode};
 use storage_engine::object::cluster::{ClusterReport, NodeRole};
 use storage_engine::version::Origin;
+use storage_test_support::s3::{ACCESS_KEY, Answer, Call, PLAIN_KEY, SECRET_KEY};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -139,6 +139,8 @@ impl Cluster {
         }
         let (dir, network) = (tempfile::tempdir().unwrap(), watch::Sender::default());
         issue_certificates(dir.path());
+        std::fs::write(dir.path().join("secret"), SECRET_KEY).unwrap();
+        let users = [ACCESS_KEY, PLAIN_KEY].map(|key| User::with_key(key, dir.path().join("secret")));
         let mut configurations = Vec::new();
         for node in 0..NODES {
             let mut members = Vec::new();
@@ -150,7 +152,7 @@ impl Cluster {
             let drives = (0..2).map(|drive| dir.path().join(format!("n{node}/d{drive}"))).collect();
             let buckets = vec![BucketSettings { name: "box".into(), ..BucketSettings::default() }];
             configurations.push(Configuration {
-                store: Settings { drives, buckets, ..client::settings(&dir) },
+                store: Settings { users: users.to_vec(), buckets, ..Settings::new(drives, ([127, 0, 0, 1], 0).into()) },
                 cluster: ClusterSettings { node: format!("n{node}"), members, listen: ([127, 0, 0, 1], 0).into() },
                 files: IdentityFiles::in_folder(&dir.path().join("store")),
                 protocols: PROTOCOLS,

@@ -1,6 +1,5 @@
 //! Forming a store: layouts, conversion from one machine, and nodes or drives that do not match.
-use crate::client::Store;
-use crate::rig::{Cluster, Configuration, NODES, content};
+use crate::rig::{Cluster, Configuration, NODES, content, send};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,9 +8,12 @@ use storage_cluster::{Layout, LayoutError, Protocols};
 use storage_engine::clock::SystemClock;
 use storage_engine::config::Settings;
 use storage_engine::drive::{OpenError, folder, open_slots};
+use storage_engine::feed::Cursor;
 use storage_engine::identity::IdentityFiles;
 use storage_engine::node::StoreNode;
 use storage_engine::version::Origin;
+use storage_test_support::s3::Call;
+use tokio_util::sync::CancellationToken;
 
 #[test]
 fn a_layout_must_write_with_one_node_down() {
@@ -24,28 +26,28 @@ fn a_layout_must_write_with_one_node_down() {
     assert_eq!(Layout::new(4, 4, Some(4)), Err(LayoutError::Parity { parity: 4, nodes: 4, each: 4 }));
 }
 
-async fn one_machine(cluster: &Cluster, drives: &[PathBuf]) -> StoreNode {
+/// Writes an object to a store on one machine, stops it, and returns the end of its change feed.
+async fn put_on_one_machine(cluster: &Cluster, drives: &[PathBuf], key: &str) -> Cursor {
     let settings = Settings { drives: drives.to_vec(), ..cluster.configurations[0].store.clone() };
-    StoreNode::open(&settings, Arc::new(SystemClock), Origin::new("a")).await.unwrap()
+    let mut node = StoreNode::open(&settings, Arc::new(SystemClock), Origin::new("a")).await.unwrap();
+    node.bind().await.unwrap();
+    let (s3, objects, stop) = (node.s3_addr().unwrap(), node.objects(), CancellationToken::new());
+    let running = tokio::spawn(node.run(stop.clone()));
+    send(s3, &Call::new("PUT", &format!("/box/{key}")).body(&content(key)).sign(s3)).await.expect(200);
+    stop.cancel();
+    running.await.unwrap().unwrap();
+    objects.end()
 }
 
 #[tokio::test]
 async fn a_store_from_one_machine_keeps_its_objects_and_cursors() {
     let mut cluster = Cluster::configured().await;
     let drives: Vec<_> = cluster.configurations.iter().flat_map(|node| node.store.drives.clone()).collect();
-    let node = one_machine(&cluster, &drives).await;
-    let objects = node.objects();
-    let store = Store::serve(tempfile::tempdir().unwrap(), node).await;
-    store.put("/box/large", &content("large")).await;
-    objects.settle().await;
-    let cursor = objects.end();
-    store.stop().await;
+    let cursor = put_on_one_machine(&cluster, &drives, "large").await;
 
     // This write reaches only five drives. A read of the other three would miss it.
     let few = [&drives[..5], &["x", "y", "z"].map(|name| cluster.dir.path().join(name))].concat();
-    let store = Store::serve(tempfile::tempdir().unwrap(), one_machine(&cluster, &few).await).await;
-    store.put("/box/thin", &content("thin")).await;
-    store.stop().await;
+    put_on_one_machine(&cluster, &few, "thin").await;
 
     cluster.start_all().await;
     let objects = cluster.handle(cluster.until_healthy().await[0]).primary_objects().unwrap();
@@ -95,7 +97,7 @@ async fn a_node_that_does_not_match_is_named_and_nothing_is_written() {
 async fn a_running_store_does_not_use_a_foreign_drive_or_a_wrong_clock() {
     let mut cluster = Cluster::healthy().await;
     let foreign: Vec<_> = (0..8).map(|slot| cluster.dir.path().join(format!("foreign{slot}"))).collect();
-    Store::serve(tempfile::tempdir().unwrap(), one_machine(&cluster, &foreign).await).await.stop().await;
+    put_on_one_machine(&cluster, &foreign, "foreign").await;
     let before = folder::inspect(&foreign[7]).unwrap();
     cluster.stop(3).await;
     cluster.configurations[3].store.drives[1] = foreign[7].clone();

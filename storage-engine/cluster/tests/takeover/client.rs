@@ -2,7 +2,7 @@
 use crate::history::{Action, Operation, Value, is_linearizable};
 use crate::{Verdict, Violation, within};
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use storage_engine::feed::Cursor;
@@ -29,7 +29,8 @@ struct Known {
     /// The acknowledged versions of the versioned bucket.
     versions: BTreeMap<VersionId, (Key, u64)>,
     cursor: Option<Cursor>,
-    followed: BTreeSet<VersionId>,
+    /// The versions that the change feed has delivered, with their keys.
+    followed: BTreeMap<VersionId, String>,
 }
 
 #[derive(Clone, Default)]
@@ -131,7 +132,9 @@ impl Clients {
         let cursor = self.known().cursor.clone();
         match objects.changes(VERSIONED, cursor.as_ref(), 100).boxed().await {
             Ok(batch) => {
-                self.known().followed.extend(batch.events.iter().map(|event| event.version.id));
+                self.known()
+                    .followed
+                    .extend(batch.events.iter().map(|event| (event.version.id, event.version.key.clone())));
                 self.known().cursor = Some(batch.cursor);
             }
             Err(Error::Unavailable(_)) => {}
@@ -146,7 +149,7 @@ impl Clients {
             known
                 .versions
                 .iter()
-                .filter(|(id, _)| !known.followed.contains(*id))
+                .filter(|(id, _)| !known.followed.contains_key(*id))
                 .map(|(_, put)| *put)
                 .collect::<Vec<_>>()
         };
@@ -157,6 +160,17 @@ impl Clients {
             lacking().is_empty()
         };
         if within(limit, has_all).await { Ok(()) } else { Err(Violation::FeedStalled(format!("{:?}", lacking()))) }
+    }
+
+    /// Checks that no version was rolled back after the change feed had delivered it.
+    pub async fn check_followed(&self, objects: &Objects) -> Verdict {
+        let followed = self.known().followed.clone();
+        for (id, key) in followed {
+            if matches!(objects.stat(VERSIONED, &key, id).boxed().await, Ok(None)) {
+                return Err(Violation::NotLinearizable(format!("version {id} of {key} was in the feed, and is gone")));
+            }
+        }
+        Ok(())
     }
 
     /// Reads every acknowledged version by its ID.

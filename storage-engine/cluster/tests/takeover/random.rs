@@ -11,10 +11,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_engine::drive::interface::DriveMirror;
 use storage_engine::drive::memory::{Loss, MemoryDisk};
+use storage_engine::object::Collector;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 const KEYS: [Key; 4] = [(VERSIONED, "a"), (VERSIONED, "b"), (UNVERSIONED, "c"), (UNVERSIONED, "d")];
+const SHORT_TERMS: usize = 24;
 const ROUNDS: usize = 3;
 const FAULTS_PER_ROUND: usize = 20;
 const REQUESTS_PER_FAULT: usize = 6;
@@ -45,8 +47,8 @@ struct Simulation {
 
 impl Simulation {
     /// Starts a request, usually on the latest primary.
-    fn request(&mut self) {
-        let (kind, key, choice) = (self.rng.below(12), self.rng.pick(&KEYS), self.rng.below(300));
+    fn request(&mut self, keys: &[Key]) {
+        let (kind, key, choice) = (self.rng.below(12), self.rng.pick(keys), self.rng.below(300));
         let size = if self.rng.below(60) == 0 { LARGE } else { SMALL };
         let limit = Duration::from_millis(self.rng.pick(&[3, 50, 2_000, 2_000, 2_000]));
         let mut servers = self.servers.lock().unwrap();
@@ -68,6 +70,9 @@ impl Simulation {
                 }
                 7 if is_primary => clients.delete(&objects, key).await,
                 8 if is_primary => clients.follow(&objects).await,
+                9 if is_primary && choice.is_multiple_of(3) => {
+                    drop(Collector::with_grace(objects, Duration::ZERO).collect().boxed().await)
+                }
                 _ => drop(clients.get(&objects, key).await),
             }
         };
@@ -141,20 +146,21 @@ impl Simulation {
         })
     }
 
-    async fn check(&self, primary: &Server, is_node_down: bool) -> Verdict {
+    async fn check(&self, primary: &Server, allows_doubt: bool) -> Verdict {
         let clients = &self.cluster.clients;
         clients.check_histories()?;
         clients.check_versions(&primary.objects).await?;
+        clients.check_followed(&primary.objects).await?;
         for key in KEYS {
             if let Err(violation) = clients.get(&primary.objects, key).await
-                && !(is_node_down && self.has_interrupted_decision(key).await)
+                && !(allows_doubt && self.has_interrupted_decision(key).await)
             {
                 return Err(violation);
             }
         }
         clients.check_histories()?;
         assert!(clients.put(&primary.objects, (VERSIONED, "later"), SMALL, None).await, "three nodes accept writes");
-        for key in KEYS.into_iter().filter(|key| is_node_down && key.0 == VERSIONED) {
+        for key in KEYS.into_iter().filter(|key| allows_doubt && key.0 == VERSIONED) {
             if self.has_interrupted_decision(key).await {
                 return Ok(());
             }
@@ -162,7 +168,7 @@ impl Simulation {
         clients.check_feed(&primary.objects, DEADLINE).await
     }
 
-    async fn run(&mut self, mut primary: Arc<Server>) -> Verdict {
+    async fn mixed_faults(&mut self, mut primary: Arc<Server>) -> Verdict {
         let copies: Vec<_> = self.cluster.bays.iter().map(|bay| bay.disk().power_cut(Loss::All)).collect();
         // A copy is only recognised once the other nodes have saved a later position of its log. Two takeovers ensure that.
         assert!(self.cluster.clients.put(&primary.objects, KEYS[0], SMALL, None).await);
@@ -179,7 +185,7 @@ impl Simulation {
             for _ in 0..FAULTS_PER_ROUND {
                 self.inject_fault().await;
                 for _ in 0..REQUESTS_PER_FAULT {
-                    self.request();
+                    self.request(&KEYS);
                     sleep(Duration::from_millis(self.rng.pick(&[0, 2, 10, 40]))).await;
                 }
             }
@@ -209,8 +215,75 @@ impl Simulation {
             }
             self.servers.lock().unwrap().push(primary);
         }
-        assert!(!self.cluster.has_panicked.load(Relaxed), "a request or a worker has panicked");
         Ok(())
+    }
+
+    /// Every primary fails in the middle of a few requests for one key, so that the next one inherits them.
+    async fn short_terms(&mut self) -> Verdict {
+        let key = self.rng.pick(&KEYS);
+        let steps =
+            [Step::Accept, Step::Accept, Step::Accept, Step::Ack, Step::Ack, Step::Mark, Step::Abort, Step::Insert];
+        for _ in 0..SHORT_TERMS {
+            let node = self.rng.below(NODES);
+            let down = Some(self.rng.below(NODES)).filter(|down| *down != node);
+            down.into_iter().for_each(|down| self.power_cut(down));
+            self.repair(down).await;
+            self.cluster.clocks[node].ahead_millis.store(self.rng.pick(&[0, 0, 30_000]), Relaxed);
+            let primary = self.cluster.take_over(node).await;
+            *self.servers.lock().unwrap() = vec![primary];
+            for to in 0..NODES {
+                let delay = Duration::from_millis(self.rng.pick(&[0, 0, 4]));
+                let stalls_at = steps.get(self.rng.below(12)).copied();
+                self.cluster.network.set(node, &[to], Path { delay, stalls_at, ..Path::default() });
+            }
+            for _ in 0..3 {
+                self.request(&[key]);
+                sleep(Duration::from_millis(self.rng.pick(&[0, 30, 30]))).await;
+            }
+            self.power_cut(node);
+        }
+        self.repair(None).await;
+        let primary = self.cluster.take_over(0).await;
+        self.check(&primary, false).await?;
+        heal(&primary).await;
+        self.power_cut(0);
+        let primary = self.cluster.take_over(1).await;
+        self.check(&primary, false).await
+    }
+
+    /// One primary stays while the other nodes and the network fail. Its own workers must bring all drives back.
+    async fn lasting_term(&mut self, primary: Arc<Server>) -> Verdict {
+        self.servers.lock().unwrap().push(primary.clone());
+        self.cluster.spawn(0, &primary.stop, primary.clone().workers());
+        let emptied = 1 + self.rng.below(NODES - 1);
+        for _ in 0..FAULTS_PER_ROUND {
+            let node = 1 + self.rng.below(NODES - 1);
+            let (from, to) = self.rng.pick(&[(0, node), (node, 0)]);
+            match self.rng.below(8) {
+                0 => self.cluster.network.set(from, &[to], Path { is_cut: true, ..Path::default() }),
+                1 => self.power_cut(node),
+                2 => self.cluster.restart(node).await,
+                3 => {
+                    self.power_cut(emptied);
+                    self.cluster.bays[self.cluster.layout.slots_of(emptied)]
+                        .iter()
+                        .for_each(|bay| bay.replace(MemoryDisk::default()));
+                }
+                _ => self.repair(None).await,
+            }
+            for _ in 0..REQUESTS_PER_FAULT {
+                self.request(&KEYS);
+                sleep(Duration::from_millis(self.rng.pick(&[0, 2, 40, 160]))).await;
+            }
+        }
+        self.repair(None).await;
+        let states = || primary.drives.term.slots.iter().map(|slot| slot.health().offline).collect::<Vec<_>>();
+        let is_in_sync = async || primary.drives.in_sync().len() == self.cluster.layout.drives();
+        // A slot that was slow to answer is checked again only after a minute.
+        assert!(within(2 * DEADLINE, is_in_sync).await, "the drives do not return: {:?}", states());
+        self.power_cut(0);
+        let primary = self.cluster.take_over(emptied).await;
+        self.check(&primary, true).await
     }
 
     /// Prints the latest attempts on each drive, to explain a violation.
@@ -244,22 +317,37 @@ async fn heal(primary: &Server) {
     assert!(within(DEADLINE, is_healed).await, "healing does not end: {:?}", states());
 }
 
-async fn run(seed: u64) -> Verdict {
-    let (cluster, primary) = Cluster::new(1 + seed as usize % 2).await;
-    let mut simulation = Simulation { rng: Rng(seed), cluster, servers: Arc::default(), tasks: Vec::new(), leader: 0 };
-    let verdict = simulation.run(primary).await;
-    if verdict.is_err() {
-        simulation.print_drives().await;
+/// Runs a schedule once for each seed.
+fn for_each_seed(schedule: impl AsyncFn(&mut Simulation, Arc<Server>) -> Verdict) -> Verdict {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+    for seed in number("SEED").map_or(0..number("TAKEOVER_SEEDS").unwrap_or(2), |seed| seed..seed + 1) {
+        println!("seed {seed}");
+        simulate(async {
+            let (cluster, primary) = Cluster::new(1 + seed as usize % 2).await;
+            let mut simulation =
+                Simulation { rng: Rng(seed), cluster, servers: Arc::default(), tasks: Vec::new(), leader: 0 };
+            let verdict = schedule(&mut simulation, primary).await;
+            if verdict.is_err() {
+                simulation.print_drives().await;
+            }
+            assert!(!simulation.cluster.has_panicked.load(Relaxed), "a request or a worker has panicked");
+            verdict
+        })?;
     }
-    verdict
+    Ok(())
 }
 
 #[test]
 fn competing_primaries_lose_nothing_and_stay_linearizable() -> Verdict {
-    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    for seed in number("SEED").map_or(0..number("TAKEOVER_SEEDS").unwrap_or(2), |seed| seed..seed + 1) {
-        println!("seed {seed}");
-        simulate(run(seed))?;
-    }
-    Ok(())
+    for_each_seed(async |simulation, primary| simulation.mixed_faults(primary).await)
+}
+
+#[test]
+fn inherited_writes_are_decided_once() -> Verdict {
+    for_each_seed(async |simulation, _| simulation.short_terms().await)
+}
+
+#[test]
+fn returning_nodes_are_healed_without_a_takeover() -> Verdict {
+    for_each_seed(async |simulation, primary| simulation.lasting_term(primary).await)
 }

@@ -26,9 +26,11 @@ pub fn rivals<'v>(attempt: &Record, views: &'v [KeyView]) -> Vec<&'v EncodedReco
         Ballot::ZERO => attempt.version.is_live(),
         _ => records().any(|record| record.ballot == tested && hides(record)),
     };
+    // A committed null version drops the one that it tested (rule 17). It has missed the attempt if it sorts before it.
+    let sorts_before = |rival: &Record| attempt.id().is_null() && rival.id().is_null() && order(rival) < order(attempt);
     let is_rival = |rival: &&EncodedRecord| {
         rival.ballot > attempt.ballot
-            && rival.tested.is_some_and(is_older)
+            && rival.tested.is_some_and(|tested| is_older(tested) || sorts_before(rival))
             && !views.iter().any(|view| view.aborted(rival.id(), rival.ballot))
     };
     records().filter(is_rival).collect()

@@ -1,0 +1,108 @@
+//! `isthmus store nodes`, `move-primary` and `recover`: the commands for a store on several nodes.
+//!
+//! They connect to the node port with the store's certificate, so they need neither a primary nor a replicator.
+use super::output::{self, Format};
+use crate::report::health::node_reasons;
+use crate::{config, exit};
+use serde::Serialize;
+use std::path::PathBuf;
+use storage_cluster::admin::{self, Command, CommandError};
+use storage_engine::object::cluster::{ClusterReport, NodeReport};
+
+/// Arguments of all commands for nodes.
+#[derive(clap::Args, Debug)]
+pub struct Args {
+    /// Connect to the node that runs with this YAML configuration file.
+    #[arg(long, value_name = "FILE", default_value = "store.yaml")]
+    config: PathBuf,
+    /// Choose the output format.
+    #[arg(short, long, value_enum, default_value_t = Format::Table)]
+    output: Format,
+}
+
+/// Arguments of `isthmus store move-primary`.
+#[derive(clap::Args, Debug)]
+pub struct MoveArgs {
+    /// Name of the new primary. Default: any other node that can take over.
+    node: Option<String>,
+    #[command(flatten)]
+    request: Args,
+}
+
+/// What the commands print as JSON or YAML.
+#[derive(Serialize)]
+struct Status<'a> {
+    verdict: &'static str,
+    #[serde(flatten)]
+    report: &'a ClusterReport,
+}
+
+/// Prints the state of the nodes. Exit code: 0 if healthy, 1 if degraded, 2 if the node does not answer.
+pub async fn status(args: &Args) -> u8 {
+    match send(args, Command::Status).await {
+        Ok(report) if node_reasons(&report).is_empty() => exit::OK,
+        Ok(_) => exit::DEGRADED,
+        Err(code) => code,
+    }
+}
+
+/// Moves the primary role. Exit code: 0 once it has moved, 1 if it has not, 2 if the node does not answer.
+pub async fn move_primary(args: &MoveArgs) -> u8 {
+    send(&args.request, Command::MovePrimary { to: args.node.clone() }).await.err().unwrap_or(exit::OK)
+}
+
+/// Restarts elections after the loss of a majority. The exit codes are those of [`move_primary`].
+pub async fn recover(args: &Args) -> u8 {
+    send(args, Command::Recover).await.err().unwrap_or(exit::OK)
+}
+
+/// Sends a command and prints its result. The error is the exit code.
+async fn send(args: &Args, command: Command) -> Result<ClusterReport, u8> {
+    let settings = config::store(&args.config).map_err(|problems| {
+        problems.iter().for_each(|problem| eprintln!("isthmus: {problem}"));
+        exit::USAGE
+    })?;
+    let own = settings.cluster.and_then(|cluster| cluster.members.into_iter().find(|m| m.name == cluster.node));
+    let Some(own) = own else {
+        eprintln!("isthmus: {} has no `cluster` section, so the store runs on one machine", args.config.display());
+        return Err(exit::USAGE);
+    };
+    let report = admin::send(&own.address, settings.api.files, command).await.map_err(|error| {
+        let (prefix, code) = match error {
+            CommandError::Identity(_) => ("isthmus:", exit::USAGE),
+            CommandError::Unreachable { .. } => ("UNKNOWN ", exit::UNKNOWN),
+            CommandError::Failed(_) => ("FAILED ", exit::DEGRADED),
+        };
+        eprintln!("{prefix} {error}");
+        code
+    })?;
+    print(&report, args.output);
+    Ok(report)
+}
+
+fn print(report: &ClusterReport, format: Format) {
+    let reasons: Vec<String> = node_reasons(report).into_iter().map(|reason| reason.message).collect();
+    let verdict = if reasons.is_empty() { "HEALTHY" } else { "DEGRADED" };
+    if format.is_data() {
+        return output::data(format, &Status { verdict, report });
+    }
+    let primary = report.primary.iter().map(|name| format!("{name} is the primary in term {}", report.term));
+    let summary = reasons.into_iter().chain(primary).collect::<Vec<_>>().join("; ");
+    say!("{verdict}  {summary}");
+    say_all!(format_args!("\n{}\n", table(report)));
+}
+
+/// Formats the nodes as a table, with escaped cells.
+pub(super) fn table(report: &ClusterReport) -> String {
+    let row = |node: &NodeReport| {
+        vec![
+            node.name.clone(),
+            node.role.name().to_owned(),
+            node.address.clone(),
+            node.slots.iter().map(u32::to_string).collect::<Vec<_>>().join(","),
+            node.release.clone().unwrap_or("-".into()),
+            if node.problems.is_empty() { "-".into() } else { node.problems.join("; ") },
+        ]
+    };
+    output::table(&["NODE", "ROLE", "ADDRESS", "DRIVES", "RELEASE", "PROBLEMS"], report.nodes.iter().map(row).collect())
+}

@@ -1,0 +1,64 @@
+//! The role `store` with a `cluster` section: one node of a store that spans several.
+use super::{AdminState, StartMarker, registry, serve_until_stopped};
+use crate::config;
+use crate::role::Failed::{self, Configuration, Internal};
+use crate::role::private_files::PrivateFiles;
+use crate::role::{attach_services, bind, write_ports};
+use crate::shutdown;
+use crate::telemetry::store::StoreMetrics;
+use anyhow::Context;
+use std::path::Path;
+use std::sync::Arc;
+use storage_cluster::{ClusterNode, ClusterSettings};
+use storage_engine::clock::SystemClock;
+use storage_engine::node::{OpenOptions, Standby, StoreNode};
+use storage_engine::version::Origin;
+use tokio_util::task::AbortOnDropHandle;
+
+/// Runs the node until it receives a shutdown signal.
+pub(super) async fn serve(
+    file: &Path,
+    mut settings: config::Store,
+    cluster: ClusterSettings,
+    new_store: bool,
+    options: OpenOptions,
+) -> Result<(), Failed> {
+    let stop = shutdown::on_signal().context("cannot install the signal handlers").map_err(Internal)?;
+    let marker = StartMarker::beside(file, &settings.origin);
+    settings.store.had_store = marker.exists() && !new_store;
+    let private_files = PrivateFiles::prepare(Some(&settings.store), None).with_secret(&settings.api.files.key);
+    let origin = Origin::new(&settings.origin);
+    let store = StoreNode::without_drives(&settings.store, Arc::new(SystemClock), origin, options).await;
+    let store = store.context("cannot start the node").map_err(Configuration)?;
+    let mut store = store.reading_again(file, Arc::new(config::store_again(file, config::Role::Store)));
+    attach_services(&mut store, &settings.store).await.map_err(Configuration)?;
+    store.serve_api(&settings.api).await.map_err(|e| Configuration(e.into()))?;
+    store.bind().await.map_err(|e| Configuration(e.into()))?;
+
+    let (s3, api) = (store.s3_addr(), store.api_addr());
+    let metrics = StoreMetrics::of(&store);
+    let standby = Standby::new(store, settings.store, options);
+    let node = ClusterNode::bind(standby, &settings.api, &cluster).await.map_err(|e| Configuration(e.into()))?;
+    let admin = bind(settings.admin_listen, "admin").await.map_err(Configuration)?;
+    let addresses =
+        serde_json::json!({ "s3": s3, "api": api, "cluster": node.addr(), "admin": admin.local_addr().ok() });
+    tracing::info!(origin = settings.origin, node = cluster.node, %addresses, "Listening.");
+    write_ports(settings.ports_file.as_deref(), &addresses).map_err(Internal)?;
+
+    let handle = node.handle();
+    let _after_joining = AbortOnDropHandle::new(tokio::spawn(async move {
+        handle.joined().await;
+        tokio::task::spawn_blocking(move || {
+            marker.write(options);
+            private_files.restrict();
+        });
+    }));
+    let handle = node.handle();
+    let state = AdminState {
+        registry: registry(&settings.origin, metrics.in_cluster(node.handle())),
+        readiness: Box::new(move || handle.readiness()),
+        stop: stop.clone(),
+    };
+    let running = node.run(stop);
+    serve_until_stopped(admin, state, tokio::spawn(async { running.await.context("the node has failed") })).await
+}
