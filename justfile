@@ -69,7 +69,7 @@ wire-again seed test:
 
 # Changed inputs at every reader of requests, documents, drives and messages, so many seconds each: `just fuzz 600`.
 fuzz seconds="60":
-    FUZZ_SECONDS={{seconds}} cargo test --workspace --locked --lib --test engine fuzz -- --nocapture
+    FUZZ_SECONDS={{seconds}} cargo test --workspace --locked --lib --test engine --test takeover fuzz -- --nocapture
 
 # Real processes under kill -9, pauses and a bad network: `just kill 1000`.
 kill kills="200":

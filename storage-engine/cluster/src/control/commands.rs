@@ -9,6 +9,8 @@ use tokio::time::timeout;
 
 /// How long a command waits for its result.
 const RESULT_MAX: Duration = Duration::from_secs(30);
+/// How long a recovery waits for the other nodes to follow the new primary, before it reports them as they are.
+const FOLLOW_MAX: Duration = Duration::from_secs(5);
 
 pub async fn execute(shared: &Shared, command: Command) -> Answer {
     let running = async {
@@ -65,6 +67,9 @@ async fn recover(shared: &Shared) -> Answer {
     shared
         .until(&|nodes| nodes.primary().is_some() && nodes.own().role != NodeRole::ReadOnly && is_settled(nodes))
         .await;
+    let all_follow =
+        |nodes: &Nodes| nodes.up().all(|(_, state)| matches!(state.role, NodeRole::Primary | NodeRole::Follower));
+    drop(timeout(FOLLOW_MAX, shared.until(&all_follow)).await);
     Answer::Done(shared.report())
 }
 

@@ -54,6 +54,8 @@ pub(super) struct NodeDrive {
     link: Arc<Link>,
     slot: usize,
     handle: u64,
+    /// The epoch in which the drive was attached. A local drive may since have entered that of the next primary.
+    epoch: u64,
     /// The drive itself if it is local, and otherwise `remote`.
     mirror: Arc<dyn DriveMirror>,
     remote: Option<Arc<RemoteMirror>>,
@@ -91,7 +93,7 @@ fn as_offline(error: RequestError) -> Error {
 impl NodeDrive {
     /// Returns `None` if a local drive has been closed since it was `opened`.
     pub fn new(link: Arc<Link>, slot: usize, opened: OpenedDrive) -> Option<NodeDrive> {
-        let handle = opened.report.handle;
+        let (handle, epoch) = (opened.report.handle, opened.epoch);
         let (mirror, remote): (Arc<dyn DriveMirror>, _) = if let Route::Local(session) = &link.route {
             (Arc::new(session.host.drive(handle)?), None)
         } else {
@@ -100,7 +102,7 @@ impl NodeDrive {
             (mirror.clone(), Some(mirror))
         };
         let (is_closed, calls, reads, shards) = Default::default();
-        Some(NodeDrive { link, slot, handle, mirror, remote, is_closed, calls, reads, shards })
+        Some(NodeDrive { link, slot, handle, epoch, mirror, remote, is_closed, calls, reads, shards })
     }
 
     fn retired(&self) -> Option<&'static str> {
@@ -283,7 +285,7 @@ impl DriveMirror for NodeDrive {
         self.mirror.ceiling()
     }
     fn epoch(&self) -> u64 {
-        self.mirror.epoch()
+        self.epoch
     }
     fn standing(&self) -> Membership {
         self.mirror.standing()
