@@ -107,3 +107,7 @@ ceph FOLDER PORT="7480":
 services:
     test -x target/services/bin/tofu || micromamba create -y -p "$PWD/target/services" -c conda-forge opentofu terraform-provider-aws vault
     cargo test --workspace --locked --test system local::outside:: -- --nocapture
+
+# Run four store nodes through failures in network namespaces (root): `just nodes`, `just nodes split`. See e2e/nodes/README.md.
+nodes *ARGS:
+    bash e2e/nodes/run.sh {{ARGS}}

@@ -1,0 +1,1 @@
+"""Tests a four-node store under process and network failures."""

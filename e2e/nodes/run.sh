@@ -1,0 +1,22 @@
+#!/usr/bin/env bash
+# Runs a four-node store through failures in private namespaces. README.md describes the commands.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+VENV=$PWD/target/e2e/venv
+export PYTHONPATH=$PWD/e2e/nodes:$PWD/e2e/clusters PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
+
+if ! cmp -s e2e/clusters/requirements.txt "$VENV/requirements.txt"; then
+  python3 -m venv "$VENV"
+  "$VENV/bin/pip" install -q --disable-pip-version-check -r e2e/clusters/requirements.txt
+  cp e2e/clusters/requirements.txt "$VENV/"
+fi
+if [ "${1:-}" = lint ]; then
+  cd e2e/nodes
+  "$VENV/bin/ruff" check --no-cache
+  "$VENV/bin/ruff" format --no-cache --check
+  MYPYPATH=../clusters PYTHONPATH='' exec "$VENV/bin/mypy" --cache-dir ../../target/nodes/mypy
+fi
+[ -n "${ISTHMUS_BINARY:-}" ] || cargo build --locked
+cargo build --locked --manifest-path e2e/nodes/checker/Cargo.toml --target-dir target/nodes/checker
+# The PID namespace ends every node when the harness exits.
+exec unshare --net --pid --mount-proc --kill-child "$VENV/bin/python" -m failures "$@"
