@@ -14,6 +14,8 @@ mod lease;
 mod network;
 mod node;
 mod storage;
+#[cfg(test)]
+mod tests;
 mod types;
 
 use std::io;

@@ -1,10 +1,10 @@
 //! Pins the JSON of every message and of the saved state. Adjacent releases depend on it, so only add to these samples.
 
+use crate::Error;
 use serde_json::{Value, json};
-use storage_consensus::Error;
 
+use super::group::Group;
 use crate::format::{Reply, Request};
-use crate::group::Group;
 
 fn vote(term: u64, committed: bool) -> Value {
     json!({"term": term, "node": 0, "committed": committed})

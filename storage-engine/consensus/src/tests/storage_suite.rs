@@ -5,7 +5,7 @@ use std::sync::Arc;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 
-use crate::group::Disk;
+use super::group::Disk;
 use crate::lease::Lease;
 use crate::storage::Storage;
 use crate::types::Types;

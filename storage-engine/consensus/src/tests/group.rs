@@ -5,9 +5,9 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use crate::{Consensus, Error, Options, StateStore, Transport, View};
 use async_trait::async_trait;
 use serde_json::{Value, json};
-use storage_consensus::{Consensus, Error, Options, StateStore, Transport, View};
 use tokio::time::sleep;
 
 const STEP_MILLIS: u64 = 10;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use crate::Error;
 use futures::FutureExt;
 use serde_json::json;
-use storage_consensus::Error;
 use tokio::time::Instant;
 
-use crate::group::Group;
+use super::group::Group;
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_group_only_sends_heartbeats() {

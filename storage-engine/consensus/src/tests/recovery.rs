@@ -3,7 +3,7 @@
 use futures::FutureExt;
 use serde_json::json;
 
-use crate::group::Group;
+use super::group::Group;
 
 #[tokio::test(start_paused = true)]
 async fn founding_survives_a_restart_and_late_nodes() {
