@@ -5,12 +5,14 @@
 //! chart, `install/secrets.rs` creates the keys inside the cluster instead.
 pub mod keys;
 mod kustomize;
+pub mod layout;
 pub mod manifests;
 pub(crate) mod secrets;
 
 use crate::certificate::spiffe_id;
 use crate::rule::resource::crd;
 use keys::Keys;
+use layout::StoreLayout;
 use manifests::Files;
 use serde_json::{Value as Json, json};
 
@@ -18,8 +20,6 @@ use serde_json::{Value as Json, json};
 const PEER_PORT: u16 = 8443;
 /// The default NodePort range of Kubernetes.
 const NODE_PORTS: std::ops::RangeInclusive<u16> = 30000..=32767;
-/// The number of drives in `manifests/base/store.yaml`.
-const DRIVES: usize = 4;
 
 /// An optional part of an installation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -35,6 +35,9 @@ pub enum Component {
     /// Let OpenShift assign the user and group of the pods.
     #[value(name = "openshift")]
     OpenShift,
+    /// Run the store with this layout instead of one node with four drives.
+    #[value(skip)]
+    Layout(StoreLayout),
 }
 
 impl Component {
@@ -46,6 +49,8 @@ impl Component {
             Component::CertManager => &["cert-manager", "self-signed-ca"],
             Component::Monitoring => &["monitoring"],
             Component::OpenShift => &["openshift"],
+            Component::Layout(layout) if layout.nodes() > 1 => &["nodes"],
+            Component::Layout(_) => &[],
         }
     }
 }
@@ -105,6 +110,15 @@ impl ClusterSite {
         files
     }
 
+    /// Returns the number of store pods and of their drives.
+    pub fn layout(&self) -> StoreLayout {
+        let chosen = self.components.iter().find_map(|component| match component {
+            Component::Layout(layout) => Some(*layout),
+            _ => None,
+        });
+        chosen.unwrap_or_default()
+    }
+
     /// The directory of the site's overlay, relative to `manifests/`.
     pub fn folder(&self) -> String {
         format!("overlays/{}", self.site)
@@ -155,8 +169,8 @@ impl ClusterSite {
             all.push(json!({"target": {"kind": kind, "name": name}, "patch": yaml(&json!(operations))}));
         };
         let set = |op: &str, path: String, value: Json| json!({"op": op, "path": path, "value": value});
-        let mut drives = Vec::new();
-        for drive in 0..DRIVES {
+        let mut drives = self.layout().operations();
+        for drive in 0..self.layout().drives() {
             let spec = format!("/spec/volumeClaimTemplates/{drive}/spec");
             drives.push(set("replace", format!("{spec}/resources/requests/storage"), json!(self.drive_size)));
             let class = self.storage_class.iter();
@@ -199,7 +213,7 @@ impl ClusterSite {
         format!(
             "origin: {site}
 store:
-  drives: [/drives/0/drive, /drives/1/drive, /drives/2/drive, /drives/3/drive]
+  drives: [{drives}]
   s3_listen: \"[::]:9000\"
   s3_tls_dir: /etc/isthmus-s3-tls
   users: [{{access_key: {user}, secret_key_file: /etc/isthmus-users/{user}}}]
@@ -210,7 +224,9 @@ api:
   tls_dir: /etc/isthmus-tls
   clients: [\"{replicator}\"]
 admin_listen: \"[::]:9090\"
-",
+{cluster}",
+            drives = self.layout().drive_paths(),
+            cluster = self.layout().cluster_section(),
             site = crate::setup::documents::scalar(&self.site),
             user = keys::USER,
             replicator = spiffe_id(&self.trust_domain, &self.site),

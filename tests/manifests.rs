@@ -267,7 +267,7 @@ fn clusters_of_kind_have_subnets_and_ports_of_their_own() {
     let all = taken.len();
     taken.sort();
     taken.dedup();
-    assert_eq!((all, taken.len()), (12, 12), "{taken:?}");
+    assert_eq!((all, taken.len()), (16, 16), "{taken:?}");
 }
 
 #[test]

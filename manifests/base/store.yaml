@@ -1,4 +1,4 @@
-# A store runs on one node, so a single replica owns all volumes.
+# A store on one node, whose single replica owns all volumes. Component `nodes` spreads it over four.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

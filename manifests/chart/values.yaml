@@ -14,8 +14,13 @@ image:
   # The names of image pull Secrets.
   pullSecrets: []
 
+# The number of store pods, each on its own node: 1, or at least 4 to survive the loss of one. It cannot change after
+# installation. Several nodes require Kubernetes 1.30 or later.
+nodes: 1
+
 # The store's volumes. None of these values can change after installation.
 drives:
+  # The drives of each node. A store has at most 16 in all.
   count: 4
   size: 20Gi
   # Default: the cluster's default StorageClass.
@@ -122,7 +127,7 @@ ha:
 store:
   # Further keys for the `store` section of the configuration file, such as region, policies or tiers.
   config: {}
-  # If false, a drain of the store's node waits until you delete the pod, because an eviction interrupts S3.
+  # If false, a drain waits until you delete the store's pod. On a single node, an eviction interrupts S3.
   allowEviction: true
   resources:
     requests: {cpu: 500m, memory: 512Mi}

@@ -4,6 +4,7 @@ use crate::certificate;
 use crate::config;
 use crate::exit;
 use crate::install::keys::{Keys, USER};
+use crate::install::layout::StoreLayout;
 use crate::install::{ClusterSite, Component, yaml};
 use crate::joining::token::Token;
 use crate::joining::{is_endpoint, is_site};
@@ -36,7 +37,13 @@ pub struct Args {
     /// Install these optional components.
     #[arg(long, value_name = "COMPONENT", value_enum, value_delimiter = ',', num_args = 1..)]
     with: Vec<Component>,
-    /// Set the size of each of the four drives, such as 200Gi.
+    /// Run the store on this many nodes: 1, or at least 4 to survive the loss of one. It cannot be changed later.
+    #[arg(long, value_name = "COUNT", default_value_t = StoreLayout::default().nodes())]
+    nodes: usize,
+    /// Give each node this many drives, each on its own volume. A store has at most 16 in all.
+    #[arg(long, value_name = "COUNT", default_value_t = StoreLayout::default().drives())]
+    drives: usize,
+    /// Set the size of each drive, such as 200Gi.
     #[arg(long, value_name = "SIZE", default_value = "20Gi")]
     drive_size: String,
     /// Use this StorageClass for the volumes [default: the cluster's default].
@@ -85,7 +92,10 @@ fn documents(args: &Args) -> Result<String, String> {
             "the join token is for site {to}; to get one for this site, run at {from}: isthmus invite {site}"
         ));
     }
+    let layout = StoreLayout::new(args.nodes, args.drives)
+        .map_err(|error| format!("invalid --nodes {} with --drives {}: {error}", args.nodes, args.drives))?;
     let mut components = args.with.clone();
+    components.push(Component::Layout(layout));
     components.sort();
     components.dedup();
     if components.contains(&Component::Postgres) && !components.contains(&Component::Ha) {
@@ -158,6 +168,13 @@ fn say_what_it_needs(site: &ClusterSite, keys: &Keys, dir: &Path) {
         }
     }
     let has = |component| site.components.contains(&component);
+    let nodes = site.layout().nodes();
+    if nodes > 1 {
+        eprintln!("  nodes       the store needs {nodes} schedulable nodes and Kubernetes 1.30 or later; to check it:");
+        eprintln!("              kubectl -n isthmus exec isthmus-store-0 -- isthmus store nodes");
+        eprintln!("              if this site ran on one node, Kubernetes refuses the change; to convert the site,");
+        eprintln!("              see docs/operations/kubernetes-nodes.md");
+    }
     if has(Component::Postgres) {
         eprintln!("  PostgreSQL  created by the CloudNativePG operator, which must be installed in cnpg-system");
     } else if has(Component::Ha) {

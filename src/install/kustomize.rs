@@ -271,6 +271,10 @@ fn apply(json: &mut Json, operation: &Operation) -> Result<(), String> {
         ("replace", Json::Array(list)) => {
             *key.parse().ok().and_then(|at: usize| list.get_mut(at)).ok_or_else(nothing)? = value.clone();
         }
+        ("remove", Json::Array(list)) => {
+            let at = key.parse::<usize>().ok().filter(|at| *at < list.len()).ok_or_else(nothing)?;
+            list.remove(at);
+        }
         ("add" | "replace" | "remove", _) => return Err(nothing()),
         _ => return Err(format!("patch operation {op} is not supported")),
     }

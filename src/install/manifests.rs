@@ -9,7 +9,7 @@ macro_rules! files {
 }
 
 /// Every file that a kustomization may read. `tests/manifests/install.rs` fails if one is missing here.
-const FILES: [(&str, &str); 34] = files! {
+const FILES: [(&str, &str); 36] = files! {
     "base/config/replicator.yaml"
     "base/kustomization.yaml"
     "base/namespace.yaml"
@@ -35,6 +35,8 @@ const FILES: [(&str, &str); 34] = files! {
     "components/monitoring/dashboards/store.json"
     "components/monitoring/kustomization.yaml"
     "components/monitoring/podmonitor.yaml"
+    "components/nodes/kustomization.yaml"
+    "components/nodes/service.yaml"
     "components/openshift/kustomization.yaml"
     "components/postgres/cluster.yaml"
     "components/postgres/kustomization.yaml"

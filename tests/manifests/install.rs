@@ -1,6 +1,7 @@
 //! Tests that `isthmus install` produces the same output as kustomize, is idempotent and rejects invalid input.
 use super::{files, parse, root, texts, tool};
 use isthmus::document::Node;
+use isthmus::install::layout::StoreLayout;
 use isthmus::install::{ClusterSite, Component, manifests};
 use isthmus::rule::judge::judge;
 use serde_json::Value as Json;
@@ -21,6 +22,7 @@ pub(super) fn choices() -> Vec<ClusterSite> {
         storage_class: None,
     };
     use Component::{CertManager, Ha, Monitoring, OpenShift, Postgres};
+    let layout = |nodes, drives| Component::Layout(StoreLayout::new(nodes, drives).expect("a valid layout"));
     vec![
         ClusterSite {
             address: Some(("fra.example.org".into(), 443)),
@@ -39,6 +41,9 @@ pub(super) fn choices() -> Vec<ClusterSite> {
         },
         ClusterSite { components: vec![Ha, OpenShift], address: Some(("fd00::4".into(), 8443)), ..plain.clone() },
         ClusterSite { components: vec![OpenShift], ..plain.clone() },
+        ClusterSite { components: vec![Ha, CertManager, OpenShift, layout(4, 4)], ..plain.clone() },
+        ClusterSite { components: vec![layout(5, 1)], ..plain.clone() },
+        ClusterSite { components: vec![layout(1, 6)], drive_size: "2Ti".into(), ..plain.clone() },
         plain,
     ]
 }
@@ -130,6 +135,33 @@ fn one_line_prints_a_whole_cluster_and_the_same_one_the_next_day() {
 }
 
 #[test]
+fn the_members_of_a_store_are_its_pods_and_its_drives_are_their_volumes() {
+    let dir = tempfile::tempdir().expect("make a directory");
+    let output = install(dir.path(), "--site fra --nodes 6 --drives 2 --with ha");
+    let all = parse(&String::from_utf8_lossy(&output.stdout), "the output");
+    let store = &all.iter().find(|object| object["kind"] == "StatefulSet").expect("a store")["spec"];
+    let text = all.iter().find_map(|object| object["data"]["store.yaml"].as_str()).expect("a configuration");
+    let settings = isthmus::config::store_text(Path::new("store.yaml"), text).expect("a valid configuration");
+
+    let name = store["serviceName"].as_str().expect("a name");
+    let service = &all.iter().find(|object| object["metadata"]["name"] == name).expect("a Service")["spec"];
+    assert!(service["clusterIP"] == "None" && service["publishNotReadyAddresses"] == true, "{service}");
+    let members = settings.cluster.expect("a cluster section").members;
+    assert_eq!((members.len(), store["replicas"].as_u64()), (6, Some(6)));
+    for (ordinal, member) in members.iter().enumerate() {
+        assert_eq!(member.name, format!("isthmus-store-{ordinal}"));
+        assert_eq!(member.address, format!("{}.{name}:9002", member.name));
+    }
+
+    let is_claim = |name: &Json| super::list(&store["volumeClaimTemplates"]).any(|c| c["metadata"]["name"] == *name);
+    let drives: Vec<_> = super::list(&store["template"]["spec"]["containers"][0]["volumeMounts"])
+        .filter(|mount| is_claim(&mount["name"]))
+        .map(|mount| Path::new(mount["mountPath"].as_str().expect("a path")).join("drive"))
+        .collect();
+    assert_eq!((drives.len(), &drives), (2, &settings.store.drives));
+}
+
+#[test]
 fn the_summary_names_the_operators_to_install_and_the_workload_to_delete() {
     let dir = tempfile::tempdir().expect("make a directory");
     let summary = install(dir.path(), "--site fra --with ha,postgres,monitoring,openshift").stderr;
@@ -199,6 +231,11 @@ fn what_cannot_be_is_refused_with_what_to_write_and_leaves_no_file() {
         ("--site fra --drive-size 200GB", "200Gi"),
         ("--site fra --bucket Photos", "--bucket"),
         ("--site fra --with postgres", "--with ha,postgres"),
+        ("--site fra --nodes 0", "at least 4"),
+        ("--site fra --nodes 3", "at least 4"),
+        ("--site fra --nodes 5", "--nodes 5 with --drives 4"),
+        ("--site fra --nodes 4 --drives 0", "at least one drive"),
+        ("--site fra --drives 17", "at most 16"),
         ("--site fra --with helm", "cert-manager"),
     ] {
         let output = install(dir.path(), line);

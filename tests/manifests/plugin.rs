@@ -49,8 +49,11 @@ fn every_command_reaches_the_pod_unchanged_and_returns_its_exit_code() {
         if !command.has_subcommands() {
             let args = [&path[..], &["photos/a b*", "", "--", "-n"]].concat();
             let outcome = run("pod-0 True \n", &args);
+            let is_for_nodes = matches!(path[..], ["store", "nodes" | "move-primary" | "recover"]);
+            let component = if is_for_nodes { "store" } else { "replicator" };
+            assert!(outcome.stderr.contains(&format!("component={component} ")), "{path:?}: {}", outcome.stderr);
             let expected = format!(
-                "--namespace=isthmus|exec|--container=replicator|pod-0|--|/usr/bin/isthmus|{}|",
+                "--namespace=isthmus|exec|--container={component}|pod-0|--|/usr/bin/isthmus|{}|",
                 args.join("|")
             );
             assert_eq!((outcome.code, outcome.stdout), (Some(7), expected));

@@ -54,6 +54,14 @@ api:
   tls_dir: /etc/isthmus-tls
   clients: ["{{ include "isthmus.spiffe" . }}/replicator"]
 admin_listen: "[::]:9090"
+{{- if include "isthmus.hasNodes" . }}
+cluster:
+  listen: "[::]:9002"
+  members:
+    {{- range until (int .Values.nodes) }}
+    - {name: isthmus-store-{{ . }}, address: "isthmus-store-{{ . }}.isthmus-nodes:9002"}
+    {{- end }}
+{{- end }}
 {{- end }}
 
 {{/* The data of the replicator's ConfigMap. The replicator applies the Site, whose CRD does not exist before this release. */}}

@@ -33,6 +33,22 @@ spiffe://{{ include "isthmus.trustDomain" . }}/site/{{ .Values.site }}
 {{ if and .Values.s3.tls.enabled (not .Values.s3.tls.existingSecret) (not .Values.certManager.enabled) }}true{{ end }}
 {{- end }}
 
+{{/* Not empty if the store runs on several nodes. */}}
+{{- define "isthmus.hasNodes" -}}
+{{ if gt (int .Values.nodes) 1 }}true{{ end }}
+{{- end }}
+
+{{/* Adds the rule that no two store pods share a node. Takes store.affinity. */}}
+{{- define "isthmus.storeAffinity" -}}
+{{- $affinity := deepCopy (. | default dict) }}
+{{- $rules := $affinity.podAntiAffinity | default dict }}
+{{- $key := "requiredDuringSchedulingIgnoredDuringExecution" }}
+{{- $pods := dict "matchLabels" (include "isthmus.pods" "store" | fromYaml) }}
+{{- $rule := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $pods }}
+{{- $_ := set $rules $key (append (get $rules $key | default list) $rule) }}
+{{- set $affinity "podAntiAffinity" $rules | toJson }}
+{{- end }}
+
 {{/* The fields that all containers share. */}}
 {{- define "isthmus.container" -}}
 {{- $image := .Values.image.repository }}
@@ -68,7 +84,11 @@ imagePullSecrets:
   - name: {{ quote . }}
   {{- end }}
 {{- end }}
-{{- range $field, $value := pick (get $values (last .)) "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
+{{- $scheduling := pick (get $values (last .)) "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
+{{- if and (eq (last .) "store") (include "isthmus.hasNodes" (first .)) }}
+{{- $_ := set $scheduling "affinity" (include "isthmus.storeAffinity" $scheduling.affinity | fromJson) }}
+{{- end }}
+{{- range $field, $value := $scheduling }}
 {{- if $value }}
 {{ $field }}: {{ toJson $value }}
 {{- end }}
@@ -94,13 +114,16 @@ spec:
       labelSelector: {matchLabels: {{ include "isthmus.pods" $component }}}
 {{- end }}
 
-{{/* A volume claim template, which is immutable and so has no version label. Takes (list NAME SIZE CLASS). */}}
+{{/* A volume claim template, which is immutable and so has no version label. Takes (list NAME SIZE CLASS [ANNOTATIONS]). */}}
 {{- define "isthmus.claim" -}}
 - apiVersion: v1
   kind: PersistentVolumeClaim
   metadata:
     name: {{ index . 0 }}
     labels: {app.kubernetes.io/name: isthmus}
+    {{- range slice . 3 | compact }}
+    annotations: {{ toJson . }}
+    {{- end }}
   spec:
     accessModes: [ReadWriteOnce]
     resources: {requests: {storage: {{ index . 1 | quote }}}}

@@ -6,6 +6,6 @@ metadata:
   {{- include "isthmus.metadata" (list $ (printf "isthmus-%s" $component)) | nindent 2 }}
 spec:
   maxUnavailable: {{ $unavailable }}
-  unhealthyPodEvictionPolicy: AlwaysAllow
+  unhealthyPodEvictionPolicy: {{ if and (eq $component "store") (include "isthmus.hasNodes" $) }}IfHealthyBudget{{ else }}AlwaysAllow{{ end }}
   selector: {matchLabels: {{ include "isthmus.pods" $component }}}
 {{- end }}

@@ -26,6 +26,19 @@ spec:
   publishNotReadyAddresses: true
   selector: {{ include "isthmus.pods" "store" }}
   ports: [{name: api, port: 9001, targetPort: api}]
+{{- if include "isthmus.hasNodes" . }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "isthmus.metadata" (list . "isthmus-nodes") | nindent 2 }}
+spec:
+  clusterIP: None
+  # A pod becomes Ready only after the others have reached it.
+  publishNotReadyAddresses: true
+  selector: {{ include "isthmus.pods" "store" }}
+  ports: [{name: nodes, port: 9002, targetPort: nodes}]
+{{- end }}
 ---
 {{- $port := int .Values.peers.port }}
 {{- $exposed := ternary "NodePort" "LoadBalancer" (and (ge $port 30000) (le $port 32767)) }}

@@ -1,3 +1,5 @@
+{{- /* manifests/components/nodes explains the fields for several nodes. */}}
+{{- $hasNodes := not (empty (include "isthmus.hasNodes" .)) -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -12,8 +14,8 @@ metadata:
   namespace: {{ quote .Release.Namespace }}
   labels: {{ include "isthmus.pods" "store" }}
 spec:
-  serviceName: isthmus-store
-  replicas: 1
+  serviceName: {{ ternary "isthmus-nodes" "isthmus-store" $hasNodes }}
+  replicas: {{ int .Values.nodes }}
   podManagementPolicy: Parallel
   selector: {matchLabels: {app.kubernetes.io/component: store}}
   template:
@@ -30,8 +32,17 @@ spec:
             - {name: s3, containerPort: 9000}
             - {name: api, containerPort: 9001}
             - {name: admin, containerPort: 9090}
+            {{- if $hasNodes }}
+            - {name: nodes, containerPort: 9002}
+            {{- end }}
           livenessProbe: {httpGet: {path: /livez, port: admin}, initialDelaySeconds: 600, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+          {{- if $hasNodes }}
+          readinessProbe: {httpGet: {path: /readyz, port: admin}, initialDelaySeconds: 30, periodSeconds: 1, timeoutSeconds: 3, failureThreshold: 5}
+          lifecycle: {preStop: {sleep: {seconds: 5}}}
+          workingDir: /etc/isthmus
+          {{- else }}
           readinessProbe: {httpGet: {path: /readyz, port: admin}, periodSeconds: 1, timeoutSeconds: 3, failureThreshold: 15}
+          {{- end }}
           resources: {{ toJson .Values.store.resources }}
           volumeMounts:
             - {name: config, mountPath: /etc/isthmus, readOnly: true}
@@ -73,5 +84,6 @@ spec:
         {{- include "isthmus.items" .Values.store.extraVolumes | indent 8 }}
   volumeClaimTemplates:
     {{- range until (int .Values.drives.count) }}
-    {{- include "isthmus.claim" (list (printf "drive-%d" .) $.Values.drives.size $.Values.drives.storageClass) | nindent 4 }}
+    {{- $annotations := ternary (dict "replication.isthmus.dev/nodes" (toString $.Values.nodes)) dict (and $hasNodes (eq . 0)) }}
+    {{- include "isthmus.claim" (list (printf "drive-%d" .) $.Values.drives.size $.Values.drives.storageClass $annotations) | nindent 4 }}
     {{- end }}

@@ -6,6 +6,21 @@
   {{- fail "image.repository must not include a tag or digest: set image.tag or image.digest" }}
 {{- end }}
 
+{{- if include "isthmus.hasNodes" $ }}
+  {{- $drives := mul .nodes .drives.count }}
+  {{- if lt (int .nodes) 4 }}
+    {{- fail (printf "nodes: a store on %v nodes could not write while one is down; use one node, or at least 4" .nodes) }}
+  {{- end }}
+  {{- if gt $drives 16 }}
+    {{- fail (printf "drives.count: %v nodes with %v drives each are not supported; a store has at most 16 drives in all" .nodes .drives.count) }}
+  {{- end }}
+  {{- $least := mul 2 .drives.count }}
+  {{- $parity := dig "parity" $least (.store.config | default dict) | int }}
+  {{- if or (lt $parity $least) (gt $parity (div $drives 2)) }}
+    {{- fail (printf "store.config.parity is %d; it must be at least %d to write while a node is down, and at most %d" $parity $least (div $drives 2)) }}
+  {{- end }}
+{{- end }}
+
 {{- if and .join.token .join.existingSecret }}
   {{- fail "set only one of join.token and join.existingSecret" }}
 {{- end }}
@@ -93,7 +108,11 @@ under `helm template`, so these checks apply only to `helm upgrade`.
   {{- end }}
 {{- end }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "isthmus-store" }}
+  {{- $nodes := first .spec.volumeClaimTemplates | dig "metadata" "annotations" "replication.isthmus.dev/nodes" "1" }}
+  {{- if ne (int $nodes) (int $.Values.nodes) }}
+    {{- fail (printf "nodes cannot change: the store has %s. To convert a store on one node, see docs/operations/kubernetes-nodes.md" $nodes) }}
+  {{- end }}
   {{- if ne (len .spec.volumeClaimTemplates) (int $.Values.drives.count) }}
-    {{- fail (printf "drives.count cannot change: the store has %d drives" (len .spec.volumeClaimTemplates)) }}
+    {{- fail (printf "drives.count cannot change: the store has %d drives per node" (len .spec.volumeClaimTemplates)) }}
   {{- end }}
 {{- end }}

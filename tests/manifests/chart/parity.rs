@@ -19,7 +19,12 @@ fn values(site: &ClusterSite) -> String {
         "site": site.site,
         "image": image,
         "buckets": site.buckets.iter().map(|name| json!({"name": name})).collect::<Json>(),
-        "drives": {"size": site.drive_size, "storageClass": site.storage_class.as_deref().unwrap_or_default()},
+        "nodes": site.layout().nodes(),
+        "drives": {
+            "count": site.layout().drives(),
+            "size": site.drive_size,
+            "storageClass": site.storage_class.as_deref().unwrap_or_default(),
+        },
         "peers": site.address.as_ref().map_or(json!({}), |(host, port)| json!({"host": host, "port": port})),
         "ha": {"enabled": has(Component::Ha), "existingSecret": journal, "cloudNativePG": {"enabled": has(Component::Postgres)}},
         "certManager": {"enabled": has(Component::CertManager)},

@@ -9,6 +9,7 @@ effects:
       image.digest: ["sha256:0123", 'image: "isthmus@sha256:0123"']
       image.pullPolicy: [Never, "imagePullPolicy: Never"]
       image.pullSecrets: [[mine], '- name: "mine"']
+      nodes: [4, "isthmus-store-3.isthmus-nodes:9002"]
       drives.count: [6, /drives/5/drive]
       drives.size: [2Ti, 'storage: "2Ti"']
       drives.storageClass: [fast, 'storageClassName: "fast"']
@@ -106,6 +107,13 @@ effects:
       monitoring.dashboards: [false, no grafana_dashboard]
       monitoring.interval: [1m, "interval: 1m"]
       monitoring.labels: [{release: mine}, no kube-prometheus-stack]
+  - given: {nodes: 8, drives: {count: 2}}
+    set:
+      store.config: [{parity: 6}, '"parity": 6']
+      # The chart's own rule follows the one from the values.
+      store.affinity:
+        - {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: rack}]}}
+        - '[{"topologyKey":"rack"},{"labelSelector"'
 
 # Each entry has a values file and a part of Helm's error.
 refusals:
@@ -119,6 +127,13 @@ refusals:
   - ["image: {tag: 1.10}", tag]
   - ["drives: {size: 200GB}", size]
   - ["drives: {count: 17}", count]
+  - ["nodes: 0", nodes]
+  - ["nodes: 2", at least 4]
+  - ["nodes: 3", at least 4]
+  - ["nodes: 5", at most 16 drives]
+  - ["{nodes: 4, store: {config: {parity: 0}}}", at least 8]
+  - ["{nodes: 4, store: {config: {parity: 7}}}", at least 8]
+  - ["{nodes: 4, store: {config: {parity: 9}}}", at most 8]
   - ["buckets: [{name: Photos}]", name]
   - ["buckets: [{name: logs}, {name: logs}]", listed twice]
   - ["buckets: [{name: logs, objectLock: true, versioning: false}]", requires versioning]

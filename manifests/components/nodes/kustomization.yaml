@@ -1,0 +1,31 @@
+# One store on four nodes. The overlay's config/store.yaml must list the pods in its `cluster` section; see manifests/README.md.
+apiVersion: kustomize.config.k8s.io/v1alpha1
+kind: Component
+resources: [service.yaml]
+patches:
+  - target: {kind: StatefulSet, name: isthmus-store}
+    patch: |
+      - {op: replace, path: /spec/serviceName, value: isthmus-nodes}
+      - {op: replace, path: /spec/replicas, value: 4}
+      # Claim templates are immutable, so the API server refuses manifests for another number of nodes.
+      - {op: add, path: /spec/volumeClaimTemplates/0/metadata/annotations, value: {replication.isthmus.dev/nodes: "4"}}
+      - op: add
+        path: /spec/template/spec/affinity
+        value:
+          podAntiAffinity:
+            requiredDuringSchedulingIgnoredDuringExecution:
+              - topologyKey: kubernetes.io/hostname
+                labelSelector: {matchLabels: {app.kubernetes.io/component: store}}
+      - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: nodes, containerPort: 9002}}
+      # `isthmus store nodes` reads store.yaml from the working directory.
+      - {op: add, path: /spec/template/spec/containers/0/workingDir, value: /etc/isthmus}
+      # A terminating pod serves until the Service has stopped sending it new connections.
+      - {op: add, path: /spec/template/spec/containers/0/lifecycle, value: {preStop: {sleep: {seconds: 5}}}}
+      # DNS caches keep a pod's old address for up to 30 s, and the next pod must not stop until all nodes have the new one.
+      - {op: add, path: /spec/template/spec/containers/0/readinessProbe/initialDelaySeconds, value: 30}
+      # The other pods can take the requests of one that is cut off.
+      - {op: replace, path: /spec/template/spec/containers/0/readinessProbe/failureThreshold, value: 5}
+  # A pod that is still catching up may be needed for the write quorum while another one is down.
+  - target: {kind: PodDisruptionBudget, name: isthmus-store}
+    patch: |
+      - {op: replace, path: /spec/unhealthyPodEvictionPolicy, value: IfHealthyBudget}
