@@ -65,14 +65,22 @@ class Node:
             drive.mkdir(parents=True)
 
     def start(self) -> None:
-        command = ["ip", "netns", "exec", self.name, str(BINARY), "store", "--config", str(self.config)]
+        self.spawn(BINARY, "store", "--config", self.config)
+
+    def spawn(self, *command: str | Path) -> None:
         with self.data.with_suffix(".log").open("ab") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
+            self.process = subprocess.Popen(["ip", "netns", "exec", self.name, *command], stdout=log, stderr=log)
+
+    def update_peak_mib(self) -> int:
+        if self.process and self.process.poll() is None:
+            status = Path(f"/proc/{self.process.pid}/status").read_text()
+            if peak := re.search(r"VmHWM:\s+(\d+)", status):
+                self.peak_mib = max(self.peak_mib, int(peak[1]) // 1024)
+        return self.peak_mib
 
     def send(self, number: signal.Signals) -> None:
-        if self.process and self.process.poll() is None:
-            if peak := re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{self.process.pid}/status").read_text()):
-                self.peak_mib = max(self.peak_mib, int(peak[1]) // 1024)
+        self.update_peak_mib()
+        if self.process:
             self.process.send_signal(number)
 
     def stop(self, number: signal.Signals = signal.SIGKILL) -> None:

@@ -1,0 +1,1 @@
+"""Measures a four-node store under load."""
