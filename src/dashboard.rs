@@ -7,6 +7,7 @@ mod drill;
 pub mod grafana;
 mod link;
 mod mesh;
+mod nodes;
 mod slo;
 mod store;
 

@@ -1,14 +1,21 @@
 //! The store dashboard: drives, quorum, requests and capacity. It has no bucket variable, because most store metrics
 //! have no bucket label.
-use super::{Board, Chart, Colour, Panel, Unit, quantile};
+use super::{Board, Chart, Colour, Panel, Unit, nodes, quantile};
+
+const UNKNOWN: (f64, &str, Colour) = (-1.0, "unknown", Colour::Orange);
+
+/// Extends a query by site with [`UNKNOWN`] for each store that has no value, such as one without a primary.
+fn or_unknown(query: &str) -> String {
+    format!("{query} or max by (site) (isthmus_store_parity_drives or isthmus_store_has_primary) * 0 - 1")
+}
 
 pub(super) fn board() -> Board {
     Board {
         name: "store",
         title: "isthmus / Store",
-        about: "Drive health, quorum, request rates, latency and capacity of the stores.",
+        about: "Drive health, quorum, request rates, latency, capacity and nodes of the stores.",
         choices: &[],
-        panels: [safety(), requests(), drives()].concat(),
+        panels: [safety(), requests(), drives(), nodes::panels()].concat(),
     }
 }
 
@@ -22,11 +29,8 @@ fn safety() -> Vec<Panel> {
             "With full redundancy this equals the parity. If it is lower or unknown, run `isthmus store \
              heal-status`, and do not remove a working disk.",
         )
-        .asks(
-            "{{site}}",
-            "min by (site) (isthmus_store_tolerated_drive_failures) or max by (site) (isthmus_store_parity_drives) * 0 - 1",
-        )
-        .words([(-1.0, "unknown", Colour::Orange)])
+        .asks("{{site}}", or_unknown("min by (site) (isthmus_store_tolerated_drive_failures)"))
+        .words([UNKNOWN])
         .good_from(1.0, 2.0),
         Panel::new(
             Chart::Number,
@@ -35,8 +39,9 @@ fn safety() -> Vec<Panel> {
             "IsthmusVersionsLost",
             "Damaged versions are readable and are repaired automatically. `isthmus store lost` lists the lost ones.",
         )
-        .asks("{{site}}: lost", "max by (site) (isthmus_store_lost_versions)")
-        .asks("{{site}}: damaged", "max by (site) (isthmus_store_damaged_versions)")
+        .asks("{{site}}: lost", or_unknown("max by (site) (isthmus_store_lost_versions)"))
+        .asks("{{site}}: damaged", or_unknown("max by (site) (isthmus_store_damaged_versions)"))
+        .words([UNKNOWN])
         .bad_from(1.0),
         Panel::new(
             Chart::Number,
@@ -45,7 +50,8 @@ fn safety() -> Vec<Panel> {
             "IsthmusDriveSlow",
             "A slow drive is often failing or shared with another workload. `isthmus store heal-status` names it.",
         )
-        .asks("{{site}}", "sum by (site) (max by (site, drive) (isthmus_store_drive_slow))")
+        .asks("{{site}}", or_unknown("sum by (site) (max by (site, drive) (isthmus_store_drive_slow))"))
+        .words([UNKNOWN])
         .worse_from(1.0, 2.0),
         Panel::new(
             Chart::Number,
@@ -55,7 +61,11 @@ fn safety() -> Vec<Panel> {
             "Remount the disk, or replace it with an empty one. Before you remove a working disk, check how many \
              more drives may fail.",
         )
-        .asks("offline", r#"sum(isthmus_store_drive_state{state="offline"})"#)
+        .asks(
+            "{{site}}",
+            or_unknown(r#"sum by (site) (max by (site, drive) (isthmus_store_drive_state{state="offline"}))"#),
+        )
+        .words([UNKNOWN])
         .worse_from(1.0, 2.0),
         Panel::new(
             Chart::Lines,
@@ -65,7 +75,7 @@ fn safety() -> Vec<Panel> {
             "A replaced disk is rebuilt from the other drives. `isthmus store heal-status` shows the remaining time.",
         )
         .asks("{{site}} drive {{drive}}", "max by (site, drive) (isthmus_store_drive_healed_ratio)")
-        .absent("all drives are in sync"),
+        .absent("no rebuild is reported"),
         Panel::new(
             Chart::Number,
             "How much corruption did scrubbing find in the last 30 days?",
@@ -148,7 +158,7 @@ fn requests() -> Vec<Panel> {
             Unit::RequestsPerSecond,
             "operations/troubleshooting.md",
             "For 403, check credentials, policies and Object Lock. Many 404s can mean that clients read objects \
-             before they have replicated. For 503, check the drives.",
+             before they have replicated. For 503, check the drives and nodes.",
         )
         .asks("{{operation}}: {{code}}", format!("sum by (operation, code) ({})", rate("{code=~\"[45]..\"}")))
         .absent("none"),
@@ -249,8 +259,8 @@ fn drives() -> Vec<Panel> {
             "A log segment is compacted once half of it is garbage. Data of deleted versions is kept while a read \
              or Object Lock may still need it.",
         )
-        .asks("{{site}} logs", "sum by (site) (isthmus_store_log_dead_bytes)")
-        .asks("{{site}} {{reason}}", "sum by (site, reason) (isthmus_store_kept_dead_bytes)"),
+        .asks("{{site}} logs", "sum by (site) (max by (site, drive) (isthmus_store_log_dead_bytes))")
+        .asks("{{site}} {{reason}}", "max by (site, reason) (isthmus_store_kept_dead_bytes)"),
         Panel::new(
             Chart::Lines,
             "How much space will be free in 4 hours at this rate?",
@@ -259,7 +269,8 @@ fn drives() -> Vec<Panel> {
             "A negative value means that a drive will be full within 4 hours. Stop the largest writer, or free up \
              space.",
         )
-        .asks("lowest at {{site}}", format!("min by (site) (predict_linear({free}[6h], 4 * 3600))"))
+        .asks("lowest at {{site}}", format!("min by (site) (predict_linear((min by (site, drive) ({free}))[6h:1m], 4 * 3600))"))
+        .absent("too few samples")
         .good_from(0.0, 10e9),
         Panel::new(
             Chart::Lines,

@@ -26,6 +26,10 @@ pub(super) fn encode(store: &StoreReport, to: &mut DescriptorEncoder<'_>) -> fmt
     }
     let help = "How many drives may fail when redundancy is full";
     to.encode_descriptor("store_parity_drives", help, None, Gauge)?.encode_gauge(&i64::from(redundancy.parity))?;
+    // Only a primary tracks damage and slow drives, so the zeros in another node's report mean unknown.
+    if store.cluster.as_ref().is_some_and(|cluster| cluster.primary.is_none()) {
+        return Ok(());
+    }
     let (help, lost) = ("Versions that the drives cannot reconstruct", redundancy.lost_versions.cast_signed());
     to.encode_descriptor("store_lost_versions", help, None, Gauge)?.encode_gauge(&lost)?;
     let (help, damaged) = ("Readable versions that await repair", redundancy.damaged_versions.cast_signed());
@@ -60,6 +64,8 @@ mod tests {
         assert!(scrape(with_lost_versions("....", 7)).contains(r#"isthmus_store_lost_versions{site="fra"} 7"#));
         let unknown = scrape(store("????", None));
         assert!(unknown.contains("store_parity_drives{") && !unknown.contains("store_tolerated"), "{unknown}");
+        let no_primary = scrape(StoreReport { cluster: Some(Default::default()), ..store("????", None) });
+        assert!(no_primary.contains("store_parity_drives{") && !no_primary.contains("store_lost"), "{no_primary}");
         assert!(!scrape(StoreReport { redundancy: None, ..store("....", None) }).contains("isthmus_store_"));
     }
 }

@@ -225,8 +225,8 @@ impl StoreMetrics {
     }
 
     fn encode_drives(&self, all: &[Arc<dyn Drive>], to: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let drives: Vec<(String, DriveStatus, u64)> =
-            all.iter().map(|d| (d.slot().to_string(), d.health(), d.space().0)).collect();
+        let drives: Vec<(String, DriveStatus, (u64, u64))> =
+            all.iter().map(|d| (d.slot().to_string(), d.health(), d.space())).collect();
         let help = "1 for the drive's current state; filled means rebuilding";
         let mut states = to.encode_descriptor("store_drive_state", help, None, MetricType::Gauge)?;
         for (drive, health, _) in &drives {
@@ -260,7 +260,8 @@ impl StoreMetrics {
         }
         let mut free =
             to.encode_descriptor("store_drive_free_bytes", "Free space on the drive", None, MetricType::Gauge)?;
-        for (drive, _, bytes) in &drives {
+        // A size of 0 means unknown, as for the drives of a node that is down. They must not look full.
+        for (drive, _, (bytes, _)) in drives.iter().filter(|(_, _, (_, total))| *total > 0) {
             free.encode_family(&[("drive", drive.as_str())])?.encode_gauge(&bytes.cast_signed())?;
         }
         let help = "Estimated bytes of garbage in the commit log";

@@ -146,8 +146,11 @@ spec:
           labels: {severity: warning}
           annotations: {summary: "{{ $value }} resources failed validation and were not applied", runbook: docs/runbooks/IsthmusRulesRejected.md}
         - alert: IsthmusQuorumFailures
+          # Failures that end with the election of a new primary need no action.
           expr: >-
             sum by (site, set, kind) (rate(isthmus_store_quorum_failures_total[5m])) > 0
+            unless (sum by (site, set, kind) (rate(isthmus_store_quorum_failures_total[1m])) == 0
+            and on (site) changes(isthmus_store_term[6m]) > 0)
           for: 2m
           labels: {severity: critical}
           annotations: {summary: "Requests are failing because too few drives are available to {{ $labels.kind }}", runbook: docs/runbooks/IsthmusQuorumFailures.md}
@@ -184,7 +187,7 @@ spec:
           annotations: {summary: "One more drive failure at site {{ $labels.site }} can lose data", runbook: docs/runbooks/IsthmusNoRedundancy.md}
         - alert: IsthmusRedundancyUnknown
           expr: >-
-            max by (site) (isthmus_store_parity_drives or isthmus_site_degraded{reason=~"RedundancyUnknown|StoreUnreachable"})
+            max by (site) (isthmus_store_parity_drives or isthmus_store_has_primary or isthmus_site_degraded{reason=~"RedundancyUnknown|StoreUnreachable"})
             unless max by (site) (isthmus_store_tolerated_drive_failures)
           for: 15m
           labels: {severity: warning}
@@ -206,8 +209,9 @@ spec:
           labels: {severity: critical}
           annotations: {summary: "Corrupt data at site {{ $labels.site }} cannot be repaired: too few intact shards remain", runbook: docs/runbooks/IsthmusDataDamaged.md}
         - alert: IsthmusDriveFull
+          # The subquery joins a drive's history across changes of the primary.
           expr: >-
-            predict_linear(isthmus_store_drive_free_bytes[6h], 4 * 3600) < 0
+            predict_linear((min by (namespace, job, site, drive) (isthmus_store_drive_free_bytes))[6h:1m], 4 * 3600) < 0
           labels: {severity: warning}
           annotations: {summary: "Drive {{ $labels.drive }} is predicted to be full within 4 hours", runbook: docs/runbooks/IsthmusDriveFull.md}
         - alert: IsthmusJournalFull
@@ -259,3 +263,35 @@ spec:
           for: 5m
           labels: {severity: critical}
           annotations: {summary: "Prometheus is not receiving metrics from any replicator", runbook: docs/runbooks/IsthmusMetricsAbsent.md}
+    - name: isthmus-nodes
+      rules:
+        - alert: IsthmusNoPrimary
+          # If all nodes are down, only the replicator is left to report it.
+          expr: >-
+            max by (site) (isthmus_store_has_primary) == 0
+            or max by (site) (isthmus_site_degraded{reason=~"NoPrimary|StoreUnreachable"}) > 0
+            and on (site) last_over_time(isthmus_store_has_primary[1d]) unless on (site) isthmus_store_has_primary
+          for: 1m
+          labels: {severity: critical}
+          annotations: {summary: "The store of site {{ $labels.site }} has no primary, so writes fail", runbook: docs/runbooks/IsthmusNoPrimary.md}
+        - alert: IsthmusNodeDown
+          # A node that is cut off from a working primary sees healthy members as down, so its reports are ignored.
+          expr: >-
+            max by (site, member) (isthmus_store_node_role{role=~"down|refused"} unless on (site, instance)
+            (isthmus_store_has_primary < on (site) group_left max by (site) (isthmus_store_has_primary))) == 1
+          for: 2m
+          labels: {severity: critical}
+          annotations: {summary: "Store node {{ $labels.member }} at site {{ $labels.site }} is down, or refused by the other nodes", runbook: docs/runbooks/IsthmusNodeDown.md}
+        - alert: IsthmusFrequentElections
+          # A rolling restart causes at most one election for each of the five candidates.
+          expr: >-
+            changes((max by (site) (isthmus_store_term) > 0)[30m:15s]) > 5
+          labels: {severity: warning}
+          annotations: {summary: "The store of site {{ $labels.site }} has elected a primary {{ $value }} times in 30 minutes", runbook: docs/runbooks/IsthmusFrequentElections.md}
+        - alert: IsthmusNodeMetricsAbsent
+          expr: >-
+            sum by (site) (max by (site, member) (isthmus_store_node_role{role=~"primary|follower"}))
+            > count by (site) (isthmus_store_has_primary)
+          for: 10m
+          labels: {severity: warning}
+          annotations: {summary: "Prometheus does not scrape every running store node of site {{ $labels.site }}", runbook: docs/runbooks/IsthmusNodeMetricsAbsent.md}

@@ -93,7 +93,7 @@ pub(super) const STORE: Section = Section {
             "Corruption found by scrubbing: shard blocks that were repaired (`mended`), and shards that could not \
              be repaired because too few intact shards remain (`failed`)",
         ),
-        gauge(&["store_drive_free_bytes"], &["drive"], "Free space on the drive"),
+        gauge(&["store_drive_free_bytes"], &["drive"], "Free space on the drive; absent while unknown"),
         gauge(
             &["store_log_dead_bytes"],
             &["drive"],
