@@ -37,6 +37,7 @@ def parse() -> argparse.Namespace:
     add = commands.add_parser("upgrade").add_argument
     add("old", type=program, help="Start with this isthmus binary, and roll back to it.")
     add("--pause-seconds", type=float, default=2, help="Wait this long before each restart. Default: 2.")
+    add("--clients", type=int, default=8, help="Run this many clients. Default: 8.")
     return parser.parse_args()
 
 
@@ -51,7 +52,7 @@ def main() -> None:
     elif args.command == "overload":
         overload(Store(), args.seconds, args.connections)
     else:
-        upgrade(Store(), args.old, args.pause_seconds)
+        upgrade(Store(), args.old, args.pause_seconds, args.clients)
 
 
 try:

@@ -15,7 +15,6 @@ from harness.s3 import translated_errors
 
 from .systems import empty_drives, sdk_client
 
-CLIENTS = 8
 SIZES = [4096] * 40 + [600_000] * 4 + [6 << 20]
 BALANCER = """
 listen s3
@@ -78,7 +77,7 @@ def restart(node: Node, binary: Path) -> None:
     log(f"  {node.name} runs {binary} after {time.monotonic() - started:.1f} s")
 
 
-def upgrade(store: Store, old: Path, pause_seconds: float) -> None:
+def upgrade(store: Store, old: Path, pause_seconds: float, client_count: int) -> None:
     with empty_drives(store, "upgrade") as directory:
         for node in store.nodes:
             node.spawn(old, "store", "--config", node.config)
@@ -86,10 +85,10 @@ def upgrade(store: Store, old: Path, pause_seconds: float) -> None:
         config = directory / "haproxy.cfg"
         config.write_text(BALANCER + "".join(f"  server {node.name} {node.address}:9000\n" for node in store.nodes))
         run("ip", "link", "set", "lo", "up")
-        run("haproxy", "-D", "-n", "100", "-f", config)
-        clients = [Client(number) for number in range(CLIENTS)]
+        run("haproxy", "-D", "-n", str(100 + client_count), "-f", config)
+        clients = [Client(number) for number in range(client_count)]
         stopped = Event()
-        with ThreadPoolExecutor(CLIENTS) as pool:
+        with ThreadPoolExecutor(client_count) as pool:
             workers = [pool.submit(client.work, stopped) for client in clients]
             try:
                 for binary in (BINARY, old):
