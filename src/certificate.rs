@@ -60,12 +60,17 @@ pub(crate) type Authority = CertifiedIssuer<'static, KeyPair>;
 
 /// Creates a CA with a new key, which exists only in the returned value.
 pub(crate) fn authority(name: &str) -> anyhow::Result<Authority> {
+    authority_with_key(name, new_key()?)
+}
+
+/// Creates a CA with a given key. CAs with the same name and key accept each other's certificates.
+pub(crate) fn authority_with_key(name: &str, key: KeyPair) -> anyhow::Result<Authority> {
     let mut params = CertificateParams::new(Vec::new()).context("cannot set the name of the CA")?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     fix_validity(&mut params);
-    CertifiedIssuer::self_signed(params, new_key()?).context("cannot sign the CA certificate")
+    CertifiedIssuer::self_signed(params, key).context("cannot sign the CA certificate")
 }
 
 /// Issues a certificate and returns it with its key, both as PEM. `hosts` and `uris` become its subject alternative names.
@@ -95,7 +100,8 @@ pub(crate) fn issue(ca: &Authority, name: &str, hosts: &[&str], uris: &[&str]) -
     Ok((certificate.pem(), key.serialize_pem()))
 }
 
-fn new_key() -> anyhow::Result<KeyPair> {
+/// Generates an ECDSA P-256 key.
+pub(crate) fn new_key() -> anyhow::Result<KeyPair> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("cannot generate a private key")
 }
 

@@ -26,6 +26,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+use storage_cluster::ClusterSettings;
 
 /// The configuration file of one role, as deserialized. The doc comments of its fields become the configuration
 /// reference.
@@ -95,6 +96,22 @@ pub fn replicator(path: Option<&Path>, kubeconfig: Option<PathBuf>) -> Result<Re
 /// # Errors
 /// The function returns every problem in the file as one message.
 pub fn store_again(path: &Path, role: Role) -> impl Fn() -> Result<storage_engine::config::Settings, String> + use<> {
+    reloader(path, role, None)
+}
+
+/// Returns a function like that of [`store_again`] for a node that was started with the settings `running`.
+pub fn node_again(
+    path: &Path,
+    running: ClusterSettings,
+) -> impl Fn() -> Result<storage_engine::config::Settings, String> + use<> {
+    reloader(path, Role::Store, Some(running))
+}
+
+fn reloader(
+    path: &Path,
+    role: Role,
+    running: Option<ClusterSettings>,
+) -> impl Fn() -> Result<storage_engine::config::Settings, String> + use<> {
     let (path, judged) = (path.to_owned(), Mutex::new(None));
     move || {
         let text = read(&path).map_err(|problems| listed(&problems))?;
@@ -104,7 +121,13 @@ pub fn store_again(path: &Path, role: Role) -> impl Fn() -> Result<storage_engin
         }
         let settings = match role {
             Role::Site => parse::<site::File>(&path, &text).map(|(_, site)| site.store),
-            Role::Store | Role::Replicator => parse::<store::File>(&path, &text).map(|(_, store)| store.store),
+            Role::Store | Role::Replicator => parse::<store::File>(&path, &text).map(|(_, store)| {
+                // An error would also hold back changed users, and so keep a revoked key valid.
+                if store.cluster != running {
+                    tracing::warn!(file = %path.display(), "The cluster section has changed; restart this node to apply it.");
+                }
+                store.store
+            }),
         };
         let settings = settings.map_err(|problems| listed(&problems));
         *judged = Some((text, settings.clone()));

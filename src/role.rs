@@ -8,6 +8,7 @@ mod private_files;
 pub mod replication;
 pub mod replicator;
 pub mod site;
+pub mod site_node;
 pub mod store;
 mod tiers;
 mod vault;

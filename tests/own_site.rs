@@ -10,6 +10,7 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 use tokio::process::Child;
 
+mod nodes;
 mod pair;
 mod policies;
 mod private_files;

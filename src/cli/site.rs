@@ -1,9 +1,11 @@
 //! `isthmus site`: runs a site from a configuration file or from a site directory, which is created if needed.
 //!
 //! Options are validated before anything is written, and errors suggest a corrected command. `setup.rs` writes the
-//! directory, `role/site.rs` runs the site, and `site/lines.rs` prints how to connect to it.
+//! directory, `role/site.rs` runs the site, and `site/lines.rs` prints how to connect to it. `site/node.rs` handles
+//! a site on several nodes.
 mod again;
 pub mod lines;
+mod node;
 
 use crate::config::{self, Problem};
 use crate::exit;
@@ -47,7 +49,8 @@ pub struct Args {
     /// otherwise HOSTNAME-DIR].
     #[arg(long, conflicts_with = "config")]
     name: Option<String>,
-    /// Use these directories as the new site's drives, such as /mnt/disk{0...7} [default: four directories in DIR].
+    /// Use these directories as the new site's drives, such as /mnt/disk{0...7} [default: four directories in DIR,
+    /// or one on each of several nodes].
     #[arg(long, value_name = "PATH", num_args = 1.., conflicts_with = "config")]
     drives: Vec<String>,
     /// Serve S3 on this port or address; port 0 picks free ports [default: 0.0.0.0:9000].
@@ -59,6 +62,8 @@ pub struct Args {
     /// Create these buckets in the new site, with versioning enabled.
     #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with = "config")]
     bucket: Vec<String>,
+    #[command(flatten)]
+    cluster: node::NodeArgs,
 }
 
 /// The configuration file and reserved ports of a site that is ready to start.
@@ -70,6 +75,10 @@ pub struct Prepared {
     pub reserved: Vec<TcpListener>,
     /// The site directory, if the site was started from one.
     dir: Option<PathBuf>,
+    /// Whether `config` is that of one node of several.
+    pub is_node: bool,
+    /// The lines that say how to start the other nodes of a new site.
+    next_steps: Vec<String>,
 }
 
 impl Prepared {
@@ -79,19 +88,26 @@ impl Prepared {
         if let Some(dir) = &self.dir {
             lines::say(dir, &self.config, addresses);
         }
+        self.next_steps.iter().for_each(|line| say!("{line}"));
     }
 }
 
 /// Finds the site's configuration, and creates the site directory if needed.
 ///
 /// # Errors
-/// Prints the problem and returns the exit code.
+/// Returns the exit code if there is nothing to run, after printing the problem or the requested token.
 pub fn prepare(args: &Args) -> Result<Prepared, u8> {
     let typed = Typed::now();
-    find_or_make(args, &typed).map_err(|why| {
+    let refuse = |why: String| {
         eprintln!("isthmus site: {why}");
         exit::USAGE
-    })
+    };
+    if let Some(dir) = args.dir.as_ref().filter(|_| args.cluster.print_token) {
+        let token = node::current_token(dir).map_err(|e| refuse(format!("{e:#}")))?;
+        say!("{token}");
+        return Err(exit::OK);
+    }
+    find_or_make(args, &typed).map_err(refuse)
 }
 
 fn find_or_make(args: &Args, typed: &Typed) -> Result<Prepared, String> {
@@ -100,10 +116,13 @@ fn find_or_make(args: &Args, typed: &Typed) -> Result<Prepared, String> {
         if config.is_dir() {
             return Err(format!("{0} is a directory; run: isthmus site {0}", config.display()));
         }
-        return Ok(Prepared { config, reserved: Vec::new(), dir: None });
+        return Ok(Prepared { config, reserved: Vec::new(), dir: None, is_node: false, next_steps: Vec::new() });
     };
     if dir.is_file() {
         return Err(format!("{0} is a file; run: isthmus site --config {0}", dir.display()));
+    }
+    if args.cluster.apply_to(dir) {
+        return node::prepare(args, dir, typed).map_err(|e| format!("{e:#}"));
     }
     let config = dir.join(CONFIGURATION);
     let mut reserved = Vec::new();
@@ -121,7 +140,7 @@ fn find_or_make(args: &Args, typed: &Typed) -> Result<Prepared, String> {
         }
         Found::Nothing => reserved = make(args, dir, &config, typed)?,
     }
-    Ok(Prepared { config, reserved, dir: Some(dir.clone()) })
+    Ok(Prepared { config, reserved, dir: Some(dir.clone()), is_node: false, next_steps: Vec::new() })
 }
 
 /// The first of many names.
@@ -133,13 +152,7 @@ fn some(names: &[String]) -> String {
 
 /// Validates the options, then creates the directory of a new site. Returns its bound listeners.
 fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> Result<Vec<TcpListener>, String> {
-    let full = std::path::absolute(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
-    if full.join("admin.sock").as_os_str().len() > SOCKET_CHARS_MAX && dir.is_absolute() {
-        return Err(format!(
-            "the path {} is too long for a Unix socket; choose a shorter directory path",
-            dir.display()
-        ));
-    }
+    let full = absolute_dir(dir)?;
     let name = name(args, &full, typed)?;
     let drives = new_drives(args, &full)?;
     let listeners = ports(args, typed)?;
@@ -150,15 +163,7 @@ fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> Result<Vec<Tcp
         None if !s3_listen.ip().is_unspecified() => s3_listen.ip().to_string(),
         None => address::own().unwrap_or(IpAddr::from([127, 0, 0, 1])).to_string(),
     };
-    let access_key = std::env::var(ACCESS_KEY_VARIABLE).unwrap_or_else(|_| ACCESS_KEY.into());
-    let secret_key = match std::env::var(SECRET_KEY_VARIABLE) {
-        Ok(secret) if secret.trim().len() < storage_engine::config::SECRET_BYTES_MIN => {
-            let least = storage_engine::config::SECRET_BYTES_MIN;
-            return Err(format!("{SECRET_KEY_VARIABLE} is too short; use at least {least} characters, or unset it"));
-        }
-        Ok(secret) => secret.trim().into(),
-        Err(_) => storage_engine::entropy::id().as_simple().to_string(),
-    };
+    let (access_key, secret_key) = credentials()?;
     let buckets = args.bucket.clone();
     let dir = dir.to_path_buf();
     let new =
@@ -169,6 +174,32 @@ fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> Result<Vec<Tcp
     }
     new.write().map_err(|e| format!("{e:#}"))?;
     Ok(listeners.into())
+}
+
+/// Returns the absolute path of a new site's directory, which must be short enough for the admin socket.
+fn absolute_dir(dir: &Path) -> Result<PathBuf, String> {
+    let full = std::path::absolute(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+    if full.join("admin.sock").as_os_str().len() > SOCKET_CHARS_MAX && dir.is_absolute() {
+        return Err(format!(
+            "the path {} is too long for a Unix socket; choose a shorter directory path",
+            dir.display()
+        ));
+    }
+    Ok(full)
+}
+
+/// Returns the first user's access key and secret key.
+fn credentials() -> Result<(String, String), String> {
+    let access_key = std::env::var(ACCESS_KEY_VARIABLE).unwrap_or_else(|_| ACCESS_KEY.into());
+    let secret_key = match std::env::var(SECRET_KEY_VARIABLE) {
+        Ok(secret) if secret.trim().len() < storage_engine::config::SECRET_BYTES_MIN => {
+            let least = storage_engine::config::SECRET_BYTES_MIN;
+            return Err(format!("{SECRET_KEY_VARIABLE} is too short; use at least {least} characters, or unset it"));
+        }
+        Ok(secret) => secret.trim().into(),
+        Err(_) => storage_engine::entropy::id().as_simple().to_string(),
+    };
+    Ok((access_key, secret_key))
 }
 
 /// A problem of the configuration under the name of the option that it comes from.
@@ -220,31 +251,37 @@ fn new_drives(args: &Args, dir: &Path) -> Result<Vec<String>, String> {
     }
     let mut all = Vec::new();
     for path in given_drives(args)? {
-        let drive = path.display();
-        let parent = path.parent().unwrap_or(&path);
-        if !parent.is_dir() && !parent.starts_with(dir) {
-            return Err(format!(
-                "--drives: directory {} does not exist; mount the disk there, or choose another path",
-                parent.display()
-            ));
-        }
-        match setup::look(&path).map_err(|e| format!("--drives: cannot use {drive}: {e}"))? {
-            Found::Nothing => {}
-            Found::Other(files) if files.iter().any(|file| file.starts_with("superblock")) => {
-                return Err(format!("--drives: {drive} is a drive of another site; choose an empty directory"));
-            }
-            Found::Other(files) => {
-                return Err(format!(
-                    "--drives: {drive} contains {}; choose an empty directory, such as {drive}/isthmus",
-                    some(&files)
-                ));
-            }
-            Found::Site => return Err(format!("--drives: {drive} is a site directory; choose an empty directory")),
-        }
+        check_empty_drive(&path, dir)?;
         let inside = path.strip_prefix(dir).unwrap_or(&path);
         all.push(inside.to_str().expect("it was text before").to_string());
     }
     Ok(all)
+}
+
+/// Checks that `path` can become a drive of the site in `dir`.
+fn check_empty_drive(path: &Path, dir: &Path) -> Result<(), String> {
+    let drive = path.display();
+    let parent = path.parent().unwrap_or(path);
+    if !parent.is_dir() && !parent.starts_with(dir) {
+        return Err(format!(
+            "--drives: directory {} does not exist; mount the disk there, or choose another path",
+            parent.display()
+        ));
+    }
+    match setup::look(path).map_err(|e| format!("--drives: cannot use {drive}: {e}"))? {
+        Found::Nothing => {}
+        Found::Other(files) if files.iter().any(|file| file.starts_with("superblock")) => {
+            return Err(format!("--drives: {drive} is a drive of another site; choose an empty directory"));
+        }
+        Found::Other(files) => {
+            return Err(format!(
+                "--drives: {drive} contains {}; choose an empty directory, such as {drive}/isthmus",
+                some(&files)
+            ));
+        }
+        Found::Site => return Err(format!("--drives: {drive} is a site directory; choose an empty directory")),
+    }
+    Ok(())
 }
 
 /// Expands `--drives` to absolute paths.

@@ -17,6 +17,7 @@ use anyhow::Context;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage_engine::clock::{Clock, SystemClock};
+use storage_engine::identity::{Identity, IdentityFiles};
 use storage_engine::worker::Worker;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -31,31 +32,64 @@ pub async fn run(file: Option<&Path>, kubeconfig: Option<PathBuf>) -> u8 {
 
 async fn serve(settings: config::Replicator) -> Result<(), Failed> {
     let stop = shutdown::on_signal().context("cannot install the signal handlers").map_err(Internal)?;
+    serve_until(settings, stop, None).await
+}
+
+/// A store node in this process, which the replicator uses instead of the store that the Site resource names.
+pub(super) struct LocalNode<'a> {
+    /// The address of the node's private API.
+    pub endpoint: String,
+    /// The node's certificate, which the replicator presents too. Those of all nodes are valid for `localhost`.
+    pub files: IdentityFiles,
+    /// Listeners that were bound in advance.
+    pub reserved: Vec<std::net::TcpListener>,
+    /// Called with the replicator's addresses once it listens.
+    pub listening: &'a (dyn Fn(&serde_json::Value) + Sync),
+}
+
+/// Runs the replicator until `stop` is cancelled and its links have drained.
+pub(super) async fn serve_until(
+    settings: config::Replicator,
+    stop: CancellationToken,
+    mut node: Option<LocalNode<'_>>,
+) -> Result<(), Failed> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let ports_file = settings.ports_file.clone();
     let private_files = PrivateFiles::prepare(None, Some(&settings));
     // This may wait for an API server that is away.
     let Some(opened) = stop.run_until_cancelled(Replication::open(settings)).await else { return Ok(()) };
     let replication = opened?;
-    let identity = replication.store_identity().await.context("cannot read the client certificate for the store");
-    let identity = identity.map_err(Configuration)?;
+    let identity = match &node {
+        Some(node) => Identity::load(node.files.clone()).await.map(Arc::new).map_err(anyhow::Error::from),
+        None => replication.store_identity().await,
+    };
+    let identity = identity.context("cannot read the client certificate for the store").map_err(Configuration)?;
     let site = replication.site.clone();
     let workers = replication.workers.clone();
-
-    let replication = replication.bind().await.map_err(Configuration)?;
-    private_files.restrict();
-    let addresses = replication.addresses();
-    tracing::info!(site = site.site_id, store = site.api_endpoint, %addresses, "Listening.");
-    write_ports(ports_file.as_deref(), &addresses).map_err(Internal)?;
-
-    trace::at_site(&site.site_id);
-    let tasks = TaskTracker::new();
-    let target = Target {
+    let mut target = Target {
         identity: certificate::store_id(&site.trust_domain, &site.site_id),
         endpoint: site.api_endpoint,
         server_name: site.api_server_name,
         origin: site.site_id.clone(),
     };
+    let mut reserved = Vec::new();
+    if let Some(node) = &mut node {
+        let identity = identity.uri().unwrap_or_default();
+        target = Target { identity, endpoint: node.endpoint.clone(), server_name: "localhost".into(), ..target };
+        reserved.append(&mut node.reserved);
+    }
+
+    let replication = replication.bind_reserved(reserved).await.map_err(Configuration)?;
+    private_files.restrict();
+    let addresses = replication.addresses();
+    tracing::info!(site = site.site_id, store = target.endpoint, %addresses, "Listening.");
+    write_ports(ports_file.as_deref(), &addresses).map_err(Internal)?;
+    if let Some(node) = node {
+        (node.listening)(&addresses);
+    }
+
+    trace::at_site(&site.site_id);
+    let tasks = TaskTracker::new();
     // While they drain, the links still need the store.
     let drained = CancellationToken::new();
     let (reloaded, until) = (identity.clone(), stop.clone());

@@ -1,5 +1,5 @@
 //! The role `store`: a store in its own process, which serves the private API to its replicator.
-mod node;
+pub(super) mod node;
 
 use super::Failed;
 use super::Failed::{Configuration, Internal};

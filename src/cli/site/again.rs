@@ -5,6 +5,7 @@ use super::{ACCESS_KEY_VARIABLE, Args, S3_PORT, SECRET_KEY_VARIABLE, given_drive
 use crate::config;
 use crate::rule::watch_directory;
 use std::path::{Path, PathBuf};
+use storage_engine::config::Settings;
 
 /// Compares the options with the site's configuration. An invalid configuration is reported later, at startup.
 ///
@@ -12,7 +13,6 @@ use std::path::{Path, PathBuf};
 /// Describes the conflict, where the setting is stored, and the command that starts the site unchanged.
 pub fn check(args: &Args, dir: &Path, file: &Path, typed: &Typed) -> Result<(), String> {
     let Ok(settings) = config::site(file) else { return Ok(()) };
-    let at = file.display();
     let socket = &settings.replicator.admin_socket;
     if std::os::unix::net::UnixStream::connect(socket).is_ok() {
         let (dir, socket) = (dir.display(), quoted(&socket.display().to_string()));
@@ -20,7 +20,6 @@ pub fn check(args: &Args, dir: &Path, file: &Path, typed: &Typed) -> Result<(), 
             "site {dir} is already running in another process; check it with: isthmus status --socket {socket}"
         ));
     }
-    let go_on = |option: &str| format!("To start the site unchanged, run: {}", typed.without(option));
 
     let documents = watch_directory::read(&settings.replicator.rules_dir, None);
     let site = documents.snapshot.rules.own_site(settings.replicator.site_name.as_deref()).ok();
@@ -28,13 +27,23 @@ pub fn check(args: &Args, dir: &Path, file: &Path, typed: &Typed) -> Result<(), 
         && *name != site.site_id
     {
         let kept = &site.site_id;
-        let (dir, line) = (dir.display(), go_on("--name"));
+        let (dir, line) = (dir.display(), go_on(typed, "--name"));
         return Err(format!("{dir} contains site {kept}, and a site cannot be renamed. {line}"));
     }
+    check_store(args, &settings.store, file, typed)
+}
+
+fn go_on(typed: &Typed, option: &str) -> String {
+    format!("To start the site unchanged, run: {}", typed.without(option))
+}
+
+/// Compares the options with the `store` section of a site's or a node's configuration.
+pub(super) fn check_store(args: &Args, store: &Settings, file: &Path, typed: &Typed) -> Result<(), String> {
+    let at = file.display();
     let absolute = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
-    let known: Vec<PathBuf> = settings.store.drives.iter().map(absolute).collect();
+    let known: Vec<PathBuf> = store.drives.iter().map(absolute).collect();
     if !args.drives.is_empty() && given_drives(args)? != known {
-        let line = go_on("--drives");
+        let line = go_on(typed, "--drives");
         return Err(format!(
             "--drives differs from the {} drives in {at}, and the number of drives cannot be changed. {line}",
             known.len()
@@ -42,21 +51,21 @@ pub fn check(args: &Args, dir: &Path, file: &Path, typed: &Typed) -> Result<(), 
     }
     if let Some(listen) = &args.listen {
         let asked = config::address::listen(listen, S3_PORT).map_err(|e| format!("--listen: {e}"))?;
-        let known = settings.store.s3_listen;
+        let known = store.s3_listen;
         if asked.ip() != known.ip() || ![0, known.port()].contains(&asked.port()) {
-            return Err(format!("{at} sets s3_listen: {known}; change it there. {}", go_on("--listen")));
+            return Err(format!("{at} sets s3_listen: {known}; change it there. {}", go_on(typed, "--listen")));
         }
     }
-    let is_known = |name: &&String| settings.store.buckets.iter().any(|bucket| bucket.name == **name);
+    let is_known = |name: &&String| store.buckets.iter().any(|bucket| bucket.name == **name);
     if let Some(bucket) = args.bucket.iter().find(|name| !is_known(name)) {
-        let line = go_on("--bucket");
+        let line = go_on(typed, "--bucket");
         return Err(format!(
             "{at} does not list bucket {bucket}; add it there under `buckets`, or create it with an S3 client. {line}"
         ));
     }
     for (variable, is_secret) in [(ACCESS_KEY_VARIABLE, false), (SECRET_KEY_VARIABLE, true)] {
         let Ok(value) = std::env::var(variable) else { continue };
-        let mut keys = settings.store.keys();
+        let mut keys = store.keys();
         let is_known = keys.any(|key| match is_secret {
             false => key.access_key == value,
             true => std::fs::read_to_string(&key.secret_key_file).is_ok_and(|known| known.trim() == value.trim()),

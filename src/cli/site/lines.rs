@@ -2,6 +2,7 @@
 //! command.
 use crate::config;
 use crate::setup::address;
+use crate::setup::node::token;
 use serde_json::Value as Json;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -10,9 +11,11 @@ use std::path::Path;
 pub struct Typed(Vec<String>);
 
 impl Typed {
-    /// Returns the arguments of this process.
+    /// Returns the arguments of this process. A node token is replaced, because errors end up in logs.
     pub fn now() -> Self {
-        Typed(std::env::args().skip(1).collect())
+        let hide =
+            |word: String| word.split_once(token::PREFIX).map(|(before, _)| format!("{before}TOKEN")).unwrap_or(word);
+        Typed(std::env::args().skip(1).map(hide).collect())
     }
 
     /// Returns the command without an option and its values.
@@ -92,25 +95,41 @@ impl Access<'_> {
 /// Prints how to reach a site that listens at `addresses`.
 pub fn say(dir: &Path, file: &Path, addresses: &Json) {
     let address = |name: &str| addresses[name].as_str().and_then(|text| text.parse::<SocketAddr>().ok());
-    let (Ok(settings), Some(s3), Some(admin)) = (config::site(file), address("s3"), address("admin")) else { return };
+    let (node, admin) = (addresses["node"].as_str(), address("admin"));
+    let store =
+        if node.is_some() { config::store(file).map(|it| it.store) } else { config::site(file).map(|it| it.store) };
+    let (Ok(store), Some(s3)) = (store, address("s3")) else { return };
     let site = addresses["site"].as_str().unwrap_or("site");
-    let scheme = if settings.store.s3_tls_dir.is_some() { "https" } else { "http" };
+    let scheme = if store.s3_tls_dir.is_some() { "https" } else { "http" };
     let endpoint = format!("{scheme}://{}", near(s3));
     let folder = quoted(&dir.display().to_string());
-    say!("\nSite {site} is up. Press Ctrl-C to stop it; `isthmus site {folder}` starts it again.\n");
+    let subject = node.map_or_else(|| format!("Site {site}"), |node| format!("Node {node} of site {site}"));
+    say!("\n{subject} is up. Press Ctrl-C to stop it; `isthmus site {folder}` starts it again.\n");
     let far = address::own().filter(|_| s3.ip().is_unspecified()).map(|ip| SocketAddr::new(ip, s3.port()));
     let far = far.map(|far| format!("   from other machines {scheme}://{far}")).unwrap_or_default();
     say!("  S3           {endpoint}{far}");
-    let key = settings.store.keys().next();
+    let key = store.keys().next();
     let secret = key.and_then(|key| Some((&key.access_key, std::fs::read_to_string(&key.secret_key_file).ok()?)));
     if let Some((access_key, secret_key)) = &secret {
         say!("  access key   {access_key}");
         say!("  secret key   {}", secret_key.trim());
     }
-    say!("  status page  http://{}/", near(admin));
-    say!("  files        {}: site.yaml, rules/, refs/", dir.display());
+    if let Some(admin) = admin {
+        say!("  status page  http://{}/", near(admin));
+    }
+    if let Some(probes) = address("probes") {
+        say!("  readiness    http://{}/readyz", near(probes));
+        say!("  all nodes    isthmus store nodes --config {}", quoted(&file.display().to_string()));
+        say!("  node token   isthmus site {folder} --print-token");
+    }
+    let files = match (node, admin) {
+        (None, _) => "site.yaml, rules/, refs/",
+        (Some(_), Some(_)) => "store.yaml, replicator.yaml, rules/, refs/",
+        (Some(_), None) => "store.yaml",
+    };
+    say!("  files        {}: {files}", dir.display());
     if let Some((access_key, secret_key)) = &secret {
-        let ca = settings.store.s3_tls_dir.as_ref().map(|dir| dir.join("ca.crt")).filter(|ca| ca.is_file());
+        let ca = store.s3_tls_dir.as_ref().map(|dir| dir.join("ca.crt")).filter(|ca| ca.is_file());
         let access = Access { endpoint: &endpoint, access_key, secret_key: secret_key.trim(), ca: ca.as_deref() };
         say!("\nTo try it, run these commands in another terminal:\n");
         access.lines(site).iter().for_each(|line| say!("  {line}"));

@@ -3,50 +3,74 @@ use super::{AdminState, StartMarker, registry, serve_until_stopped};
 use crate::config;
 use crate::role::Failed::{self, Configuration, Internal};
 use crate::role::private_files::PrivateFiles;
-use crate::role::{attach_services, bind, write_ports};
+use crate::role::{attach_services, bind, take_reserved, write_ports};
 use crate::shutdown;
 use crate::telemetry::store::StoreMetrics;
 use anyhow::Context;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use std::path::Path;
 use std::sync::Arc;
 use storage_cluster::{ClusterNode, ClusterSettings};
 use storage_engine::clock::SystemClock;
 use storage_engine::node::{OpenOptions, Standby, StoreNode};
 use storage_engine::version::Origin;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Runs the node until it receives a shutdown signal.
 pub(super) async fn serve(
     file: &Path,
-    mut settings: config::Store,
+    settings: config::Store,
     cluster: ClusterSettings,
     new_store: bool,
     options: OpenOptions,
 ) -> Result<(), Failed> {
     let stop = shutdown::on_signal().context("cannot install the signal handlers").map_err(Internal)?;
+    let (_, node) = start(file, settings, cluster, new_store, options, &mut Vec::new(), stop).await?;
+    node.await
+}
+
+/// Binds the node's listeners, or takes them from `reserved`. Returns their addresses, and a future that runs the node until
+/// `stop` is cancelled.
+pub(in crate::role) async fn start(
+    file: &Path,
+    mut settings: config::Store,
+    cluster: ClusterSettings,
+    new_store: bool,
+    options: OpenOptions,
+    reserved: &mut Vec<std::net::TcpListener>,
+    stop: CancellationToken,
+) -> Result<(serde_json::Value, BoxFuture<'static, Result<(), Failed>>), Failed> {
     let marker = StartMarker::beside(file, &settings.origin);
     settings.store.had_store = marker.exists() && !new_store;
     let private_files = PrivateFiles::prepare(Some(&settings.store), None).with_secret(&settings.api.files.key);
     let origin = Origin::new(&settings.origin);
     let store = StoreNode::without_drives(&settings.store, Arc::new(SystemClock), origin, options).await;
     let store = store.context("cannot start the node").map_err(Configuration)?;
-    let mut store = store.reading_again(file, Arc::new(config::store_again(file, config::Role::Store)));
+    let mut store = store.reading_again(file, Arc::new(config::node_again(file, cluster.clone())));
     attach_services(&mut store, &settings.store).await.map_err(Configuration)?;
     store.serve_api(&settings.api).await.map_err(|e| Configuration(e.into()))?;
+    if let Some(listener) = take_reserved(reserved, settings.store.s3_listen) {
+        store.use_s3_listener(listener);
+    }
     store.bind().await.map_err(|e| Configuration(e.into()))?;
 
     let (s3, api) = (store.s3_addr(), store.api_addr());
     let metrics = StoreMetrics::of(&store);
     let standby = Standby::new(store, settings.store, options);
     let node = ClusterNode::bind(standby, &settings.api, &cluster).await.map_err(|e| Configuration(e.into()))?;
-    let admin = bind(settings.admin_listen, "admin").await.map_err(Configuration)?;
+    let admin = match take_reserved(reserved, settings.admin_listen) {
+        Some(listener) => listener,
+        None => bind(settings.admin_listen, "admin").await.map_err(Configuration)?,
+    };
     let addresses =
         serde_json::json!({ "s3": s3, "api": api, "cluster": node.addr(), "admin": admin.local_addr().ok() });
     tracing::info!(origin = settings.origin, node = cluster.node, %addresses, "Listening.");
     write_ports(settings.ports_file.as_deref(), &addresses).map_err(Internal)?;
 
     let handle = node.handle();
-    let _after_joining = AbortOnDropHandle::new(tokio::spawn(async move {
+    let after_joining = AbortOnDropHandle::new(tokio::spawn(async move {
         handle.joined().await;
         tokio::task::spawn_blocking(move || {
             marker.write(options);
@@ -60,5 +84,9 @@ pub(super) async fn serve(
         stop: stop.clone(),
     };
     let running = node.run(stop);
-    serve_until_stopped(admin, state, tokio::spawn(async { running.await.context("the node has failed") })).await
+    let serving = async move {
+        let _after_joining = after_joining;
+        serve_until_stopped(admin, state, tokio::spawn(async { running.await.context("the node has failed") })).await
+    };
+    Ok((addresses, serving.boxed()))
 }

@@ -1,0 +1,173 @@
+//! `isthmus site` for a site on several nodes: decides whether to create, join, convert or restart, and prints the token.
+//!
+//! `node/create.rs` validates the options for a new node, and `node/commands.rs` builds the commands for the other nodes.
+mod commands;
+mod create;
+
+use super::lines::Typed;
+use super::{Args, Prepared, again, some};
+use crate::config::{self, Problem};
+use crate::document;
+use crate::setup::node::token::NodeToken;
+use crate::setup::node::{self, STORE, members};
+use crate::setup::{self, Found};
+use anyhow::{Context, Error, anyhow, bail, ensure};
+use serde_json::Value as Json;
+use std::io::{self, Read};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use storage_cluster::ClusterSettings;
+use storage_engine::drive::folder;
+
+const TOKEN_VARIABLE: &str = "ISTHMUS_NODE_TOKEN";
+/// How much is read of a token file or a configuration.
+const FILE_BYTES_MAX: u64 = document::TEXT_BYTES_MAX as u64;
+
+/// The options of `isthmus site` for a site on several nodes.
+#[derive(clap::Args, Debug)]
+pub(super) struct NodeArgs {
+    /// Create a site on these nodes, at least four, starting with this machine. The default port is 9002.
+    #[arg(long, value_name = "HOST[:PORT]", num_args = 1.., value_delimiter = ',', conflicts_with = "config")]
+    nodes: Vec<String>,
+    /// Convert the stopped site in DIR into the first of --nodes.
+    #[arg(long, requires = "nodes", conflicts_with_all = ["config", "drives", "address"])]
+    convert: bool,
+    /// Become a node of the site that printed this token. Other users can see arguments, so prefer ISTHMUS_NODE_TOKEN or
+    /// --token-file.
+    #[arg(long, conflicts_with_all = ["config", "token_file"])]
+    token: Option<String>,
+    /// Read the node token from this file.
+    #[arg(long, value_name = "FILE", conflicts_with = "config")]
+    token_file: Option<PathBuf>,
+    /// Become this member, such as node2 [default: the member with this machine's host name or IP address].
+    #[arg(long, value_name = "NAME", conflicts_with = "config")]
+    node: Option<String>,
+    /// Print a node token with the current settings and secrets of the node in DIR, and exit.
+    #[arg(long, conflicts_with = "config")]
+    pub(super) print_token: bool,
+}
+
+impl NodeArgs {
+    /// Whether the command is about a node, and not about a site on one machine.
+    pub(super) fn apply_to(&self, dir: &Path) -> bool {
+        let has_token = self.token.is_some() || self.token_file.is_some() || std::env::var_os(TOKEN_VARIABLE).is_some();
+        has_token || !self.nodes.is_empty() || self.node.is_some() || node::exists(dir)
+    }
+
+    fn read_token(&self) -> anyhow::Result<Option<NodeToken>> {
+        let (source, text) = match (&self.token, &self.token_file, std::env::var_os(TOKEN_VARIABLE)) {
+            (Some(text), _, _) => ("--token", text.clone()),
+            (None, Some(file), _) => ("--token-file", read_text(file)?),
+            (None, None, Some(text)) => (TOKEN_VARIABLE, text.to_string_lossy().into_owned()),
+            (None, None, None) => return Ok(None),
+        };
+        NodeToken::read(&text).context(source).map(Some)
+    }
+}
+
+/// Finds the node's configuration, and creates its directory if needed.
+pub(super) fn prepare(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<Prepared> {
+    let (options, shown) = (&args.cluster, dir.display());
+    let token = options.read_token()?;
+    let prepared = |reserved, next_steps| Prepared {
+        config: dir.join(STORE),
+        reserved,
+        dir: Some(dir.to_owned()),
+        is_node: true,
+        next_steps,
+    };
+    if node::exists(dir) {
+        check_restart(args, dir, token.as_ref(), typed)?;
+        return Ok(prepared(Vec::new(), Vec::new()));
+    }
+    match (token.is_some(), options.nodes.is_empty()) {
+        (true, false) => {
+            bail!("--nodes creates a site, but a node token joins one; omit one, or unset {TOKEN_VARIABLE}")
+        }
+        (false, true) => bail!("--node needs a node token in {TOKEN_VARIABLE}, --token-file or --token"),
+        _ => {}
+    }
+    let (reserved, next_steps) = match (setup::look(dir).with_context(|| format!("cannot read {shown}"))?, token) {
+        (Found::Site, Some(_)) => {
+            bail!("{shown} contains a site on one machine; use the node token in a new directory")
+        }
+        (Found::Site, None) if options.convert => create::convert(args, dir, typed)?,
+        (Found::Site, None) => {
+            bail!("{shown} contains a site on one machine; to convert it, back it up and add --convert")
+        }
+        _ if options.convert => bail!("{shown} contains no site to convert"),
+        // The drives of a converted site may have been moved here already.
+        (Found::Other(files), _) if files != ["drives"] => {
+            bail!("{shown} is not a node's directory and is not empty: it contains {}; choose another", some(&files))
+        }
+        (_, Some(token)) => (create::join(args, dir, &token, typed)?, Vec::new()),
+        (_, None) => create::first(args, dir, typed)?,
+    };
+    Ok(prepared(reserved, next_steps))
+}
+
+/// Refuses options that contradict an existing node.
+fn check_restart(args: &Args, dir: &Path, token: Option<&NodeToken>, typed: &Typed) -> anyhow::Result<()> {
+    let (settings, cluster) = load(dir)?;
+    let found = format!("{} contains {} of site {}", dir.display(), cluster.node, settings.origin);
+    if let Some(token) = token {
+        ensure!(
+            token.ca_key == node::ca_key(dir)?,
+            "{found}, but the token belongs to another store; omit the token, or choose a new directory"
+        );
+    }
+    let nodes = &args.cluster.nodes;
+    for (option, differs) in [
+        ("--name", args.name.as_ref().is_some_and(|name| *name != settings.origin)),
+        ("--node", args.cluster.node.as_ref().is_some_and(|name| *name != cluster.node)),
+        ("--nodes", !nodes.is_empty() && members::parse(nodes).context("--nodes")? != cluster.members),
+    ] {
+        ensure!(!differs, "{found}, and {option} differs from its {STORE}; omit {option} to start it unchanged");
+    }
+    again::check_store(args, &settings.store, &dir.join(STORE), typed).map_err(Error::msg)?;
+    if TcpListener::bind(cluster.listen).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
+        bail!("{found}, which is already running, or another program uses {}", cluster.listen);
+    }
+    Ok(())
+}
+
+/// Returns a token with the current configuration of the node in `dir`.
+pub(super) fn current_token(dir: &Path) -> anyhow::Result<String> {
+    ensure!(node::exists(dir), "{} is not the directory of a node; create the first node with --nodes", dir.display());
+    let (settings, cluster) = load(dir)?;
+    let drives = &settings.store.drives;
+    let token = NodeToken {
+        ca_key: node::ca_key(dir)?,
+        site: settings.origin,
+        members: cluster.members,
+        drives_per_node: drives.len(),
+        store: drives.iter().find_map(|drive| folder::inspect(drive).ok()).map(|block| block.store.to_string()),
+        ..NodeToken::default()
+    };
+    token.with_settings(dir, &read_yaml(&dir.join(STORE))?["store"])?.text()
+}
+
+fn load(dir: &Path) -> anyhow::Result<(config::Store, ClusterSettings)> {
+    let file = dir.join(STORE);
+    let mut settings = config::store(&file).map_err(invalid)?;
+    let cluster = settings.cluster.take().with_context(|| format!("{} has no `cluster` section", file.display()))?;
+    Ok((settings, cluster))
+}
+
+fn invalid(problems: Vec<Problem>) -> Error {
+    Error::msg(problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
+}
+
+fn read_text(file: &Path) -> anyhow::Result<String> {
+    let context = || format!("cannot read {}", file.display());
+    let mut bytes = Vec::new();
+    std::fs::File::open(file)
+        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
+        .with_context(context)?;
+    document::text::decode(bytes).map_err(Error::msg).with_context(context)
+}
+
+fn read_yaml(file: &Path) -> anyhow::Result<Json> {
+    let nodes = document::parse(&read_text(file)?).map_err(|error| anyhow!("{}: {}", file.display(), error.message))?;
+    Ok(nodes.first().map(document::Node::to_json).unwrap_or_default())
+}

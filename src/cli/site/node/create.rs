@@ -1,0 +1,203 @@
+//! Validates the options for a new node, and only then has its directory written.
+use super::{commands, invalid, read_yaml};
+use crate::cli::site::lines::Typed;
+use crate::cli::site::{self, ACCESS_KEY_VARIABLE, Args, PORTS_TRIED, SECRET_KEY_VARIABLE, again};
+use crate::rule::watch_directory;
+use crate::setup::CONFIGURATION;
+use crate::setup::node::token::NodeToken;
+use crate::setup::node::{NewNode, NewReplicator, STORE, members};
+use crate::{certificate, config};
+use anyhow::{Context, Error, anyhow, bail, ensure};
+use serde_json::json;
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use storage_cluster::Member;
+use storage_engine::drive::{folder, mounts};
+
+/// The first port that is tried for a node's probes and metrics. The one below it is for the replicator.
+const PROBES_PORT: u16 = 9091;
+
+/// Creates the first node of a new site. Returns its bound listeners, and the instructions for the other nodes.
+pub(super) fn first(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<(Vec<TcpListener>, Vec<String>)> {
+    let members = members_from_here(args)?;
+    let drives_per_node = site::given_drives(args).map_err(Error::msg)?.len().max(1);
+    members::check(&members, drives_per_node, None).context("--drives")?;
+    let (access_key, secret_key) = site::credentials().map_err(Error::msg)?;
+    let users = json!([{ "access_key": access_key, "secret_key_file": "secret-key" }]);
+    let buckets = args.bucket.iter().map(|name| json!({ "name": name, "versioning": true })).collect();
+    let token = NodeToken {
+        ca_key: certificate::new_key()?.serialize_der(),
+        site: site::name(args, &std::path::absolute(dir)?, typed).map_err(Error::msg)?,
+        members,
+        drives_per_node,
+        settings: [("users".to_owned(), users), ("buckets".to_owned(), buckets)].into_iter().collect(),
+        files: [("secret-key".to_owned(), secret_key)].into(),
+        ..NodeToken::default()
+    };
+    let (node, reserved) = create(args, dir, &token, 0, typed)?;
+    Ok((reserved, commands::for_others(args, &node, &[])?))
+}
+
+/// Creates a node from a token, and returns its bound listeners.
+pub(super) fn join(args: &Args, dir: &Path, token: &NodeToken, typed: &Typed) -> anyhow::Result<Vec<TcpListener>> {
+    let lists = |list: &str, field: &str, value: &str| {
+        let items = token.settings.get(list).and_then(|items| items.as_array());
+        items.into_iter().flatten().any(|item| item[field] == value)
+    };
+    let has_secret = |secret: &str| token.files.values().any(|text| text.trim() == secret.trim());
+    for (option, differs) in [
+        ("--name", args.name.as_ref().is_some_and(|name| *name != token.site)),
+        ("--bucket", args.bucket.iter().any(|bucket| !lists("buckets", "name", bucket))),
+        (ACCESS_KEY_VARIABLE, std::env::var(ACCESS_KEY_VARIABLE).is_ok_and(|key| !lists("users", "access_key", &key))),
+        (SECRET_KEY_VARIABLE, std::env::var(SECRET_KEY_VARIABLE).is_ok_and(|secret| !has_secret(&secret))),
+    ] {
+        ensure!(!differs, "{option} differs from the settings in the node token; omit it");
+    }
+    for path in token.named_files().iter().map(Path::new).filter(|path| path.is_absolute()) {
+        ensure!(path.is_file(), "the site needs the file {}; copy it from another node", path.display());
+    }
+    let position = members::position(&token.members, args.cluster.node.as_deref())?;
+    Ok(create(args, dir, token, position, typed)?.1)
+}
+
+/// Converts a site on one machine into a first node. Returns its bound listeners, and the instructions for the other nodes.
+pub(super) fn convert(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<(Vec<TcpListener>, Vec<String>)> {
+    let file = dir.join(CONFIGURATION);
+    let settings = config::site(&file).map_err(invalid)?;
+    again::check(args, dir, &file, typed).map_err(Error::msg)?;
+    let members = members_from_here(args)?;
+    let all = &settings.store.drives;
+    let (drives, nodes) = (all.len(), members.len());
+    ensure!(drives.is_multiple_of(nodes), "the site's {drives} drives cannot be divided equally among {nodes} nodes");
+    let drives_per_node = drives / nodes;
+    let block = folder::inspect(&all[0]).context("the site's first drive must stay on this machine")?;
+    members::check(&members, drives_per_node, Some(block.parity)).context("cannot convert the site")?;
+    let resources = watch_directory::read(&settings.replicator.rules_dir, None);
+    let own = resources.snapshot.rules.own_site(settings.replicator.site_name.as_deref());
+    let site = own.map_err(|why| anyhow!("{}: {why}", settings.replicator.rules_dir.display()))?.site_id.clone();
+
+    let mut replicator = read_yaml(&file)?;
+    let store = replicator.as_object_mut().and_then(|keys| keys.remove("store")).unwrap_or_default();
+    let token = NodeToken {
+        ca_key: certificate::new_key()?.serialize_der(),
+        site,
+        members,
+        drives_per_node,
+        store: Some(block.store.to_string()),
+        converts: true,
+        ..NodeToken::default()
+    };
+    let mut token = token.with_settings(dir, &store)?;
+    token.settings.insert("parity".into(), block.parity.into());
+    let mut drives: Vec<String> = serde_json::from_value(store["drives"].clone())?;
+    drives.truncate(drives_per_node);
+    let _node_port = bind_node_port(&token.members[0])?;
+    let probes = bind_probes(args, settings.replicator.admin_listen, &token.members)?;
+    let node = NewNode {
+        dir,
+        token: &token,
+        position: 0,
+        drives,
+        s3_listen: settings.store.s3_listen,
+        admin_listen: probes.local_addr()?,
+        host: members::host(&token.members[0]).into(),
+    };
+    validate(&node)?;
+    node.convert(&replicator)?;
+    Ok((vec![probes], commands::for_others(args, &node, all)?))
+}
+
+/// Parses `--nodes`, and checks that this machine is the first of them.
+fn members_from_here(args: &Args) -> anyhow::Result<Vec<Member>> {
+    let all = members::parse(&args.cluster.nodes).context("--nodes")?;
+    let name = args.cluster.node.as_deref().or_else(|| members::is_here(&all[0]).then_some(all[0].name.as_str()));
+    ensure!(
+        members::position(&all, name)? == 0,
+        "use --nodes only on the first node, {}; it prints the command for this machine",
+        all[0].address
+    );
+    Ok(all)
+}
+
+fn create<'a>(
+    args: &Args,
+    dir: &'a Path,
+    token: &'a NodeToken,
+    position: usize,
+    typed: &Typed,
+) -> anyhow::Result<(NewNode<'a>, Vec<TcpListener>)> {
+    let full = site::absolute_dir(dir).map_err(Error::msg)?;
+    let drives = drives(args, &full, token, position)?;
+    let member = &token.members[position];
+    let host = match &args.address {
+        Some(host) => site::checked_host(host, typed).map_err(Error::msg)?,
+        None => members::host(member).into(),
+    };
+    let _node_port = bind_node_port(member)?;
+    let [s3, peer, admin] = site::ports(args, typed).map_err(Error::msg)?;
+    let replicator = NewReplicator { peer_listen: peer.local_addr()?, admin_listen: admin.local_addr()? };
+    let probes = bind_probes(args, replicator.admin_listen, &token.members)?;
+    let (s3_listen, admin_listen) = (s3.local_addr()?, probes.local_addr()?);
+    let node = NewNode { dir, token, position, drives, s3_listen, admin_listen, host };
+    validate(&node)?;
+    node.write((position == 0).then_some(replicator))?;
+    Ok((node, if position == 0 { vec![s3, probes, peer, admin] } else { vec![s3, probes] }))
+}
+
+fn validate(node: &NewNode<'_>) -> anyhow::Result<()> {
+    let Err(problems) = config::store_text(&node.dir.join(STORE), &node.configuration()?) else { return Ok(()) };
+    bail!("{}", problems.iter().map(site::in_words_of_options).collect::<Vec<_>>().join("; "))
+}
+
+/// Returns the drives of a new node. Each must be empty, or be the store's drive for that slot.
+fn drives(args: &Args, dir: &Path, token: &NodeToken, position: usize) -> anyhow::Result<Vec<String>> {
+    const REMEDY: &str = "use the token that `isthmus site DIR --print-token` prints on a running node";
+    let mut paths = site::given_drives(args).map_err(Error::msg)?;
+    if paths.is_empty() {
+        paths.push(dir.join(format!("drives/{position}")));
+    }
+    let (given, each) = (paths.len(), token.drives_per_node);
+    ensure!(
+        given == each,
+        "--drives: all nodes need the same number of drives, which is {each}, but this one has {given}"
+    );
+    for (path, slot) in paths.iter().zip(position * each..) {
+        let drive = path.display();
+        match folder::inspect(path) {
+            Ok(block) if token.store == Some(block.store.to_string()) => {
+                let found = usize::from(block.slot);
+                ensure!(
+                    found == slot,
+                    "--drives: {drive} is drive {found} of the store, but drive {slot} belongs here"
+                );
+            }
+            Ok(_) if token.store.is_none() && args.cluster.nodes.is_empty() => {
+                bail!("--drives: {drive} is not empty; choose an empty directory. If it is this node's drive, {REMEDY}")
+            }
+            Err(error) if token.converts => bail!(
+                "--drives: expected drive {slot} of the converted site: {}. To start with empty drives, {REMEDY}",
+                error.reason()
+            ),
+            _ => {
+                site::check_empty_drive(path, dir).map_err(Error::msg)?;
+                mounts::check(path).context("--drives")?;
+            }
+        }
+    }
+    Ok(paths.iter().map(|path| path.strip_prefix(dir).unwrap_or(path).display().to_string()).collect())
+}
+
+fn bind_node_port(member: &Member) -> anyhow::Result<TcpListener> {
+    let address = members::listen_address(member);
+    TcpListener::bind(address).with_context(|| format!("cannot listen on {address} as {}", member.name))
+}
+
+/// Binds the listener for a node's probes and metrics, beside the replicator's `admin` address.
+fn bind_probes(args: &Args, admin: SocketAddr, all: &[Member]) -> anyhow::Result<TcpListener> {
+    let is_spare =
+        |port: &u16| *port != admin.port() && all.iter().all(|it| members::listen_address(it).port() != *port);
+    let ports = if commands::picks_free_ports(args) { 0..1 } else { PROBES_PORT..PROBES_PORT + PORTS_TRIED };
+    let bound =
+        ports.filter(|port| *port == 0 || is_spare(port)).find_map(|port| TcpListener::bind((admin.ip(), port)).ok());
+    bound.with_context(|| format!("no free port at or just above {PROBES_PORT} on {}", admin.ip()))
+}

@@ -1,0 +1,165 @@
+//! Creates the directory of one node of a site that spans several machines.
+//!
+//! Every node has a standalone store's configuration, and issues its own certificates from a CA key that all nodes share. The
+//! first node also has a standalone replicator's configuration. The certificate that peers trust comes from another CA.
+pub mod members;
+pub mod token;
+
+use super::{CONFIGURATION, GITIGNORE, OWN_TLS, UNFINISHED, documents};
+use crate::certificate::{self, Authority, write};
+use anyhow::Context;
+use serde_json::{Value as Json, json};
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use token::NodeToken;
+
+/// The node's configuration file. It is written last, so its presence means that the directory is complete.
+pub const STORE: &str = "store.yaml";
+/// The replicator's configuration file. The node that has it runs the replicator.
+pub const REPLICATOR: &str = "replicator.yaml";
+/// The name that a converted site's `site.yaml` gets.
+const CONVERTED: &str = "site.yaml.converted";
+/// The directory of the certificate with which nodes authenticate each other.
+const TLS_DIR: &str = "node-tls";
+const CA_KEY: &str = "node-tls/ca.key";
+
+/// Whether `isthmus site` has set up a node in this directory. A conversion is not complete while `site.yaml` exists.
+pub fn exists(dir: &Path) -> bool {
+    dir.join(STORE).is_file() && dir.join(CA_KEY).is_file() && !dir.join(CONFIGURATION).exists()
+}
+
+/// Reads the key of the nodes' CA, in the form that a token has.
+///
+/// # Errors
+/// The file is missing or holds no key.
+pub fn ca_key(dir: &Path) -> anyhow::Result<Vec<u8>> {
+    let path = dir.join(CA_KEY);
+    let context = || format!("cannot read {}", path.display());
+    Ok(rcgen::KeyPair::from_pem(&fs::read_to_string(&path).with_context(context)?)
+        .with_context(context)?
+        .serialize_der())
+}
+
+/// The parameters of a node to create.
+pub struct NewNode<'a> {
+    pub dir: &'a Path,
+    pub token: &'a NodeToken,
+    /// The node's position in the member list.
+    pub position: usize,
+    /// The paths of the drives, absolute or relative to `dir`.
+    pub drives: Vec<String>,
+    pub s3_listen: SocketAddr,
+    pub admin_listen: SocketAddr,
+    /// The host name or IP address at which clients and other sites reach this machine.
+    pub host: String,
+}
+
+/// The listen addresses of a new site's replicator.
+pub struct NewReplicator {
+    pub peer_listen: SocketAddr,
+    pub admin_listen: SocketAddr,
+}
+
+impl NewNode<'_> {
+    /// Returns the text of `store.yaml`.
+    ///
+    /// # Errors
+    /// The settings cannot be written as YAML.
+    pub fn configuration(&self) -> anyhow::Result<String> {
+        let NodeToken { site, members, settings, .. } = self.token;
+        let own = &members[self.position];
+        let mut store = settings.clone();
+        store.insert("drives".into(), json!(self.drives));
+        store.insert("s3_listen".into(), json!(self.s3_listen));
+        let file = json!({
+            "origin": site,
+            "store": store,
+            // Only a replicator in the same process uses the private API, and it presents the node's certificate.
+            "api": { "listen": "127.0.0.1:0", "tls_dir": TLS_DIR, "clients": [self.identity()] },
+            "cluster": { "node": own.name, "listen": members::listen_address(own), "members": members },
+            "admin_listen": self.admin_listen,
+        });
+        yaml(STORE, &file)
+    }
+
+    /// Writes the node's directory and creates its drive directories. After an interruption, it can be called again.
+    ///
+    /// # Errors
+    /// A file cannot be written.
+    pub fn write(&self, replicator: Option<NewReplicator>) -> anyhow::Result<()> {
+        let at = |path: &str| self.dir.join(path);
+        let (site, ca) = (&self.token.site, self.authority()?);
+        write(&at(UNFINISHED), &self.configuration()?, 0o600)?;
+        self.write_identity(&ca)?;
+        let domain = documents::trust_domain(site);
+        let mut hosts = vec![domain.as_str(), "localhost", "127.0.0.1", "::1", &self.host];
+        hosts.extend(self.token.members.iter().map(members::host));
+        hosts.sort_unstable();
+        hosts.dedup();
+        certificate::write_holder(&ca, &at("s3-tls"), site, &hosts, None)?;
+        let mut ignored = GITIGNORE.to_owned();
+        for (path, text) in &self.token.files {
+            write(&at(path), text, 0o600)?;
+            let line = format!("/{}\n", path.trim_start_matches("./"));
+            if !ignored.contains(&line) {
+                ignored.push_str(&line);
+            }
+        }
+        write(&at(".gitignore"), &ignored, 0o644)?;
+        if let Some(NewReplicator { peer_listen, admin_listen }) = replicator {
+            let peers_ca = certificate::authority(&format!("isthmus {site}"))?;
+            let id = certificate::spiffe_id(&domain, site);
+            certificate::write_holder(&peers_ca, &at("refs/secrets").join(OWN_TLS), site, &hosts, Some(&id))?;
+            let endpoint = documents::endpoint(&self.host, peer_listen.port());
+            write(&at("rules/site.yaml"), &documents::site(site, &domain, &endpoint), 0o644)?;
+            let file = json!({ "peer_listen": peer_listen, "admin_listen": admin_listen });
+            write(&at(REPLICATOR), &yaml(REPLICATOR, &file)?, 0o644)?;
+        }
+        for drive in &self.drives {
+            fs::create_dir_all(at(drive)).with_context(|| format!("cannot create directory {drive}"))?;
+        }
+        fs::rename(at(UNFINISHED), at(STORE)).context("cannot create store.yaml")
+    }
+
+    /// Turns the directory of a site on one machine into that of its first node. `replicator` is the content of `site.yaml`
+    /// without the `store` section. Resources, certificates, the journal and the drives are not touched.
+    ///
+    /// # Errors
+    /// A file cannot be written, or an operator's file would be overwritten.
+    pub fn convert(&self, replicator: &Json) -> anyhow::Result<()> {
+        let at = |path: &str| self.dir.join(path);
+        // With a CA key, these files are the remains of an earlier conversion.
+        if !at(CA_KEY).exists()
+            && let Some(path) = [STORE, REPLICATOR, TLS_DIR, CONVERTED].map(at).iter().find(|path| path.exists())
+        {
+            anyhow::bail!("the conversion would overwrite {}; move it elsewhere", path.display());
+        }
+        self.write_identity(&self.authority()?)?;
+        write(&at(REPLICATOR), &yaml(REPLICATOR, replicator)?, 0o644)?;
+        write(&at(STORE), &self.configuration()?, 0o600)?;
+        fs::rename(at(CONFIGURATION), at(CONVERTED)).context("cannot rename site.yaml")
+    }
+
+    fn identity(&self) -> String {
+        certificate::store_id(&documents::trust_domain(&self.token.site), &self.token.site)
+    }
+
+    fn authority(&self) -> anyhow::Result<Authority> {
+        let key =
+            rcgen::KeyPair::try_from(self.token.ca_key.as_slice()).context("the node token has an invalid key")?;
+        certificate::authority_with_key(&format!("isthmus {} nodes", self.token.site), key)
+    }
+
+    fn write_identity(&self, ca: &Authority) -> anyhow::Result<()> {
+        let dir = self.dir.join(TLS_DIR);
+        write(&self.dir.join(CA_KEY), &ca.key().serialize_pem(), 0o600)?;
+        write(&dir.join(".gitignore"), "*.key\n", 0o644)?;
+        certificate::write_holder(ca, &dir, &self.token.site, &["localhost"], Some(&self.identity()))
+    }
+}
+
+fn yaml(name: &str, file: &Json) -> anyhow::Result<String> {
+    let text = serde_saphyr::to_string(file)?;
+    Ok(format!("# After editing this file, validate it with `isthmus check --config {name}`.\n{text}"))
+}

@@ -1,0 +1,101 @@
+//! Turns the addresses that an operator types into a member list, and finds this machine in it without using the network.
+use crate::setup::{address, drives};
+use anyhow::{Error, bail, ensure};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use storage_cluster::{ClusterSettings, Member, NODES_MIN};
+
+/// The port for traffic between nodes, if an address has none.
+const PORT: u16 = 9002;
+
+/// Parses addresses of the form `HOST[:PORT]`, which may contain ranges. The members are named `node1`, `node2` and so on, so
+/// that a name outlives its machine.
+///
+/// # Errors
+/// An address is invalid or appears twice, or there are too few or too many.
+pub fn parse(patterns: &[String]) -> anyhow::Result<Vec<Member>> {
+    let mut members = Vec::new();
+    for pattern in patterns.iter().flat_map(|list| list.split_whitespace()) {
+        ensure!(pattern.parse::<u32>().is_err(), "expected the addresses of at least {NODES_MIN} nodes, not {pattern}");
+        for typed in drives::expand(pattern).map_err(Error::msg)? {
+            let address = match typed.trim_matches(['[', ']']).parse() {
+                Ok(ip) => SocketAddr::new(ip, PORT).to_string(),
+                Err(_) if typed.contains(':') => typed,
+                Err(_) => format!("{typed}:{PORT}"),
+            };
+            members.push(Member { name: format!("node{}", members.len() + 1), address });
+        }
+    }
+    check(&members, 1, None)?;
+    let is_local = |member: &Member| ip(member).is_some_and(|ip| ip.is_loopback());
+    for member in &members {
+        let is_unreachable = is_local(member) && !members.iter().all(is_local);
+        if is_unreachable || ip(member).is_some_and(|ip| ip.is_unspecified()) {
+            bail!("the other nodes cannot reach {}; use the machine's host name or IP address", member.address);
+        }
+    }
+    Ok(members)
+}
+
+/// Checks that the members can form a store.
+///
+/// # Errors
+/// The member list or the layout is invalid.
+pub fn check(members: &[Member], drives_per_node: usize, parity: Option<u8>) -> anyhow::Result<()> {
+    let node = members.first().map(|first| first.name.clone()).unwrap_or_default();
+    let settings = ClusterSettings { node, members: members.to_vec(), listen: (Ipv4Addr::UNSPECIFIED, PORT).into() };
+    settings.check(drives_per_node, parity)?;
+    Ok(())
+}
+
+/// Returns the host name or IP address of a member.
+pub fn host(member: &Member) -> &str {
+    member.address.rsplit_once(':').map_or("", |(host, _)| host).trim_matches(['[', ']'])
+}
+
+fn ip(member: &Member) -> Option<IpAddr> {
+    if host(member) == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { host(member).parse().ok() }
+}
+
+/// Returns the address on which a member accepts the other nodes.
+pub fn listen_address(member: &Member) -> SocketAddr {
+    let port = member.address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(PORT);
+    match ip(member) {
+        Some(ip) if ip.is_loopback() => (ip, port).into(),
+        Some(IpAddr::V6(_)) => (Ipv6Addr::UNSPECIFIED, port).into(),
+        _ => (Ipv4Addr::UNSPECIFIED, port).into(),
+    }
+}
+
+/// Whether a member's address is one of this machine's IP addresses, or its host name with or without a domain.
+pub fn is_here(member: &Member) -> bool {
+    if let Some(ip) = ip(member) {
+        return UdpSocket::bind((ip, 0)).is_ok();
+    }
+    let listed = host(member).to_ascii_lowercase();
+    let is_short_for = |short: &str, long: &str| long.split('.').next() == Some(short);
+    address::hostname().is_some_and(|own| own == listed || is_short_for(&own, &listed) || is_short_for(&listed, &own))
+}
+
+/// Returns the position of the member called `name`, or else of the only member on this machine.
+///
+/// # Errors
+/// There is no such member, or this machine is known to be another one.
+pub fn position(members: &[Member], name: Option<&str>) -> anyhow::Result<usize> {
+    let listed: Vec<String> = members.iter().map(|member| format!("{} at {}", member.name, member.address)).collect();
+    let all = listed.join(", ");
+    let here: Vec<usize> = (0..members.len()).filter(|index| is_here(&members[*index])).collect();
+    let Some(name) = name else {
+        return match here[..] {
+            [only] => Ok(only),
+            [] => bail!("this machine is not in the member list ({all}); if it is, name it with --node"),
+            _ => bail!("several members are on this machine ({all}); choose one with --node"),
+        };
+    };
+    let Some(named) = members.iter().position(|member| member.name == name) else {
+        bail!("--node {name} is not in the member list ({all})");
+    };
+    match here.first() {
+        Some(other) if !here.contains(&named) => bail!("this machine is {}, not {}", listed[*other], listed[named]),
+        _ => Ok(named),
+    }
+}

@@ -1,0 +1,182 @@
+//! Tests the setup of a site on four nodes with the commands that the first node prints.
+use super::{Started, arrives, files, isthmus, said, until};
+use crate::process;
+use isthmus::setup::node::token::NodeToken;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+fn addresses() -> String {
+    process::free_ports::<4>().map(|port| format!("127.0.0.1:{port}")).join(",")
+}
+
+/// Runs `isthmus site` in a directory that stands for a machine.
+async fn start(dir: &Path, machine: &str, line: &str) -> Started {
+    fs::create_dir_all(dir.join(machine)).unwrap();
+    Started::by(&dir.join(machine), &line.split(' ').collect::<Vec<_>>()).await
+}
+
+/// Returns the arguments of the commands that the first node has printed.
+async fn printed(first: &Started) -> Vec<String> {
+    let log = || fs::read_to_string(&first.log).unwrap();
+    until("the commands are printed", async || log().contains("--node node4") && log().ends_with('\n')).await;
+    let arguments = |line: &str| {
+        let (token, arguments) = line.strip_prefix("  ISTHMUS_NODE_TOKEN=")?.split_once(" isthmus site ")?;
+        Some(format!("{arguments} --token {token}"))
+    };
+    log().lines().filter_map(arguments).collect()
+}
+
+async fn start_others(dir: &Path, lines: &[String]) -> [Started; 3] {
+    [start(dir, "2", &lines[0]).await, start(dir, "3", &lines[1]).await, start(dir, "4", &lines[2]).await]
+}
+
+async fn succeeds(dir: &Path, line: &str) {
+    until(line, async || isthmus(dir, &line.split(' ').collect::<Vec<_>>()).status.success()).await;
+}
+
+async fn put(site: &Started, key: &str) {
+    let request = || site.client().put_object().bucket("photos").key(key).body(key.as_bytes().to_vec().into());
+    until(key, async || request().send().await.is_ok()).await;
+}
+
+/// Starts a second site, and replicates the bucket of `1/fra` with it.
+async fn peer(dir: &Path) -> Started {
+    let ams = start(dir, "peer", "ams --listen 127.0.0.1:0").await;
+    let invitation = said(dir, "invite ams --socket 1/fra", 0);
+    let join = invitation.lines().last().unwrap().trim_start_matches("isthmus ");
+    said(dir, &format!("{join} --socket peer/ams"), 0);
+    succeeds(dir, "replicate photos --with ams --socket 1/fra").await;
+    ams
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn four_commands_create_a_site_that_replicates_and_outlives_its_first_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let first = start(dir, "1", &format!("fra --listen 127.0.0.1:0 --bucket photos --nodes {}", addresses())).await;
+    let lines = printed(&first).await;
+    let [second, third, fourth] = start_others(dir, &lines).await;
+    succeeds(dir, "status --socket 1/fra").await;
+    for file in ["store", "replicator"] {
+        said(dir, &format!("check --config 1/fra/{file}.yaml"), 0);
+    }
+    fs::write(dir.join("secret"), "the secret of ann").unwrap();
+    said(dir, "store user add ann --policy readonly --access-key ann --secret-key-file secret --socket 1/fra", 0);
+    let ams = peer(dir).await;
+    put(&second, "out").await;
+    assert_eq!(arrives(&ams.client(), "out").await, b"out");
+    assert_eq!(arrives(&third.client_with("ann", "the secret of ann"), "out").await, b"out");
+
+    process::kill(first.process).await;
+    fs::remove_dir_all(dir.join("1")).unwrap();
+    put(&third, "meanwhile").await;
+    fs::write(dir.join("token"), said(dir, "site 2/fra-node2 --print-token", 0)).unwrap();
+    let first = start(dir, "1", "fra --token-file ../token --node node1 --listen 127.0.0.1:0").await;
+    succeeds(dir, "store heal-status --socket 1/fra").await;
+    assert_eq!(arrives(&first.client(), "meanwhile").await, b"meanwhile");
+
+    process::kill(fourth.process).await;
+    let fourth = start(dir, "4", &lines[2]).await;
+    assert_eq!(arrives(&fourth.client(), "out").await, b"out");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_converted_site_keeps_its_objects_keys_and_peers() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let line = format!("{} --name fra --listen 127.0.0.1:0 --bucket photos", dir.join("1/fra").display());
+    let single = start(dir, "1", &line).await;
+    let ams = peer(dir).await;
+    put(&single, "before").await;
+    succeeds(dir, "store heal-status --socket 1/fra").await;
+    let secret = single.said("secret key").to_owned();
+    let line = format!("{line} --nodes {}", addresses());
+    assert!(said(dir, &format!("site {line} --convert"), 64).contains("already running"));
+    process::kill(single.process).await;
+    assert!(said(dir, &format!("site {line}"), 64).contains("add --convert"));
+    assert!(said(dir, &format!("site {line},127.0.0.1:1 --convert"), 64).contains("divided equally"));
+    let keys = format!("first:{}=", "A".repeat(43));
+    fs::write(dir.join("1/fra/keys"), &keys).unwrap();
+    process::rewrite(&dir.join("1/fra/site.yaml"), "\nstore:\n", "\nstore:\n  encryption_keys_file: keys\n");
+
+    let first = start(dir, "1", &format!("{line} --convert")).await;
+    let lines = printed(&first).await;
+    for (drive, error) in [("drives/2", "but drive 1 belongs here"), ("drives/9", "expected drive 1")] {
+        assert!(said(dir, &format!("site {}", lines[0].replace("drives/1", drive)), 64).contains(error));
+    }
+    let [second, third, fourth] = start_others(dir, &lines).await;
+    assert_eq!(fs::read_to_string(dir.join("1/fra-node4/keys")).unwrap(), keys);
+    assert_eq!(arrives(&second.client_with("admin", &secret), "before").await, b"before");
+    put(&third, "out").await;
+    put(&ams, "in").await;
+    assert_eq!(arrives(&ams.client(), "out").await, b"out");
+    assert_eq!(arrives(&fourth.client(), "in").await, b"in");
+    succeeds(dir, "store nodes --config 1/fra/store.yaml").await;
+}
+
+#[tokio::test]
+async fn wrong_tokens_and_member_lists_are_refused_and_write_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let nodes = addresses();
+    let line = format!("fra --listen 127.0.0.1:0 --nodes {nodes}");
+    for machine in ["1", "other"] {
+        process::kill(start(dir, machine, &line).await.process).await;
+    }
+    let [token, other] =
+        ["1", "other"].map(|at| said(dir, &format!("site {at}/fra --print-token"), 0).trim().to_owned());
+    let (head, tail) = token.split_at(80);
+    for copied in [format!("\u{feff} '{head}\r\n  {tail}'\n"), format!("ISTHMUS_NODE_TOKEN={token} isthmus site fra")] {
+        assert_eq!(NodeToken::read(&copied).unwrap().text().unwrap(), token);
+    }
+    assert!((0..token.len()).all(|end| NodeToken::read(&token[..end]).is_err()));
+
+    let before = files(dir);
+    for (line, error) in [
+        (format!("new --token {head}"), "cut off"),
+        ("new --token isthmus1-abc".into(), "isthmus join"),
+        ("new --token-file missing".into(), "cannot read missing"),
+        ("new --node node2".into(), "needs a node token"),
+        (format!("new --token {token}"), "choose one with --node"),
+        (format!("new --token {token} --node node5"), "not in the member list"),
+        (format!("new --token {token} --node node2 --drives a b"), "same number of drives"),
+        (format!("new --token {token} --node node2 --bucket music"), "--bucket differs"),
+        (format!("new --token {token} --node node2 --address a:1"), "--address a"),
+        (format!("new --token {token} --nodes {nodes}"), "omit one"),
+        (format!("1/fra --token {other}"), "another store"),
+        (format!("1/fra --token {token} --node node2"), "--node differs"),
+        (format!("1/fra --nodes {}", addresses()), "--nodes differs"),
+        ("new --nodes 4".into(), "expected the addresses"),
+        ("new --nodes n{1...2}.invalid".into(), "at least 4"),
+        ("new --nodes n{1...3}.invalid".into(), "at least 4"),
+        ("new --nodes n{1...3}.invalid N1.invalid:9002".into(), "appears twice"),
+        ("new --nodes localhost n{1...3}.invalid".into(), "cannot reach localhost"),
+        ("new --nodes n{1...4}.invalid".into(), "this machine is not in the member list"),
+        (format!("new --nodes {nodes} --node node2"), "only on the first node"),
+        (format!("new --nodes {nodes} --drives d{{1...5}}"), "at most 16"),
+        (format!("new --nodes {nodes} --listen 127.0.0.1:0 --drives d d"), "--drives: the drive"),
+        (format!("new --nodes {nodes} --convert"), "no site to convert"),
+    ] {
+        let message = said(dir, &format!("site {line}"), 64);
+        assert!(message.contains(error) && !message.contains(head), "{line}: {message}");
+        assert!(files(dir) == before && !dir.join("new").exists(), "{line} has written something");
+    }
+    let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let output = command.current_dir(dir).args(["site", "1/fra"]).env("ISTHMUS_NODE_TOKEN", other).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("another store"));
+}
+
+#[tokio::test]
+async fn a_node_reloads_its_users_and_reports_that_changed_members_need_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut first = start(dir.path(), "1", &format!("fra --listen 127.0.0.1:0 --nodes {}", addresses())).await;
+    let file = dir.path().join("1/fra/store.yaml");
+    process::rewrite(&file, "node4", "spare");
+    process::rewrite(&file, "access_key: admin", "access_key: other");
+    for message in ["The cluster section has changed; restart", "Reloaded users"] {
+        until(message, async || fs::read_to_string(&first.log).unwrap().contains(message)).await;
+    }
+    assert!(Command::new("kill").arg(first.process.id().unwrap().to_string()).status().unwrap().success());
+    assert_eq!(first.process.wait().await.unwrap().code(), Some(0));
+}
