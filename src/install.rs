@@ -131,10 +131,16 @@ impl ClusterSite {
         add("kustomization.yaml", yaml(&self.kustomization(&["../../base"])));
         add("config/store.yaml", self.store());
         add("config/site.yaml", self.site());
+        let services: Vec<String> = self.layout().services().iter().map(yaml).collect();
+        if !services.is_empty() {
+            add("nodes.yaml", services.join("---\n"));
+        }
         files
     }
 
     fn kustomization(&self, resources: &[&str]) -> Json {
+        let mut resources = resources.to_vec();
+        resources.extend((self.layout().nodes() > 1).then_some("nodes.yaml"));
         let folders = self.components.iter().flat_map(|component| component.folders());
         let components: Vec<String> = folders.map(|folder| format!("../../components/{folder}")).collect();
         json!({

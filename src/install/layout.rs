@@ -74,6 +74,25 @@ impl StoreLayout {
         all
     }
 
+    /// Returns a Service for each of several pods. The nodes connect through these cluster IPs, because DNS caches keep
+    /// the old address of a restarted pod.
+    pub(super) fn services(self) -> Vec<Json> {
+        let service = |node: usize| {
+            let pod = format!("isthmus-store-{node}");
+            json!({
+                "apiVersion": "v1",
+                "kind": "Service",
+                "metadata": {"name": pod, "labels": {"app.kubernetes.io/name": "isthmus"}},
+                "spec": {
+                    "publishNotReadyAddresses": true,
+                    "selector": {"statefulset.kubernetes.io/pod-name": pod},
+                    "ports": [{"name": "nodes", "port": 9002, "targetPort": "nodes"}],
+                },
+            })
+        };
+        if self.nodes == 1 { Vec::new() } else { (0..self.nodes).map(service).collect() }
+    }
+
     /// Returns the entries of `store.drives`, separated by commas.
     pub(super) fn drive_paths(self) -> String {
         (0..self.drives).map(|drive| format!("/drives/{drive}/drive")).collect::<Vec<_>>().join(", ")
@@ -84,9 +103,7 @@ impl StoreLayout {
         if self.nodes == 1 {
             return String::new();
         }
-        let member = |node| {
-            format!("    - {{name: isthmus-store-{node}, address: \"isthmus-store-{node}.isthmus-nodes:9002\"}}\n")
-        };
+        let member = |node| format!("    - {{name: isthmus-store-{node}, address: \"isthmus-store-{node}:9002\"}}\n");
         let members: String = (0..self.nodes).map(member).collect();
         format!("cluster:\n  listen: \"[::]:9002\"\n  members:\n{members}")
     }

@@ -150,7 +150,10 @@ fn the_members_of_a_store_are_its_pods_and_its_drives_are_their_volumes() {
     assert_eq!((members.len(), store["replicas"].as_u64()), (6, Some(6)));
     for (ordinal, member) in members.iter().enumerate() {
         assert_eq!(member.name, format!("isthmus-store-{ordinal}"));
-        assert_eq!(member.address, format!("{}.{name}:9002", member.name));
+        assert_eq!(member.address, format!("{}:9002", member.name));
+        let own = &all.iter().find(|object| object["metadata"]["name"] == member.name).expect("a Service")["spec"];
+        assert_eq!(own["selector"]["statefulset.kubernetes.io/pod-name"], member.name);
+        assert!(own["clusterIP"].is_null() && own["publishNotReadyAddresses"] == true, "{own}");
     }
 
     let is_claim = |name: &Json| super::list(&store["volumeClaimTemplates"]).any(|c| c["metadata"]["name"] == *name);

@@ -59,7 +59,7 @@ cluster:
   listen: "[::]:9002"
   members:
     {{- range until (int .Values.nodes) }}
-    - {name: isthmus-store-{{ . }}, address: "isthmus-store-{{ . }}.isthmus-nodes:9002"}
+    - {name: isthmus-store-{{ . }}, address: "isthmus-store-{{ . }}:9002"}
     {{- end }}
 {{- end }}
 {{- end }}

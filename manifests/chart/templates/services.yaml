@@ -38,6 +38,19 @@ spec:
   publishNotReadyAddresses: true
   selector: {{ include "isthmus.pods" "store" }}
   ports: [{name: nodes, port: 9002, targetPort: nodes}]
+{{- range until (int .Values.nodes) }}
+{{- $pod := printf "isthmus-store-%d" . }}
+---
+# The nodes connect through cluster IPs, because DNS caches keep the old address of a restarted pod.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "isthmus.metadata" (list $ $pod) | nindent 2 }}
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: {{ $pod }}}
+  ports: [{name: nodes, port: 9002, targetPort: nodes}]
+{{- end }}
 {{- end }}
 ---
 {{- $port := int .Values.peers.port }}

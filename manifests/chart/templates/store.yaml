@@ -37,7 +37,7 @@ spec:
             {{- end }}
           livenessProbe: {httpGet: {path: /livez, port: admin}, initialDelaySeconds: 600, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
           {{- if $hasNodes }}
-          readinessProbe: {httpGet: {path: /readyz, port: admin}, initialDelaySeconds: 30, periodSeconds: 1, timeoutSeconds: 3, failureThreshold: 5}
+          readinessProbe: {httpGet: {path: /readyz, port: admin}, initialDelaySeconds: 10, periodSeconds: 1, timeoutSeconds: 3, failureThreshold: 5}
           lifecycle: {preStop: {sleep: {seconds: 5}}}
           workingDir: /etc/isthmus
           {{- else }}

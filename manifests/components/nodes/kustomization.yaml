@@ -1,4 +1,4 @@
-# One store on four nodes. The overlay's config/store.yaml must list the pods in its `cluster` section; see manifests/README.md.
+# One store on four nodes. The overlay must add a Service for each pod, and list those in config/store.yaml; see manifests/README.md.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources: [service.yaml]
@@ -21,8 +21,8 @@ patches:
       - {op: add, path: /spec/template/spec/containers/0/workingDir, value: /etc/isthmus}
       # A terminating pod serves until the Service has stopped sending it new connections.
       - {op: add, path: /spec/template/spec/containers/0/lifecycle, value: {preStop: {sleep: {seconds: 5}}}}
-      # DNS caches keep a pod's old address for up to 30 s, and the next pod must not stop until all nodes have the new one.
-      - {op: add, path: /spec/template/spec/containers/0/readinessProbe/initialDelaySeconds, value: 30}
+      # The next pod must not stop until all nodes have reconnected to this one.
+      - {op: add, path: /spec/template/spec/containers/0/readinessProbe/initialDelaySeconds, value: 10}
       # The other pods can take the requests of one that is cut off.
       - {op: replace, path: /spec/template/spec/containers/0/readinessProbe/failureThreshold, value: 5}
   # A pod that is still catching up may be needed for the write quorum while another one is down.

@@ -9,7 +9,7 @@ effects:
       image.digest: ["sha256:0123", 'image: "isthmus@sha256:0123"']
       image.pullPolicy: [Never, "imagePullPolicy: Never"]
       image.pullSecrets: [[mine], '- name: "mine"']
-      nodes: [4, "isthmus-store-3.isthmus-nodes:9002"]
+      nodes: [4, "isthmus-store-3:9002"]
       drives.count: [6, /drives/5/drive]
       drives.size: [2Ti, 'storage: "2Ti"']
       drives.storageClass: [fast, 'storageClassName: "fast"']
