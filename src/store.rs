@@ -156,6 +156,11 @@ pub trait Store: Send + Sync + 'static {
     fn has_tls_failed(&self) -> bool {
         false
     }
+    /// Identifies the current period of uninterrupted contact with the store, or returns `None` while it is unreachable.
+    /// Between two sessions, the store may have restarted or changed its primary, and lost the state in its memory.
+    fn session(&self) -> Option<u64> {
+        Some(0)
+    }
 }
 
 /// Manages the users, groups, policies and access keys of the local store.

@@ -47,6 +47,8 @@ pub(super) struct Part {
     pub fault: Fault,
     /// Whether a fence was set in the store, which refuses its clients.
     pub is_door_fenced: bool,
+    /// The session with the store in which this process set the fence.
+    pub fence_session: Option<u64>,
     /// The part is being removed: its rule, grant and fault no longer apply.
     pub is_ending: bool,
     /// The links and keys of a live drill; `None` for a canary.

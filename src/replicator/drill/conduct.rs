@@ -331,6 +331,7 @@ impl Conductor {
             if left == 0 {
                 break;
             }
+            self.runner.participant.check_fence(&self.plan.id)?;
             self.probe(number).await;
             sleep(Duration::from_millis(left.min(self.plan.probe_every_millis()))).await;
         }
@@ -357,7 +358,7 @@ impl Conductor {
         let ttl_millis = self.plan.deadline_millis;
         self.peer().ask(Act::Fault { cut: Cut::NONE, is_fenced: true, ttl_millis }, PEER_TIMEOUT).await?;
         self.drained(true).await?;
-        self.lift_here().await;
+        self.lift_here().await?;
         self.runner.participant.probe(&self.plan.id, "probes/here").await?;
         Ok(Found::ServedHere { millis: self.now().saturating_sub(began) })
     }
@@ -371,24 +372,17 @@ impl Conductor {
         Ok(Found::Nothing)
     }
 
-    /// Lifts the fault here. A fence that cannot be lifted ends by its own deadline.
-    async fn lift_here(&self) {
-        let is_part = self.runner.drills.fault(&self.plan.id).is_some();
-        if !is_part {
-            return;
+    /// Lifts the fault here, and fails unless its fence has held. A fence that cannot be lifted ends by its own deadline.
+    async fn lift_here(&self) -> Result<(), String> {
+        if self.runner.drills.with_part(&self.plan.id, |part| part.is_ending) != Some(false) {
+            return Ok(());
         }
-        if let Err(why) = self.runner.participant.inject(&self.plan.id, Cut::NONE, Fence::None, Duration::ZERO).await {
-            tracing::warn!(
-                drill = self.plan.id,
-                why,
-                "Cannot remove a drill's injected fault; it will expire at its deadline."
-            );
-        }
+        self.runner.participant.inject(&self.plan.id, Cut::NONE, Fence::None, Duration::ZERO).await
     }
 
     /// Lifts the fault at both sites, first here.
     async fn lift(&self) -> Result<(), String> {
-        self.lift_here().await;
+        self.lift_here().await?;
         let act = Act::Fault { cut: Cut::NONE, is_fenced: false, ttl_millis: 0 };
         self.peer().ask(act, PEER_TIMEOUT).await.map(drop)
     }
@@ -423,7 +417,13 @@ impl Conductor {
         if let Some(client) = &self.client {
             client.stop();
         }
-        self.lift_here().await;
+        if let Err(why) = self.lift_here().await {
+            tracing::warn!(
+                drill = self.plan.id,
+                why,
+                "A drill's injected fault did not end cleanly; whatever remains of it will expire at its deadline."
+            );
+        }
         let places = if self.plan.is_live() { self.runner.drills.places(&self.plan.id) } else { Vec::new() };
         let mut cleared = Ok(());
         if !places.is_empty() {

@@ -150,6 +150,7 @@ impl Participant {
                 fault: Fault::default(),
                 // The process that set it may be gone. The fence has its own deadline as well.
                 is_door_fenced: record.places.is_some(),
+                fence_session: None,
                 is_ending: false,
                 // Only the objects to remove are known here; the process that cut the links is another one.
                 live: record.places.map(|places| LivePart { places, ..LivePart::default() }),
@@ -207,6 +208,7 @@ impl Participant {
             until: Instant::now() + ttl,
             fault: Fault::default(),
             is_door_fenced: false,
+            fence_session: None,
             is_ending: false,
             live,
             wait: Wait::default(),
@@ -360,12 +362,36 @@ impl Participant {
     /// `fence` selects the client requests that the store rejects. Both expire after `ttl`.
     ///
     /// # Errors
-    /// Returns a message if the drill is being stopped or the store cannot block client requests.
+    /// Returns a message if the drill is being stopped, if the store cannot block client requests, or if it may have lost
+    /// the fence.
     pub(super) async fn inject(&self, id: &str, cut: Cut, fence: Fence, ttl: Duration) -> Result<(), String> {
         if !self.drills.set_fault(id, cut, fence, ttl) {
             return Err("the drill is being stopped".into());
         }
-        self.fence(id, fence, ttl).await
+        self.fence(id, fence, ttl).await?;
+        // The store has just answered, so any takeover before this call has ended the session.
+        let held = self.check_fence(id);
+        if fence == Fence::None {
+            self.drills.with_part(id, |part| part.fence_session = None);
+        }
+        held
+    }
+
+    /// Checks that a drill's fence, if it has one, has held so far. The store keeps fences only in memory.
+    pub(super) fn check_fence(&self, id: &str) -> Result<(), String> {
+        let session = self.drills.with_part(id, |part| part.fence_session).flatten();
+        if session.is_some() && session != self.shared.store.session() {
+            return Err(self.fence_lost());
+        }
+        Ok(())
+    }
+
+    fn fence_lost(&self) -> String {
+        format!(
+            "the store of site {} restarted, changed its primary or was unreachable, so the write fence may not have \
+             held; run the drill again",
+            self.site_id
+        )
     }
 
     /// Makes the local store reject the client requests that `fence` selects, on the real buckets that a drill uses, for at
@@ -384,6 +410,10 @@ impl Participant {
             let fenced = client.fence(bucket, id, fence == Fence::All, ttl).await;
             fenced
                 .map_err(|e| format!("cannot set the write fence of bucket {bucket} at site {}: {e}", self.site_id))?;
+            if fence != Fence::None {
+                let session = self.shared.store.session().ok_or_else(|| self.fence_lost())?;
+                self.drills.with_part(id, |part| part.fence_session = part.fence_session.or(Some(session)));
+            }
         }
         Ok(())
     }

@@ -18,6 +18,7 @@ fn drills(is_made_here: bool, lasts: Duration, live: Option<LivePart>) -> Arc<Dr
         until: Instant::now() + lasts,
         fault: Fault::default(),
         is_door_fenced: false,
+        fence_session: None,
         is_ending: false,
         live,
         wait: Wait::default(),

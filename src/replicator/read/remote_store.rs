@@ -1,7 +1,7 @@
 //! Proxies reads for a store that runs in another process: long-polls the store for read requests, forwards them to
 //! peers and returns the results. It keeps no state, so it selects a peer again for each byte range.
 use super::neighbour::Neighbours;
-use crate::store::{Error, Readers, RemoteAnswer, RemoteRead, Store};
+use crate::store::{Error, RemoteAnswer, RemoteRead, Store};
 use futures::StreamExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +15,10 @@ use tokio::time::sleep;
 const AT_ONCE: usize = 64;
 /// How long one request to the store waits for a question. A changed rule takes effect for readers no later.
 const WAIT: Duration = Duration::from_secs(5);
-/// Pause while no rule allows reading from peers, and after an error.
+/// Pause while no rule allows reading from peers.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Pause after an error. It is short because a new primary proxies no reads until it has been polled.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Proxies the reads of a store in another process until the future is dropped, which abandons reads in progress.
 /// Returns immediately if the store proxies its own reads.
@@ -24,7 +26,7 @@ pub async fn answer(store: Arc<dyn Store>, neighbours: Arc<Neighbours>) {
     let Some(readers) = store.readers() else { return };
     let slots = Arc::new(Semaphore::new(AT_ONCE));
     let mut under_way = JoinSet::new();
-    // The store may still remember what an earlier process told it.
+    // The store may still remember what an earlier process told it, and may forget it between sessions.
     let mut told_incomplete = None;
     let worker = Worker::start("proxied-reads");
     neighbours.attached().await;
@@ -35,7 +37,7 @@ pub async fn answer(store: Arc<dyn Store>, neighbours: Arc<Neighbours>) {
             }
         }
         let (buckets, is_incomplete) = (neighbours.buckets(), neighbours.is_incomplete());
-        if buckets.is_empty() && told_incomplete == Some(is_incomplete) {
+        if buckets.is_empty() && told_incomplete == Some((store.session(), is_incomplete)) {
             worker.wait("no rule reads from peers");
             sleep(PAUSE).await;
             continue;
@@ -44,21 +46,27 @@ pub async fn answer(store: Arc<dyn Store>, neighbours: Arc<Neighbours>) {
         let warning = "Cannot fetch pending proxied read requests from the store.";
         match worker.try_pass(warning, readers.wanted(buckets, is_incomplete, WAIT)).await {
             Some(Some(question)) => {
-                told_incomplete = Some(is_incomplete);
+                told_incomplete = Some((store.session(), is_incomplete));
                 let (store, neighbours) = (store.clone(), neighbours.clone());
+                let Some(session) = store.session() else { continue };
                 under_way.spawn(async move {
                     let _slot = slot;
-                    let Some(readers) = store.readers() else { return Ok(()) };
-                    answer_one(readers, &neighbours, question).await
+                    answer_one(&*store, session, &neighbours, question).await
                 });
             }
-            Some(None) => told_incomplete = Some(is_incomplete),
-            None => sleep(PAUSE).await,
+            Some(None) => told_incomplete = Some((store.session(), is_incomplete)),
+            None => sleep(RETRY_PAUSE).await,
         }
     }
 }
 
-async fn answer_one(readers: &dyn Readers, neighbours: &Neighbours, question: RemoteRead) -> Result<(), Error> {
+/// Answers a read that the store handed out in `session`.
+async fn answer_one(
+    store: &dyn Store,
+    session: u64,
+    neighbours: &Neighbours,
+    question: RemoteRead,
+) -> Result<(), Error> {
     let RemoteRead { number, bucket, key, version, range } = question;
     let found = neighbours.find(&bucket, &key, version).await;
     let nothing = || futures::stream::empty().boxed();
@@ -70,5 +78,7 @@ async fn answer_one(readers: &dyn Readers, neighbours: &Neighbours, question: Re
         }
         (Ok(Some(found)), Some(range)) => (RemoteAnswer::Bytes, (found.read)(range)),
     };
+    // After a restart or a takeover, the same number may belong to a read of another object.
+    let Some(readers) = store.readers().filter(|_| store.session() == Some(session)) else { return Ok(()) };
     readers.lend(number, found, body).await
 }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
-use line::{AskBody, Line, Target};
+use line::{AskBody, Failures, Line, Target};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_engine::api::framing::{MessageReader, framed};
@@ -49,8 +49,7 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(6);
 pub struct NetworkStore {
     endpoint: String,
     line: watch::Receiver<Line>,
-    /// Whether the last attempt to connect failed in TLS.
-    tls_failed: watch::Receiver<bool>,
+    failures: watch::Receiver<Failures>,
 }
 
 /// An answer, and a reader for the messages or bytes after it.
@@ -69,9 +68,9 @@ impl NetworkStore {
     ) -> NetworkStore {
         let endpoint = target.endpoint.clone();
         let (tell, line) = watch::channel(Line::Down("not connected yet".into()));
-        let (tell_tls_failed, tls_failed) = watch::channel(false);
-        tasks.spawn(line::maintain(target, identity, tell, tell_tls_failed, tasks.clone(), stop));
-        NetworkStore { endpoint, line, tls_failed }
+        let (publish_failures, failures) = watch::channel(Failures::default());
+        tasks.spawn(line::maintain(target, identity, tell, publish_failures, tasks.clone(), stop));
+        NetworkStore { endpoint, line, failures }
     }
 
     /// Sends a request that is safe to repeat, and repeats it on new connections while `patience` lasts.
@@ -480,7 +479,12 @@ impl Store for NetworkStore {
     }
 
     fn has_tls_failed(&self) -> bool {
-        *self.tls_failed.borrow()
+        self.failures.borrow().in_tls
+    }
+
+    fn session(&self) -> Option<u64> {
+        let failures = self.failures.borrow().count;
+        matches!(*self.line.borrow(), Line::Up { .. }).then_some(failures)
     }
 }
 

@@ -95,12 +95,21 @@ impl DialError {
     }
 }
 
-/// Maintains the connection like [`keep`], and also publishes whether the last attempt failed in TLS.
+/// The past failures of the connection.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Failures {
+    /// Whether the last attempt to connect failed in TLS.
+    pub in_tls: bool,
+    /// How often a connection was lost or could not be made. Replacing an old connection does not count.
+    pub count: u64,
+}
+
+/// Maintains the connection like [`keep`], and also publishes its failures.
 pub(super) async fn maintain(
     target: Target,
     identity: Arc<Identity>,
     line: watch::Sender<Line>,
-    tls_failed: watch::Sender<bool>,
+    failures: watch::Sender<Failures>,
     tasks: TaskTracker,
     stop: CancellationToken,
 ) {
@@ -111,7 +120,7 @@ pub(super) async fn maintain(
             () = stop.cancelled() => break,
             dialled = dial(&target, &identity, &tasks) => dialled,
         };
-        tls_failed.send_replace(matches!(dialled, Err(DialError::Tls(_))));
+        failures.send_modify(|failures| failures.in_tls = matches!(dialled, Err(DialError::Tls(_))));
         let why = match dialled {
             Ok((sender, mut running)) => {
                 (pauses, number) = (backoff(), number + 1);
@@ -147,6 +156,7 @@ pub(super) async fn maintain(
             }
         };
         line.send_replace(Line::Down(why));
+        failures.send_modify(|failures| failures.count += 1);
         let pause = pauses.next().unwrap_or(PAUSE_MAX);
         if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
             break;
