@@ -1,4 +1,10 @@
 //! Tests the configuration, probes, metrics and commands of a store on four nodes.
+mod cluster;
+mod conversion;
+mod replicators;
+mod sites;
+mod takeover;
+
 use super::{BUCKET, Process, SECRET, client, free_ports, get, put, until, versions};
 use isthmus::{certificate, config};
 use serde_json::{Value as Json, json};

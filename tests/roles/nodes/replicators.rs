@@ -1,0 +1,43 @@
+//! Runs two replicators on one PostgreSQL journal, each connected to another node.
+use super::cluster::{Cluster, write};
+use super::sites::Sites;
+use crate::roles::{Process, free_ports, get, listens, until, write_site};
+use std::fs;
+use test_support::postgres::Server;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_replicator_continues_a_link_whose_owner_dies_with_the_primary() {
+    let server = match Server::start(&[]).await {
+        Ok(server) => server,
+        Err(why) => return println!("SKIPPED: two replicators of a store on four nodes: {why}"),
+    };
+    let journal = format!(
+        "journal: {{postgres: {{url_file: \"{}\", tls: \"off\"}}}}\nadmin_socket: admin.sock\n",
+        server.url_file().display()
+    );
+    let sites = Sites::start(false).await;
+    let mut cluster = Cluster::start(&sites.a, sites.api, |_, _| {});
+    let file = sites.a.join("replicator.yaml");
+    fs::write(&file, fs::read_to_string(&file).unwrap() + &journal).unwrap();
+    let mut owner = sites.start_replicator();
+    cluster.until_healthy().await;
+    let at_a = cluster.client(1).await;
+    let mut acked = vec![write(&at_a, "replicated").await];
+    sites.until_equal(&at_a, &owner, &acked).await;
+
+    let machine = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink(sites.root.path().join("certs"), machine.path().join("certs")).unwrap();
+    let [peer, admin] = free_ports();
+    let file = write_site(machine.path(), "a", "b", sites.api[0], peer, sites.peer_b).join("replicator.yaml");
+    fs::write(&file, listens(peer, admin) + &journal).unwrap();
+    let standby = Process::start("replicator", file);
+    let is_ready = async || get(admin, "/readyz").is_some_and(|(status, _)| status == 200);
+    until("the second replicator is ready", &[&standby], is_ready).await;
+
+    cluster.move_primary(3).await;
+    acked.push(write(&at_a, "in-flight").await);
+    owner.kill();
+    cluster.nodes[3].kill();
+    acked.push(write(&at_a, "afterwards").await);
+    sites.until_equal(&at_a, &standby, &acked).await;
+}
