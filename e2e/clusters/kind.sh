@@ -46,7 +46,7 @@ stop_unused_engine() {
 
 down() {
   if [ "$(cat "$STATE/clusters/engine" 2>/dev/null)" = docker ]; then
-    kind delete clusters isthmus-{a,b,c}
+    kind delete clusters isthmus-{a,b,c,d}
   fi
   "$ENGINE" stop
   rm -rf "$STATE/clusters" "$KUBECONFIG"

@@ -1,6 +1,7 @@
 """Parses the command line. kind.sh calls this module twice with the same arguments, after `build` and after `run`."""
 
 import argparse
+import itertools
 import sys
 from pathlib import Path
 
@@ -8,7 +9,7 @@ from scenarios import ALL, SELECTIONS
 
 from .expect import Failure
 from .images import PREVIOUS_RELEASE, Build, compile_binary, compile_previous_release
-from .mesh import Mesh
+from .mesh import FOUR_NODE_SITES, Mesh
 from .paths import REPOSITORY
 from .report import Report
 from .runner import run_all
@@ -18,11 +19,11 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="just e2e",
         description="Run scenarios in kind clusters. Other commands: up, down, list, exec COMMAND, api-tests, lint.",
-        epilog="scenarios:\n" + "\n".join(f"  {scenario.name:21}{scenario.function.__doc__}" for scenario in ALL),
+        epilog="scenarios:\n" + "\n".join(f"  {scenario.name:23}{scenario.function.__doc__}" for scenario in ALL),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
-    add("names", nargs="*", metavar="SCENARIO", default=["all"], help="Run these scenarios or `smoke`. Default: all.")
+    add("names", nargs="*", metavar="SCENARIO", default=["all"], help="Run these, `smoke` or `nodes`. Default: all.")
     add("--binary", type=Path, help="Test this binary instead of building one.")
     add("--previous-binary", type=Path, help=f"Upgrade from this binary instead of building {PREVIOUS_RELEASE}.")
     add("--clusters", type=int, choices=(2, 3), help="Use this many clusters. Default: 2 for smoke, otherwise 3.")
@@ -48,8 +49,10 @@ def main(phase: str, options: argparse.Namespace) -> int:
     report = Report(enforce_goals=not options.busy_host)
     if scenarios:
         report.add("IMAGE", Build("current").image.name)
-    mesh = Mesh(["a", "b", "c"][:count], report)
-    run_all(mesh, scenarios, keep=options.keep or "up" in options.names, fail_fast=options.fail_fast)
+    groups = [(key, list(group)) for key, group in itertools.groupby(scenarios, lambda scenario: scenario.four_nodes)]
+    for four_nodes, group in groups or [(False, [])]:
+        mesh = Mesh(FOUR_NODE_SITES if four_nodes else ["a", "b", "c"][:count], report)
+        run_all(mesh, group, keep=options.keep or "up" in options.names, fail_fast=options.fail_fast)
     print(f"\n{report.summary.read_text()}\nThe results are in {report.directory}.")
     return int(report.failed)
 

@@ -43,6 +43,11 @@ class Cluster:
     def workers(self) -> list[str]:
         return [node for node in self.nodes if node != self.control_plane]
 
+    @property
+    def schedulable(self) -> list[str]:
+        """The nodes that run a site's pods. A cluster with several workers also uses its control plane."""
+        return self.nodes if len(self.workers) > 1 else self.workers
+
     def exists(self) -> bool:
         return self.name in run("kind", "get", "clusters").split()
 
@@ -58,6 +63,8 @@ class Cluster:
             # DNS must survive the loss of a worker.
             pod = {"nodeSelector": {"kubernetes.io/hostname": self.control_plane}}
             system.patch("deployment/coredns", {"replicas": 1, "template": {"spec": pod}})
+            if self.control_plane in self.schedulable:
+                system.kubectl("taint", "node", self.control_plane, "node-role.kubernetes.io/control-plane-")
             self.start_client(self.apps)
             self.apps.kubectl("label", "--overwrite", "namespace", self.apps.name, f"{S3_CLIENT_LABEL}=true")
             self.apps.apply((WORKLOADS / "proxy-service.yaml").read_text())

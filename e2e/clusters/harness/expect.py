@@ -25,6 +25,16 @@ def expect(condition: object, message: str) -> None:
         raise Failure(message)
 
 
+def expect_refusal(action: Callable[[], object], reason: str) -> None:
+    """Checks that the action fails with an error that contains the reason."""
+    try:
+        action()
+    except Failure as error:
+        expect(reason in str(error), f"expected the error {reason!r}, but got: {error}")
+    else:
+        raise Failure(f"expected the error {reason!r}, but the action succeeded")
+
+
 def wait(description: str, probe: Callable[[], T | None], timeout: float = TIMEOUT_SECONDS, interval: float = 2) -> T:
     """Returns the probe's first true result. A probe that raises Failure is retried, and its last error is reported."""
     started = time.monotonic()

@@ -47,3 +47,12 @@ def scaled_down(site: Site, statefulset: str) -> Iterator[None]:
         yield
     finally:
         site.kube.kubectl("scale", statefulset, f"--replicas={replicas}")
+
+
+@contextmanager
+def cordoned(site: Site, node: str) -> Iterator[None]:
+    site.kube.kubectl("cordon", node)
+    try:
+        yield
+    finally:
+        site.kube.kubectl("uncordon", node)

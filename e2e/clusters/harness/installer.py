@@ -17,7 +17,7 @@ KINDS_WITH_FINALIZERS = "replicationrules,replicationjobs,failoverdrills"
 
 
 def load_image(site: Site) -> None:
-    site.cluster.load(Build(site.options.build).image, site.cluster.workers)
+    site.cluster.load(Build(site.options.build).image, site.cluster.schedulable)
 
 
 def helm(site: Site, *arguments: str, stdin: str = "") -> str:
@@ -29,6 +29,8 @@ def helm_values(site: Site, join_token: str) -> Json:
     return {
         "site": site.name,
         "image": {"repository": repository, "tag": tag},
+        "nodes": site.options.nodes,
+        "drives": {"count": site.options.drives},
         "buckets": [{"name": BUCKET, "quotaBytes": "10Gi"}],
         "peers": {"host": node_address(site.cluster.control_plane), "port": PEER_NODE_PORT},
         "join": {"token": join_token},
@@ -39,10 +41,12 @@ def helm_values(site: Site, join_token: str) -> Json:
 
 def manifests(site: Site, join_token: str) -> str:
     build = Build(site.options.build)
+    layout = ("--nodes", str(site.options.nodes), "--drives", str(site.options.drives))
     return run(
         *(build.binary, "install", "--site", site.name, "--image", build.image.name, "--bucket", BUCKET),
         *("--address", f"{node_address(site.cluster.control_plane)}:{PEER_NODE_PORT}"),
         *("--keys", site.directory / "keys"),
+        *(layout if site.options.nodes > 1 else ()),
         *(("--with", "ha") if site.options.ha else ()),
         *(("--join", join_token) if join_token else ()),
     )

@@ -13,6 +13,7 @@ from .expect import expect, log, wait
 from .s3 import RequestFailed
 from .site import Site
 
+# The pause between two rounds, divided by the number of nodes of the store.
 INTERVAL_SECONDS = 1
 MAX_ROUNDS = 3600
 SIZES = (0, 100, 4096, 4096, 4096, 4096, 20_000, 300_000)
@@ -43,7 +44,7 @@ class Client:
                     # A fault may make a site unavailable. It never justifies a client error such as 404.
                     unavailable = error.status is None or error.status >= 500
                     (self.errors if unavailable else self.violations).append(f"{time.strftime('%X')} {error}")
-            if stop.wait(INTERVAL_SECONDS):
+            if stop.wait(INTERVAL_SECONDS / self.site.options.nodes):
                 return
 
     def wait_for_writes(self, count: int = 3) -> None:

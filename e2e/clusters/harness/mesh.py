@@ -23,6 +23,8 @@ from .site import Options, Site
 REUSABLE = SITES / "reusable"
 WRITES = SITES / "writes.jsonl"
 FIRST_OBJECT_GOAL_SECONDS = 60
+# The cluster of the first of these sites has four nodes.
+FOUR_NODE_SITES = ["d", "b"]
 
 
 def rule_name(peer: Site) -> str:
@@ -47,7 +49,7 @@ class Mesh:
 
     @property
     def _description(self) -> str:
-        return f"{len(self.sites)} sites of {Build('current').image.name}"
+        return f"sites {', '.join(site.name for site in self.sites)} of {Build('current').image.name}"
 
     def peers(self, site: Site) -> list[Site]:
         return [peer for peer in self.sites if peer is not site]
@@ -59,13 +61,15 @@ class Mesh:
         """Makes the next scenario install the sites from scratch."""
         REUSABLE.unlink(missing_ok=True)
 
-    def install(self, previous_release: bool = False) -> None:
+    def install(self, previous_release: bool = False, first_options: Options | None = None) -> None:
         """Replaces any existing sites with new ones. The previous release has no Helm chart."""
+        is_standard = not previous_release and not first_options
         shutil.rmtree(SITES, ignore_errors=True)
         self.sites = [Site(site.name) for site in self.sites]
         self.checker = Checker(WRITES)
         first, *others = self.sites
-        first.options = Options(installer="helm")
+        nodes = len(first.cluster.schedulable)
+        first.options = first_options or Options(installer="helm", nodes=nodes, drives=4 if nodes == 1 else 2)
         if previous_release:
             for site in self.sites:
                 site.options = Options(build="previous")
@@ -75,7 +79,7 @@ class Mesh:
         started = time.monotonic()
         installer.apply(first)
         wait("the first object is stored", lambda: self.write(first), interval=0.5)
-        if not previous_release:
+        if is_standard and nodes == 1:
             self.report.measure("helm install to first object", time.monotonic() - started, FIRST_OBJECT_GOAL_SECONDS)
         first.wait_rollout()
         for site in others:
@@ -86,7 +90,7 @@ class Mesh:
                 guest.isthmus("join", invite(host, guest))
             self._replicate(host, guest)
         self.settle()
-        if not previous_release:
+        if is_standard:
             REUSABLE.write_text(self._description)
 
     def _replicate(self, host: Site, guest: Site) -> None:
@@ -100,8 +104,8 @@ class Mesh:
                 raise
             guest.isthmus("replicate", BUCKET, "--with", host.name)
 
-    def write(self, site: Site) -> Write:
-        content = random.randbytes(4096)
+    def write(self, site: Site, size: int = 4096) -> Write:
+        content = random.randbytes(size)
         return self.checker.record(site.name, site.s3.put(f"{site.name}/{uuid.uuid4()}", content), content)
 
     def load(self, *sites: Site, available: bool = True) -> AbstractContextManager[dict[Site, Client]]:

@@ -13,6 +13,8 @@ class Report:
         self.directory.mkdir(parents=True)
         self.summary = self.directory / "summary.txt"
         self.failed = False
+        # A failure has ended the scenarios of the previous clusters.
+        self.stopped = False
         self._enforce_goals = enforce_goals
 
     def add(self, verdict: str, text: str) -> None:

@@ -24,6 +24,8 @@ class Scenario:
     uninstalls: bool = False
     # The scenario also works on sites that an earlier scenario has switched to `ha`.
     allows_ha: bool = False
+    # The scenario runs on two sites, of which the first has four nodes.
+    four_nodes: bool = False
 
     @property
     def name(self) -> str:
@@ -80,12 +82,13 @@ def run_all(mesh: Mesh, scenarios: list[Scenario], keep: bool, fail_fast: bool) 
     """Runs the scenarios, and deletes the clusters unless they were already up or `keep` is set."""
     keep = keep or CLUSTERS.exists()
     try:
-        proceed = attempt(mesh, "clusters", start_clusters)
+        proceed = not (fail_fast and mesh.report.stopped) and attempt(mesh, "clusters", start_clusters)
         for scenario in scenarios:
             if proceed:
                 proceed = attempt(mesh, scenario.name, scenario.run) or not fail_fast
             else:
                 mesh.report.add("NOT RUN", scenario.name)
+        mesh.report.stopped = not proceed
     finally:
         if not keep and CLUSTERS.exists():
             for site in mesh.sites:

@@ -1,4 +1,4 @@
-"""Sends S3 requests to a site's Service through the proxy pod, without retries."""
+"""Sends S3 requests to a site's Service through the proxy pod."""
 
 import threading
 from collections.abc import Iterator
@@ -43,10 +43,11 @@ def translated_errors() -> Iterator[None]:
 
 
 class Bucket:
-    def __init__(self, proxy: str, ca_file: Path, credentials: Credentials) -> None:
+    def __init__(self, proxy: str, ca_file: Path, credentials: Credentials, retries: bool) -> None:
+        """With `retries`, requests are retried as boto3 does by default. Otherwise each is sent once."""
         config = Config(
             proxies={"https": f"http://{proxy}"},
-            retries={"total_max_attempts": 1},
+            retries=None if retries else {"total_max_attempts": 1},
             connect_timeout=5,
             read_timeout=20,
             s3={"addressing_style": "path"},

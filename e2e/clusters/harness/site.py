@@ -6,7 +6,7 @@ from functools import cached_property
 from typing import Literal
 
 from .cluster import Cluster
-from .expect import wait
+from .expect import TIMEOUT_SECONDS, wait
 from .kube import TIMEOUT, Json
 from .paths import SITES
 from .process import run
@@ -30,6 +30,8 @@ class Options:
     installer: Literal["helm", "install"] = "install"
     build: Literal["current", "previous"] = "current"
     ha: bool = False
+    nodes: int = 1
+    drives: int = 4
     helm_values: Json = field(default_factory=dict)
 
 
@@ -63,7 +65,7 @@ class Site:
     def bucket(self, credentials: Credentials) -> Bucket:
         if not self.ca_file.exists():
             self.ca_file.write_text(self.kube.secret("isthmus-s3-tls")["ca.crt"])
-        return Bucket(self.cluster.proxy, self.ca_file, credentials)
+        return Bucket(self.cluster.proxy, self.ca_file, credentials, retries=self.options.nodes > 1)
 
     def pods(self, component: str) -> list[Json]:
         return self.kube.items("pods", selector(component))
@@ -73,7 +75,9 @@ class Site:
 
     def wait_rollout(self) -> None:
         replicator = "deployment/isthmus-replicator" if self.options.ha else REPLICATOR
-        self.kube.kubectl("rollout", "status", STORE, replicator, TIMEOUT)
+        # Several store pods restart one after another.
+        timeout = TIMEOUT if self.options.nodes == 1 else f"--timeout={2 * TIMEOUT_SECONDS}s"
+        self.kube.kubectl("rollout", "status", STORE, replicator, timeout)
 
     def wait_healthy(self) -> None:
         """Waits until the pods, `isthmus status` and the resources' conditions all report a working site."""

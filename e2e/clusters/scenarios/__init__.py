@@ -2,7 +2,7 @@
 
 from harness.runner import Scenario
 
-from . import access, disruptions, journal, lifecycle, metrics, outages, volumes
+from . import access, conversion, disruptions, journal, lifecycle, metrics, nodes, outages, volumes
 
 ALL = [
     Scenario(lifecycle.install, installs=True),
@@ -27,9 +27,17 @@ ALL = [
     Scenario(lifecycle.uninstall, uninstalls=True, allows_ha=True),
     Scenario(volumes.node_replacement),
     Scenario(lifecycle.upgrade, installs=True),
+    Scenario(nodes.nodes_install, four_nodes=True, installs=True),
+    Scenario(nodes.nodes_primary_loss, four_nodes=True, allows_ha=True),
+    Scenario(nodes.nodes_drain, four_nodes=True, allows_ha=True),
+    Scenario(nodes.nodes_rollout, four_nodes=True, allows_ha=True),
+    Scenario(nodes.nodes_volumes_lost, four_nodes=True, allows_ha=True),
+    Scenario(nodes.nodes_replicator_loss, four_nodes=True, allows_ha=True),
+    Scenario(conversion.nodes_conversion, four_nodes=True, installs=True),
 ]
 
 SELECTIONS = {scenario.name: [scenario] for scenario in ALL}
 SELECTIONS["smoke"] = SELECTIONS["install"] + SELECTIONS["pod-deletion"]
+SELECTIONS["nodes"] = [scenario for scenario in ALL if scenario.four_nodes]
 SELECTIONS["all"] = ALL
 SELECTIONS["up"] = []

@@ -4,7 +4,7 @@ kind: Pod
 metadata: {name: postgres, labels: {app: postgres}}
 spec:
   nodeSelector: {node-role.kubernetes.io/control-plane: ""}
-  tolerations: [{key: node-role.kubernetes.io/control-plane}]
+  tolerations: [{key: node-role.kubernetes.io/control-plane}, {key: node.kubernetes.io/unschedulable}]
   terminationGracePeriodSeconds: 1
   securityContext: {runAsUser: 999, runAsGroup: 999, fsGroup: 999}
   containers:
