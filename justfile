@@ -93,7 +93,7 @@ planted-bugs:
     cargo test --workspace --locked --test simulation -- --nocapture sim_planted:: wire_planted:: wire_verdicts::finds
     cargo test --workspace --locked --test engine simulator::planted:: -- --nocapture
 
-# Test the pods in three kind clusters: `just e2e`, `just e2e smoke`, `just e2e list`. See e2e/clusters/README.md.
+# Test the pods in kind clusters: `just e2e`, `just e2e smoke`, `just e2e list`. See e2e/clusters/README.md.
 e2e *ARGS:
     bash e2e/clusters/kind.sh {{ARGS}}
 
