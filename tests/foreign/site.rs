@@ -175,7 +175,12 @@ impl Site {
 
     /// Waits until a rule's link cannot send, for this reason.
     pub async fn stopped_by(&self, rule: &str, reason: &str) -> LinkReport {
-        let is_said = |l: &LinkReport| l.last_error.as_ref().is_some_and(|e| e.starts_with(reason));
-        self.shows(rule, reason, |l| is_said(l) || l.conditions.iter().any(|c| c.reason == reason)).await
+        // The error can appear before the link's first report, and before its state has changed.
+        let is_stopped = |l: &LinkReport| match l.state.as_str() {
+            "blocked" => l.conditions.iter().any(|c| c.reason == reason),
+            "peer_down" => l.last_error.as_ref().is_some_and(|e| e.starts_with(reason)),
+            _ => false,
+        };
+        self.shows(rule, reason, is_stopped).await
     }
 }
