@@ -118,6 +118,10 @@ impl RemoteReads {
         if !is_taken || state.waiting.len() >= READS_MAX {
             return None;
         }
+        if state.last == 0 {
+            // A late answer that was meant for an earlier process or primary must match no read of this one.
+            state.last = crate::entropy::id().as_u128() as u64 >> 2;
+        }
         state.last += 1;
         let number = state.last;
         let (bucket, key) = (bucket.to_owned(), key.to_owned());

@@ -160,6 +160,9 @@ impl Standby {
     fn store_for(&self, term: &Term) -> StoreNode {
         let standby = &self.node;
         let objects = standby.objects.for_term(term);
+        if !self.options.wait_for_replicator {
+            objects.trust_empty_drives();
+        }
         let accounts = standby.accounts.for_term(objects.clone());
         let node = StoreNode::assemble(objects, accounts, &self.settings, standby.audit.clone(), standby.clock.clone());
         StoreNode { gate: node.gate.sharing_failures_of(&standby.gate), read_again: standby.read_again.clone(), ..node }
@@ -180,9 +183,7 @@ impl Standby {
             let mut node = self.store_for(term).with_healing(term.slots.clone(), &self.settings);
             node.send_events_to(&self.settings, &self.node.event_connections);
             node.events.set_allowed_buckets(&current.event_receivers);
-            if self.options.wait_for_replicator {
-                volumes::wait_if_empty(&node.objects).await;
-            }
+            volumes::wait_if_empty(&node.objects).await;
             drop(timeout(KEYS_WAIT_MAX, node.read_master_keys()).await);
             node.deferred_buckets = node.try_buckets(current).await;
             drop(node.accounts.read_made().await);
@@ -204,9 +205,7 @@ impl Standby {
     /// Too few drives answer.
     pub fn load_for_reading<'a>(&'a self, store: &'a TermStore) -> BoxFuture<'a, Result<(), object::Error>> {
         Box::pin(async move {
-            if self.options.wait_for_replicator {
-                store.node.objects.track_completeness().await?;
-            }
+            store.node.objects.track_completeness().await?;
             store.node.accounts.load().await
         })
     }

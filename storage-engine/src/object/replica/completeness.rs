@@ -7,7 +7,7 @@ use crate::object::system::document::DocumentContent;
 use crate::object::{Error, Objects};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 const KEY: &str = "completeness";
 /// The field of the system object that holds the state, as JSON.
@@ -29,6 +29,8 @@ pub enum Completeness {
 pub(crate) struct CompletenessState {
     /// The discriminant of a [`Completeness`], or 0 if the store does not track it.
     current: AtomicU8,
+    /// Whether an empty store counts as complete, instead of waiting for its replicator.
+    trusts_empty_drives: AtomicBool,
     /// Whether the state has been read from the drives. The lock is held while they are read or written, so that the drives and
     /// the memory end up with the same state.
     is_loaded: tokio::sync::Mutex<bool>,
@@ -54,6 +56,11 @@ impl Objects {
         self.load_completeness().await
     }
 
+    /// Makes an empty store count as complete. Tracking then only keeps a resync known to the store's other nodes.
+    pub(crate) fn trust_empty_drives(&self) {
+        self.0.completeness.trusts_empty_drives.store(true, Ordering::Relaxed);
+    }
+
     /// Reads the state from the drives, if it is tracked and has not been read yet.
     ///
     /// # Errors
@@ -63,10 +70,14 @@ impl Objects {
         if *is_loaded || self.completeness().is_none() {
             return Ok(());
         }
+        let waits = !self.0.completeness.trusts_empty_drives.load(Ordering::Relaxed);
         if let Some(saved) = self.0.system.presumed_document(KEY).await? {
             let state = saved.content.fields.get(FIELD).and_then(|text| serde_json::from_str(text).ok());
-            self.show_completeness(state.unwrap_or(Completeness::Unchecked));
-        } else if self.0.system.is_empty().await? {
+            self.show_completeness(match state.unwrap_or(Completeness::Unchecked) {
+                Completeness::Unchecked if !waits => Completeness::Complete,
+                state => state,
+            });
+        } else if waits && self.0.system.is_empty().await? {
             self.save_completeness(Completeness::Unchecked).await?;
         } else {
             self.show_completeness(Completeness::Complete);
@@ -134,6 +145,17 @@ mod tests {
             store.set_completeness(state, &store.end()).await.unwrap();
             assert_eq!([store.completeness(), after_restart(&store).await], [Some(state); 2]);
         }
+    }
+
+    #[tokio::test]
+    async fn a_store_that_trusts_empty_drives_still_remembers_a_resync() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = empty_store(&dir, "new");
+        store.trust_empty_drives();
+        store.track_completeness().await.unwrap();
+        assert_eq!(store.completeness(), Some(Complete));
+        store.set_completeness(Resyncing, &store.end()).await.unwrap();
+        assert_eq!(after_restart(&store).await, Some(Resyncing));
     }
 
     #[tokio::test]
