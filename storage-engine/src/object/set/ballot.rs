@@ -136,7 +136,7 @@ impl ErasureSet {
             let mut record = Record::new(draft.bucket, (draft.make)(date, id, base), ballot);
             record.tested = tested;
             record.blobs = draft.data.blobs.clone();
-            record.missing = draft.data.missing | self.files_lost(&draft.data);
+            record.missing = self.missing_shards(&draft.data)?;
             record.default_encryption = draft.data.default_encryption.clone();
             record.pending_since = self.clock.now_millis();
             record.traceparent = draft.traceparent.clone();
@@ -151,11 +151,15 @@ impl ErasureSet {
         )))
     }
 
-    /// Returns a bitmask of the drives that were reopened since they got their shard file of new data. Opening a drive
-    /// deletes the files that no record names.
-    fn files_lost(&self, data: &BlobSet) -> u32 {
+    /// Returns a bitmask of the drives that lack their shard. That includes those that were reopened since they got their
+    /// shard file of new data, because opening a drive deletes the files that no record names.
+    fn missing_shards(&self, data: &BlobSet) -> Result<u32, Error> {
         let written_at = data.files_written_at.filter(|_| !planted::has(Planted::AcceptWithoutFile));
-        written_at.map_or(0, |resets| self.misses.reset_since(resets))
+        let missing = data.missing | written_at.map_or(0, |resets| self.misses.reset_since(resets));
+        if missing != data.missing && missing.count_ones() as usize > self.drives.len() - self.quorum.write() {
+            return Err(Error::Unavailable("too many drives restarted during the upload; retry the request".into()));
+        }
+        Ok(missing)
     }
 
     /// Sends one attempt to all drives. `None`: it is committed. `Some(max)`: it is aborted; an attempt with a ballot

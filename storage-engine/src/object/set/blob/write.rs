@@ -401,8 +401,10 @@ impl<'a> BlobWriter<'a> {
         for (slot, answer) in answers {
             match answer {
                 Ok(answer) => working.push((slot, answer)),
-                // The watchdog has logged that the drive is hung.
+                // The watchdog has logged that the drive is hung, or the healer that its slot is empty.
                 Err(RequestError::Unreachable { .. }) if self.drives[slot].is_avoided() => {}
+                Err(RequestError::Failed(drive::Error::Offline { .. }))
+                    if self.drives[slot].incarnation().is_none() => {}
                 Err(err) => {
                     self.is_full |= matches!(err, RequestError::Failed(drive::Error::Full { .. }));
                     tracing::warn!(blob = %self.blob.id, "Failed to write a shard; continuing without it: {err:#}.");
