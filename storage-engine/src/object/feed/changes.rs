@@ -84,8 +84,11 @@ impl Objects {
             bucket: bucket.0.as_simple().to_string(),
         };
         let store = &self.0;
+        let incarnations = || store.set.drives.iter().map(|drive| drive.incarnation());
+        let subscribe = || store.set.drives.iter().map(|drive| drive.head_of(bucket)).collect::<Vec<_>>();
+        let mut known: Vec<_> = incarnations().collect();
         let mut position = store.set.position(cursor)?;
-        let mut notices: Vec<watch::Receiver<Lsn>> = store.set.drives.iter().map(|d| d.head_of(bucket)).collect();
+        let mut notices = subscribe();
         let limit = limit.clamp(1, BATCH_MAX);
         // Pages of the logs have a limit as well. It must not be the younger changes that are shown first.
         let most = if in_order { usize::MAX } else { limit };
@@ -149,6 +152,12 @@ impl Objects {
                 };
                 !has_moved && until_report.is_none()
             };
+            // The log of a drive that has returned counts as backlog until it is read.
+            if incarnations().zip(&known).any(|(now, before)| now.is_some() && now != *before) {
+                known = incarnations().collect();
+                position = store.set.position(Some(&position.to_cursor()))?;
+                notices = subscribe();
+            }
         }
     }
 
