@@ -1,12 +1,13 @@
 //! The control plane of a node. It has its own thread, so that a busy node neither looks dead nor causes an election.
 //!
 //! - `gossip` exchanges the nodes' states, and `directories` finds out what the drive directories contain.
-//! - `group` finds the node's store, and runs its part of the Raft group.
+//! - `group` finds the node's store, and runs its part of the Raft group. `transport` carries that group's messages.
 //! - `commands` executes the operator's commands.
 mod commands;
 mod directories;
 mod gossip;
 mod group;
+mod transport;
 
 use crate::net::{self, HELLO_MAX, Plane, Purpose};
 use crate::shared::Shared;
@@ -108,7 +109,7 @@ async fn serve(
     activity.clear_stall();
     match purpose {
         Purpose::State => gossip::publish(&shared, socket).await,
-        Purpose::Raft(group) => group::serve(&shared, group, socket).await,
+        Purpose::Raft(group) => transport::serve(&shared, group, socket).await,
         Purpose::Command(command) => net::send(&mut socket, &commands::execute(&shared, command).await).await,
         _ => Err(io::ErrorKind::Unsupported.into()),
     }

@@ -86,6 +86,11 @@ fn node_problems(nodes: &Nodes, node: usize, state: &NodeState) -> Vec<String> {
     if primary.is_some_and(|primary| primary.accounts_digest != state.accounts_digest) {
         problems.push("its configured users, keys or policies differ from those of the primary".into());
     }
+    let lacking =
+        primary.iter().flat_map(|primary| &primary.master_keys).filter(|key| !state.master_keys.contains(key));
+    for (name, _) in lacking.filter_map(|key| key.rsplit_once(':')) {
+        problems.push(format!("its master key {name} is missing, or differs from that of the primary"));
+    }
     problems
 }
 

@@ -2,7 +2,7 @@
 use crate::primary::Primary;
 use crate::reader::Readers;
 use crate::shared::Shared;
-use crate::state::Nodes;
+use crate::state::{Nodes, key_id};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -103,7 +103,7 @@ pub async fn follow(
 
 /// Tells the other nodes which master keys and accounts this one has.
 pub fn publish_configuration(shared: &Shared, standby: &Standby) {
-    let keys = standby.objects().keys().held().keys.iter().map(|key| key.name.clone()).collect();
+    let keys = standby.objects().keys().held().keys.iter().map(|key| key_id(&key.name, &key.fingerprint())).collect();
     let digest = standby.accounts().configuration_digest();
     shared.update(|state| (state.master_keys, state.accounts_digest) = (keys, digest));
 }

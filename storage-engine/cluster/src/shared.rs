@@ -1,7 +1,7 @@
 //! [`Shared`]: the settings and the state that the control thread and the request tasks of a node both use.
 use crate::drives::DriveNetwork;
 use crate::net::{self, Agreement, Hello, NodeTls, Protocols, Purpose, RELEASE, Socket};
-use crate::state::{GroupId, NodeState, Nodes, Peer};
+use crate::state::{GroupId, NodeState, Nodes, Peer, key_id};
 use crate::{Layout, Member, report};
 use async_trait::async_trait;
 use std::io;
@@ -117,10 +117,9 @@ impl ClusterView for Shared {
         report::describe(&self.nodes(), &self.members)
     }
 
-    fn nodes_without_key(&self, name: &str) -> Vec<String> {
-        let nodes = self.nodes();
-        let lacking =
-            nodes.up().filter(|(node, state)| *node != self.node && state.master_keys.iter().all(|key| key != name));
+    fn nodes_without_key(&self, name: &str, fingerprint: &str) -> Vec<String> {
+        let (nodes, key) = (self.nodes(), key_id(name, fingerprint));
+        let lacking = nodes.up().filter(|(node, state)| *node != self.node && !state.master_keys.contains(&key));
         lacking.map(|(node, _)| self.name(node)).collect()
     }
 }

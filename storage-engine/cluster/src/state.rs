@@ -101,13 +101,15 @@ pub struct NodeState {
     pub is_voter: bool,
     pub is_candidate: bool,
     pub is_stopping: bool,
+    /// The nodes to which this one cannot connect.
+    pub unreachable: Vec<usize>,
     /// The highest term that has fenced the node's drives.
     pub fenced_term: u64,
     pub voting_drives: usize,
     /// Whether the node's drives have been in sync at some time since it started.
     pub has_caught_up: bool,
     pub primacy: Option<Primacy>,
-    /// The names of the master keys that the node has loaded.
+    /// The master keys that the node has loaded, each as `name:fingerprint`.
     pub master_keys: Vec<String>,
     pub accounts_digest: String,
     pub raft_problem: Option<String>,
@@ -154,7 +156,7 @@ impl Nodes {
     }
 
     /// Whether a majority of the voting positions is up and satisfies `counts`.
-    pub fn has_majority(&self, counts: fn(&NodeState) -> bool) -> bool {
+    pub fn has_majority(&self, counts: impl Fn(&NodeState) -> bool) -> bool {
         self.up().filter(|(node, state)| *node < self.layout.voters() && counts(state)).count() * 2
             > self.layout.voters()
     }
@@ -197,4 +199,9 @@ impl Nodes {
             self.up().filter(|(node, state)| *node != self.own && state.is_candidate && !state.is_stopping);
         candidates.max_by_key(|(_, state)| (state.has_caught_up, state.started_millis)).map(|(node, _)| node)
     }
+}
+
+/// Returns the entry of a master key in [`NodeState::master_keys`].
+pub fn key_id(name: &str, fingerprint: &str) -> String {
+    format!("{name}:{fingerprint}")
 }

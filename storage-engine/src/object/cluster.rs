@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 pub trait ClusterView: Send + Sync + 'static {
     /// Returns the state of every node.
     fn report(&self) -> ClusterReport;
-    /// Returns the running nodes whose master key file lacks the key with this name.
-    fn nodes_without_key(&self, name: &str) -> Vec<String>;
+    /// Returns the running nodes whose master key file has no key with this name and fingerprint.
+    fn nodes_without_key(&self, name: &str, fingerprint: &str) -> Vec<String>;
 }
 
 /// The state of a store's nodes, as one of them sees it.

@@ -1,7 +1,7 @@
 //! Runs this node's part of the Raft group: joins or founds it, restarts it after a failure, and leaves it for a later one.
 use super::directories::{Directories, Saved};
+use super::transport::RaftClient;
 use crate::lock;
-use crate::net::{self, Purpose, Socket};
 use crate::shared::Shared;
 use crate::state::founding;
 use crate::state::{ClusterMap, Group, GroupId, Stage};
@@ -10,17 +10,15 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use storage_consensus::{Consensus, Options, StateStore, Transport};
+use storage_consensus::{Consensus, Options, StateStore};
 use storage_engine::entropy;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 const TICK: Duration = Duration::from_millis(100);
 /// The pause before Raft is started again after a failure.
 const RESTART_PAUSE: Duration = Duration::from_secs(2);
 /// A node whose request threads have not run for this many ticks gives up being the primary.
 const STUCK_TICKS: u32 = 200;
-/// How long an unused connection is kept. The other side keeps it twice as long.
-const IDLE_MAX: Duration = Duration::from_secs(5);
 
 /// Takes part in the store's Raft group until the future is dropped.
 pub async fn run(shared: &Arc<Shared>, directories: &Arc<Directories>) {
@@ -87,7 +85,7 @@ async fn take_part(shared: &Arc<Shared>, file: &Arc<StateFile>) -> io::Result<Sa
     if raft.is_none() {
         file.directories.survey().await;
     }
-    let transport = Arc::new(RaftClient { shared: shared.clone(), group: group.id, idle: Mutex::default() });
+    let transport = Arc::new(RaftClient::new(shared.clone(), group.id));
     let options = Options { id: shared.node, nodes: shared.layout.nodes, saved: raft, transport, store: file.clone() };
     let consensus = Consensus::start(options).await.map_err(io::Error::other)?;
     shared.consensus.send_replace(Some((group.id, consensus.clone())));
@@ -106,11 +104,14 @@ async fn take_part(shared: &Arc<Shared>, file: &Arc<StateFile>) -> io::Result<Sa
         stuck_ticks = if shared.is_responsive.swap(false, Ordering::Relaxed) { 0 } else { stuck_ticks + 1 };
         let nodes = shared.nodes();
         let is_fit = nodes.clock_error(shared.node).is_none() && stuck_ticks < STUCK_TICKS;
-        let is_candidate = is_fit && !nodes.own().is_stopping;
+        // A node whose new address the others do not know yet could win an election, but nobody could forward to it.
+        let is_reachable = nodes.has_majority(|state| !state.unreachable.contains(&shared.node));
+        let is_candidate = is_fit && is_reachable && !nodes.own().is_stopping;
         consensus.set_candidate(is_candidate);
         shared.update(|state| {
             (state.group, state.raft_problem) = (Some(group.clone()), None);
             (state.is_voter, state.is_candidate) = (view.is_voter, view.is_voter && is_candidate);
+            state.unreachable = (0..nodes.peers.len()).filter(|node| nodes.state(*node).is_none()).collect();
         });
         if let Some(successor) = nodes.successor().filter(|_| !is_fit && view.leader == Some(shared.node)) {
             // If this fails, the next tick tries again.
@@ -125,47 +126,6 @@ async fn take_part(shared: &Arc<Shared>, file: &Arc<StateFile>) -> io::Result<Sa
             let latest = shared.nodes().latest_group().unwrap_or(group);
             let id = GroupId { generation: latest.id.generation + 1, id: entropy::id() };
             return Ok(blank(shared, Group { id, ..latest }, true));
-        }
-    }
-}
-
-/// Answers the Raft messages of another node.
-pub async fn serve(shared: &Shared, group: GroupId, mut socket: Socket) -> io::Result<()> {
-    loop {
-        let request = timeout(2 * IDLE_MAX, net::receive_bytes(&mut socket)).await??;
-        let running = shared.consensus.borrow().clone().filter(|(own, _)| *own == group);
-        let (_, consensus) = running.ok_or_else(|| io::Error::other("this node is not in the caller's Raft group"))?;
-        let reply = consensus.handle(&request).await.map_err(io::Error::other)?;
-        net::send_bytes(&mut socket, &reply).await?;
-    }
-}
-
-/// Sends Raft messages, one at a time on each connection.
-struct RaftClient {
-    shared: Arc<Shared>,
-    group: GroupId,
-    idle: Mutex<Vec<(usize, Instant, Socket)>>,
-}
-
-#[async_trait]
-impl Transport for RaftClient {
-    async fn call(&self, node: usize, request: Vec<u8>) -> io::Result<Vec<u8>> {
-        lock(&self.idle).retain(|(_, since, _)| since.elapsed() < IDLE_MAX);
-        let idle = lock(&self.idle).extract_if(.., |(to, ..)| *to == node).next();
-        let exchange = async {
-            let mut socket = match idle {
-                Some((.., socket)) => socket,
-                None => self.shared.dial(node, Purpose::Raft(self.group)).await?,
-            };
-            net::send_bytes(&mut socket, &request).await?;
-            let reply = net::receive_bytes(&mut socket).await?;
-            lock(&self.idle).push((node, Instant::now(), socket));
-            Ok(reply)
-        };
-        tokio::select! {
-            biased;
-            () = self.shared.until_down(node) => Err(io::ErrorKind::NotConnected.into()),
-            reply = exchange => reply,
         }
     }
 }

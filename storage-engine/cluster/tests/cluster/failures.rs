@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use storage_cluster::admin::Command;
 use storage_engine::object::cluster::NodeRole;
 use storage_test_support::s3::Call;
+use tokio::time::timeout;
 
 #[tokio::test]
 async fn writes_continue_without_a_follower_and_it_catches_up() {
@@ -200,4 +201,41 @@ async fn restarts_and_moves_of_the_primary_fail_no_request() {
         is_done.set(true);
     };
     tokio::join!(write, roll);
+}
+
+#[tokio::test]
+async fn a_node_that_nobody_can_dial_is_not_elected() {
+    let mut cluster = Cluster::healthy().await;
+    for node in 0..NODES {
+        cluster.kill(node).await;
+    }
+    // The last node is the first to start an election.
+    cluster.start(3).await;
+    cluster.forget_address(3);
+    for node in 0..3 {
+        cluster.start(node).await;
+    }
+    cluster
+        .until("a reachable node leads", || (0..3).any(|node| cluster.handle(node).primary_objects().is_some()))
+        .await;
+}
+
+#[tokio::test]
+async fn a_waiting_feed_reader_passes_the_log_of_a_node_that_returns() {
+    let mut cluster = Cluster::healthy().await;
+    let [primary, .., away] = cluster.until_healthy().await;
+    let objects = cluster.handle(primary).primary_objects().unwrap();
+    let mut cursor = objects.head("box").await.unwrap();
+    cluster.put(primary, &["unread"]).await;
+    objects.settle().await;
+    cluster.kill(away).await;
+    let attached = || objects.drives().iter().filter(|drive| drive.incarnation().is_some()).count();
+    cluster.until("its drives are detached", || attached() == 6).await;
+    // The reader ends up waiting, with nothing left to read on the other nodes.
+    while let Ok(batch) = timeout(Duration::from_secs(1), objects.changes("box", Some(&cursor), 10)).await {
+        cursor = batch.unwrap().cursor;
+    }
+    let waiting = timeout(Duration::from_secs(60), objects.changes("box", Some(&cursor), 10));
+    let (batch, ()) = tokio::join!(waiting, cluster.start(away));
+    assert_ne!(batch.expect("the reader notices the returned drives").unwrap().cursor, cursor);
 }

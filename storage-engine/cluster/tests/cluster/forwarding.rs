@@ -87,12 +87,13 @@ async fn keys_quotas_and_the_audit_log_outlast_a_primary() {
     cluster.call(third, encrypted("large").by(PLAIN_KEY)).await.expect(200);
 
     // A key that only the primary has must not encrypt anything.
-    std::fs::write(cluster.dir.path().join(format!("keys{second}")), old + &new).unwrap();
+    std::fs::write(cluster.dir.path().join(format!("keys{second}")), format!("{old}{new}")).unwrap();
     cluster.command(first, Command::MovePrimary { to: Some(format!("n{second}")) }).await.unwrap();
     cluster.call(third, encrypted("small")).await.expect(200);
     let objects = cluster.handle(second).primary_objects().unwrap();
-    assert!(objects.store_health().key_troubles[0].contains("master key new is missing on"));
+    assert!(objects.store_health().key_troubles[0].contains("master key new is missing or different on"));
     drop(objects);
+    std::fs::write(cluster.dir.path().join(format!("keys{second}")), &old).unwrap();
 
     // A restart finishes the audit file, which the node then sends to the primary.
     cluster.stop(first).await;
@@ -105,4 +106,18 @@ async fn keys_quotas_and_the_audit_log_outlast_a_primary() {
     cluster.try_put(third, "third").await.error(403, "QuotaExceeded");
     let key = cluster.call(third, Call::new("GET", "/audit").query("prefix", &format!("n{first}/"))).await.one("Key");
     assert!(cluster.call(third, Call::new("GET", &format!("/audit/{key}"))).await.text().contains(PLAIN_KEY));
+}
+
+#[tokio::test]
+async fn different_master_keys_of_one_name_are_reported_and_encrypt_nothing() {
+    let mut cluster = Cluster::configured().await;
+    for (configuration, letter) in cluster.configurations.iter_mut().zip(["A", "E", "I", "M"]) {
+        let file = configuration.store.encryption_keys_file.insert(cluster.dir.path().join(letter));
+        std::fs::write(file, format!("same:{}=\n", letter.repeat(43))).unwrap();
+    }
+    cluster.start_all().await;
+    cluster.until_reported(0, "master key same is missing, or differs").await;
+    cluster.put(0, &["plain"]).await;
+    let encrypted = Call::new("PUT", "/box/secret").header("x-amz-server-side-encryption", "AES256").body(b"secret");
+    cluster.call(0, encrypted).await.expect(503);
 }

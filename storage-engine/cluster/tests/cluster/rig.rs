@@ -229,6 +229,11 @@ impl Cluster {
         self.network.send_modify(|network| network.apart = apart.to_vec());
     }
 
+    /// Refuses new connections to a running node, as if its address had changed.
+    pub fn forget_address(&self, node: usize) {
+        self.network.send_modify(|network| network.ports[node] = None);
+    }
+
     /// Returns the bytes that a node has exchanged with the others since the last call.
     pub fn take_traffic(&self, node: usize) -> usize {
         self.network.borrow().traffic[node].swap(0, Ordering::Relaxed)

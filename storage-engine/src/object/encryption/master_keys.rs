@@ -42,7 +42,8 @@ impl Objects {
             encryptor.keys.hold(HeldKeys { keys: read.keys, troubles, ..HeldKeys::default() });
             return Ok(());
         }
-        let unshared = read.newest.as_deref().and_then(|name| encryptor.check_shared(name).err());
+        let newest = read.keys.iter().find(|key| Some(&key.name) == read.newest.as_ref());
+        let unshared = newest.and_then(|key| encryptor.check_shared(key).err());
         if unshared.is_some() {
             // The newest key that is already in use stays in use.
             let known = encryptor.remembered().await.unwrap_or_default();
@@ -94,7 +95,7 @@ impl Encryptor {
         let held = self.keys.held().clone();
         let key = held.keys.iter().find(|key| key.name == name);
         let key = key.ok_or_else(|| KeyError::Unknown(name.into()))?;
-        self.check_shared(name)?;
+        self.check_shared(key)?;
         let known = self.remembered_with(key).await?;
         if known.get(name) != Some(&key.fingerprint()) {
             return Err(KeyError::Missing(format!(
@@ -107,13 +108,14 @@ impl Encryptor {
     }
 
     /// Checks that every running node has a key. Any of them may become the primary, and must then decrypt with it.
-    fn check_shared(&self, name: &str) -> Result<(), KeyError> {
-        let nodes = self.cluster.get().map(|cluster| cluster.nodes_without_key(name)).unwrap_or_default();
+    fn check_shared(&self, key: &MasterKey) -> Result<(), KeyError> {
+        let Some(cluster) = self.cluster.get() else { return Ok(()) };
+        let nodes = cluster.nodes_without_key(&key.name, &key.fingerprint());
         if nodes.is_empty() {
             return Ok(());
         }
-        let nodes = nodes.join(", ");
-        Err(KeyError::Missing(format!("master key {name} is missing on {nodes}; add it to the key file of every node")))
+        let (name, nodes) = (&key.name, nodes.join(", "));
+        Err(KeyError::Missing(format!("master key {name} is missing or different on {nodes}; copy it to every node")))
     }
 
     /// The fingerprints, by name, of all keys that were ever allowed to encrypt.
