@@ -58,6 +58,7 @@ fn verdict(store: &StoreReport) -> (u8, String) {
     let details = store.redundancy_details() + &slow;
     let offline = match all - in_sync - healing {
         0 => String::new(),
+        n if store.cluster.is_some() => format!(", {n} offline: check the nodes and their disks"),
         n => format!(", {n} offline: check the disk, and remount or replace it"),
     };
     // The number can fall before a drive changes its state, for example right after a disk was swapped.
