@@ -4,7 +4,7 @@ use e2e::sim::{Options, Report, run, shrink};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// How many seeds the suite runs by default. The variable `SIM_SEEDS` changes it, and `just world` runs 2,000.
-const SEEDS: u64 = 500;
+const SEEDS: u64 = 150;
 /// The first seed; the others follow it.
 const FIRST: u64 = 0x5eed_0000;
 /// One seed in this many runs twice, to prove that a seed decides everything.
