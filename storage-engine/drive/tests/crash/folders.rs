@@ -16,7 +16,13 @@ async fn large_shards_survive_when_named_and_vanish_when_not() {
     let mut dropped = drives[0].create_shard(Uuid::from_u128(3)).await.unwrap();
     dropped.write(bytes.clone()).await.unwrap();
     drop(dropped);
-    assert_eq!(count_files(&dirs[0].join("data")), 2);
+    // An unfinished file is deleted in the background.
+    let deleted = async {
+        while count_files(&dirs[0].join("data")) != 2 {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(30), deleted).await.expect("only the sealed files remain");
     let mut record = Record::new(BUCKET, version("k", 1, at(1)), at(1));
     record.blobs.push(blob(Uuid::from_u128(1), 3));
     ask(&*drives[0], "k", DriveOp::Accept { record: record.into(), shards: Vec::new() }).await.unwrap();
