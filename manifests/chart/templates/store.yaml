@@ -15,7 +15,7 @@ metadata:
   labels: {{ include "isthmus.pods" "store" }}
 spec:
   serviceName: {{ ternary "isthmus-nodes" "isthmus-store" $hasNodes }}
-  replicas: {{ int .Values.nodes }}
+  replicas: {{ .Values.nodes | default 1 | int }}
   podManagementPolicy: Parallel
   selector: {matchLabels: {app.kubernetes.io/component: store}}
   template:

@@ -109,7 +109,7 @@ under `helm template`, so these checks apply only to `helm upgrade`.
 {{- end }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "isthmus-store" }}
   {{- $nodes := first .spec.volumeClaimTemplates | dig "metadata" "annotations" "replication.isthmus.dev/nodes" "1" }}
-  {{- if ne (int $nodes) (int $.Values.nodes) }}
+  {{- if ne (int $nodes) ($.Values.nodes | default 1 | int) }}
     {{- fail (printf "nodes cannot change: the store has %s. To convert a store on one node, see docs/operations/kubernetes-nodes.md" $nodes) }}
   {{- end }}
   {{- if ne (len .spec.volumeClaimTemplates) (int $.Values.drives.count) }}
