@@ -79,7 +79,7 @@ pub fn is_here(member: &Member) -> bool {
 /// Returns the position of the member called `name`, or else of the only member on this machine.
 ///
 /// # Errors
-/// There is no such member, or this machine is known to be another one.
+/// The name is not in the list, or this machine's address belongs to another member.
 pub fn position(members: &[Member], name: Option<&str>) -> anyhow::Result<usize> {
     let listed: Vec<String> = members.iter().map(|member| format!("{} at {}", member.name, member.address)).collect();
     let all = listed.join(", ");
