@@ -16,6 +16,7 @@ mod link;
 mod members;
 mod message;
 mod mirror;
+mod output;
 mod serve;
 mod session;
 mod source;

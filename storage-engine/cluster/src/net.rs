@@ -2,6 +2,7 @@
 //!
 //! A node is recognised by the URI in its certificate, which all nodes of a store share. Host names are not checked, so nodes
 //! can move to other addresses.
+mod read_ahead;
 mod tls;
 
 pub use tls::NodeTls;

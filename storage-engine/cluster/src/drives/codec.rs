@@ -1,6 +1,7 @@
 //! The binary encoding of the drive protocol. Numbers are LEB128 varints, and the fields of a type follow each other in order.
 //!
 //! Two nodes agree on a protocol version when they connect, so the fields need no tags. Records keep their on-disk encoding.
+use super::output::Output;
 use bytes::Bytes;
 use std::ops::Range;
 use storage_engine::drive::histogram::{Distribution, FSYNC_BOUNDS, GROUP_BOUNDS};
@@ -24,7 +25,7 @@ pub(super) struct Input<'a> {
 
 /// A type that can be sent to another node.
 pub(super) trait Wire: Sized {
-    fn put(&self, out: &mut Vec<u8>);
+    fn put(&self, out: &mut Output);
     /// Returns `None` if the input is malformed.
     fn take(input: &mut Input<'_>) -> Option<Self>;
 
@@ -36,7 +37,7 @@ pub(super) trait Wire: Sized {
 macro_rules! wire {
     ($type:ty, |$value:pat_param, $out:ident| $put:expr, |$input:ident| $take:expr) => {
         impl Wire for $type {
-            fn put(&self, $out: &mut Vec<u8>) {
+            fn put(&self, $out: &mut Output) {
                 let $value = self;
                 $put
             }
@@ -50,7 +51,7 @@ macro_rules! wire {
 macro_rules! wire_struct {
     ($type:ty { $($field:ident),* $(,)? }) => {
         impl Wire for $type {
-            fn put(&self, out: &mut Vec<u8>) {
+            fn put(&self, out: &mut Output) {
                 $(Wire::put(&self.$field, out);)*
             }
             fn take(input: &mut Input<'_>) -> Option<Self> {
@@ -64,10 +65,10 @@ macro_rules! wire_struct {
 macro_rules! wire_enum {
     ($type:ty { $($number:literal $variant:ident $({ $($field:ident),* })? $(($inner:ident))?),* $(,)? }) => {
         impl Wire for $type {
-            fn put(&self, out: &mut Vec<u8>) {
+            fn put(&self, out: &mut Output) {
                 match self {
                     $(Self::$variant $({ $($field),* })? $(($inner))? => {
-                        out.push($number);
+                        out.copied.push($number);
                         $($(Wire::put($field, out);)*)?
                         $(Wire::put($inner, out);)?
                     })*
@@ -89,26 +90,32 @@ macro_rules! wire_enum {
 
 pub(super) use {wire_enum, wire_struct};
 
-wire!(u8, |number, out| out.push(*number), |input| input.rest.array().map(u8::from_le_bytes));
-wire!(u64, |number, out| put_number(out, *number), |input| input.rest.number());
+wire!(u8, |number, out| out.copied.push(*number), |input| input.rest.array().map(u8::from_le_bytes));
+wire!(u64, |number, out| put_number(&mut out.copied, *number), |input| input.rest.number());
 wire!(i64, |number, out| number.cast_unsigned().put(out), |input| input.rest.number().map(u64::cast_signed));
 wire!(f64, |number, out| number.to_bits().put(out), |input| input.rest.number().map(f64::from_bits));
-wire!(usize, |number, out| put_number(out, *number as u64), |input| input.rest.narrow());
-wire!(bool, |flag, out| out.push(u8::from(*flag)), |input| input.rest.number().map(|number| number != 0));
-wire!(String, |text, out| put_sized(out, text.as_bytes()), |input| input.rest.text().map(String::from));
-wire!(Origin, |name, out| put_sized(out, name.as_str().as_bytes()), |input| input.rest.text().map(Origin::new));
-wire!(Bytes, |bytes, out| put_sized(out, bytes), |input| Some(input.frame.slice_ref(input.rest.sized()?)));
-wire!(Uuid, |id, out| out.extend_from_slice(id.as_bytes()), |input| input.rest.array().map(Uuid::from_bytes));
-wire!(VersionId, |id, out| out.extend_from_slice(id.as_bytes()), |input| Wire::take(input).map(VersionId::from_uuid));
+wire!(usize, |number, out| put_number(&mut out.copied, *number as u64), |input| input.rest.narrow());
+wire!(bool, |flag, out| out.copied.push(u8::from(*flag)), |input| input.rest.number().map(|number| number != 0));
+wire!(String, |text, out| put_sized(&mut out.copied, text.as_bytes()), |input| input.rest.text().map(String::from));
+wire!(Origin, |name, out| put_sized(&mut out.copied, name.as_str().as_bytes()), |input| input
+    .rest
+    .text()
+    .map(Origin::new));
+wire!(Bytes, |bytes, out| out.put_shared(bytes), |input| Some(input.frame.slice_ref(input.rest.sized()?)));
+wire!(Uuid, |id, out| out.copied.extend_from_slice(id.as_bytes()), |input| input.rest.array().map(Uuid::from_bytes));
+wire!(VersionId, |id, out| out.copied.extend_from_slice(id.as_bytes()), |input| Wire::take(input)
+    .map(VersionId::from_uuid));
 wire!(BucketId, |id, out| id.0.put(out), |input| Wire::take(input).map(BucketId));
 wire!(Hlc, |time, out| time.bits().put(out), |input| input.rest.number().map(Hlc::from_bits));
-wire!(Version, |version, out| put_sized(out, &version.to_bytes()), |input| Version::from_bytes(input.rest.sized()?)
-    .ok());
+wire!(Version, |version, out| put_sized(&mut out.copied, &version.to_bytes()), |input| Version::from_bytes(
+    input.rest.sized()?
+)
+.ok());
 wire!(EncodedRecord, |record, out| record.bytes().put(out), |input| EncodedRecord::from_bytes(input.rest.sized()?)
     .ok());
 
 impl<T: Wire> Wire for Box<T> {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Output) {
         T::put(self, out);
     }
     fn take(input: &mut Input<'_>) -> Option<Self> {
@@ -117,7 +124,7 @@ impl<T: Wire> Wire for Box<T> {
 }
 
 impl<T: Wire> Wire for Option<T> {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Output) {
         self.is_some().put(out);
         self.iter().for_each(|value| value.put(out));
     }
@@ -127,7 +134,7 @@ impl<T: Wire> Wire for Option<T> {
 }
 
 impl<T: Wire> Wire for Vec<T> {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Output) {
         self.len().put(out);
         self.iter().for_each(|item| item.put(out));
     }
@@ -137,7 +144,7 @@ impl<T: Wire> Wire for Vec<T> {
 }
 
 impl<A: Wire, B: Wire> Wire for (A, B) {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Output) {
         self.0.put(out);
         self.1.put(out);
     }
@@ -151,11 +158,11 @@ wire!(Range<u64>, |range, out| (range.start, range.end).put(out), |input| {
 });
 
 impl Wire for Heads {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Output) {
         (self.gc_floor, self.iter().count()).put(out);
         for head in self.iter() {
-            put_sized(out, head.name);
-            put_sized(out, head.attempts());
+            put_sized(&mut out.copied, head.name);
+            put_sized(&mut out.copied, head.attempts());
         }
     }
     fn take(input: &mut Input<'_>) -> Option<Self> {
@@ -169,7 +176,7 @@ impl Wire for Heads {
 }
 
 impl Wire for Distribution {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Output) {
         (self.bounds == FSYNC_BOUNDS).put(out);
         self.counts.put(out);
         self.sum.put(out);

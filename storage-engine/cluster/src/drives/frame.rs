@@ -2,9 +2,10 @@
 //!
 //! All frames that are ready leave in one write, so a busy store needs far fewer system calls than it sends requests.
 use super::codec::Wire;
+use super::output::Output;
 use crate::lock;
 use bytes::{Buf, BytesMut};
-use std::io;
+use std::io::{self, IoSlice};
 use std::sync::Mutex;
 use storage_engine::listen::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
@@ -13,26 +14,26 @@ use tokio::sync::Notify;
 const LENGTH_BYTES: usize = 4;
 /// The usual size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
-/// The most memory that is allocated for bytes that have not arrived, or kept between two writes.
+/// The most memory that is allocated for bytes that have not arrived.
 const SPARE_BYTES_MAX: usize = 2 << 20;
 
 /// The frames that wait to be written. Their senders limit how much that is.
 #[derive(Default)]
 pub(super) struct Outbox {
-    bytes: Mutex<Vec<u8>>,
+    bytes: Mutex<Output>,
     filled: Notify,
 }
 
 impl Outbox {
     pub fn push(&self, number: u64, message: &impl Wire) {
         let mut bytes = lock(&self.bytes);
-        let start = bytes.len();
-        bytes.extend_from_slice(&[0; LENGTH_BYTES]);
+        let (start, header) = (bytes.len(), bytes.copied.len());
+        bytes.copied.extend_from_slice(&[0; LENGTH_BYTES]);
         number.put(&mut bytes);
         message.put(&mut bytes);
         // An empty frame is malformed, so a message that is too long ends the connection.
         let length = u32::try_from(bytes.len() - start - LENGTH_BYTES).unwrap_or(0);
-        bytes[start..start + LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
+        bytes.copied[header..header + LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
         drop(bytes);
         if start == 0 {
             self.filled.notify_one();
@@ -41,16 +42,22 @@ impl Outbox {
 
     /// Writes frames until the connection fails.
     pub async fn write_to(&self, mut stream: WriteHalf<Box<dyn Stream>>) -> io::Result<()> {
-        let mut batch = Vec::new();
+        let mut batch = Output::default();
         loop {
             self.filled.notified().await;
             // The tasks that are ready to run add their frames first.
             tokio::task::yield_now().await;
             std::mem::swap(&mut batch, &mut *lock(&self.bytes));
-            stream.write_all(&batch).await?;
+            let mut slices: Vec<_> = batch.slices().filter(|slice| !slice.is_empty()).map(IoSlice::new).collect();
+            let mut unwritten = &mut slices[..];
+            while !unwritten.is_empty() {
+                match stream.write_vectored(unwritten).await? {
+                    0 => return Err(io::ErrorKind::WriteZero.into()),
+                    written => IoSlice::advance_slices(&mut unwritten, written),
+                }
+            }
             stream.flush().await?;
             batch.clear();
-            batch.shrink_to(SPARE_BYTES_MAX);
         }
     }
 }

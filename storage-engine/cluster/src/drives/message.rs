@@ -1,5 +1,6 @@
 //! The requests that a primary sends to the nodes for their drives, and the replies.
 use super::codec::{Input, Wire, wire_enum, wire_struct};
+use super::output::Output;
 use bytes::Bytes;
 use std::ops::Range;
 use storage_engine::drive::histogram::Distribution;
@@ -286,9 +287,9 @@ wire_enum!(Reply {
 #[doc(hidden)]
 pub fn reencode(frame: &Bytes) -> [Option<Vec<u8>>; 3] {
     fn again<T: Wire>(frame: &Bytes) -> Option<Vec<u8>> {
-        let mut out = Vec::new();
+        let mut out = Output::default();
         <(u64, T)>::decode(frame)?.put(&mut out);
-        Some(out)
+        Some(out.slices().collect::<Vec<_>>().concat())
     }
     [again::<Greeting>(frame), again::<Request>(frame), again::<Reply>(frame)]
 }

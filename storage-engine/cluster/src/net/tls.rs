@@ -1,9 +1,10 @@
 //! Mutual TLS between the nodes of a store, with the certificate of its private API.
+use super::read_ahead::ReadAhead;
 use super::{Socket, refusal};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use rustls::{CipherSuite, ClientConfig, DigitallySignedStruct, SignatureScheme};
 use std::io;
 use std::sync::Arc;
 use storage_engine::identity::{self, CaBundle, Configs, Identity};
@@ -25,15 +26,24 @@ impl NodeTls {
 
     pub(super) async fn connect(&self, tcp: TcpStream) -> io::Result<Socket> {
         let verifier = self.verifier();
-        let mut config = ClientConfig::clone(&verifier.configs.client);
-        config.dangerous().set_certificate_verifier(Arc::new(verifier));
+        let base = verifier.configs.client.clone();
+        // Encryption is the largest cost of moving shards, and AES-128 needs about a quarter less time than AES-256.
+        let mut provider = CryptoProvider::clone(base.crypto_provider());
+        provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+        let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .map_err(io::Error::other)?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_client_cert_resolver(base.client_auth_cert_resolver.clone());
+        config.resumption = base.resumption.clone();
         let name = ServerName::from(tcp.peer_addr()?.ip());
-        Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, tcp).await?))
+        Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, ReadAhead::new(tcp)).await?))
     }
 
     pub(super) async fn accept(&self, tcp: TcpStream) -> io::Result<Socket> {
         let verifier = self.verifier();
-        let stream = TlsAcceptor::from(verifier.configs.server.clone()).accept(tcp).await?;
+        let stream = TlsAcceptor::from(verifier.configs.server.clone()).accept(ReadAhead::new(tcp)).await?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         verifier.verify(chain, UnixTime::now()).map_err(|error| refusal(error.to_string()))?;
         Ok(Box::new(stream))
