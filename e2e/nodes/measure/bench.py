@@ -82,7 +82,9 @@ def rate(measure: str, nodes: list[Node], seconds: float) -> tuple[float, int]:
 
 def silent_follower(store: Store, seconds: float) -> int:
     """Reads through the other three nodes before and after a follower is paused. Returns the number of errors."""
-    *others, follower = store.restore()
+    # The primary reads small objects from the next node, so that one is the worst to lose.
+    follower = store.nodes[(store.nodes.index(store.restore()[0]) + 1) % len(store.nodes)]
+    others = [node for node in store.nodes if node is not follower]
     requests = gets(SMALL_PATHS, SMALL)
     os.sync()
     before = Traffic(others, 15, requests).run(seconds)

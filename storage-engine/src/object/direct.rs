@@ -52,7 +52,8 @@ impl Objects {
         };
         let expect =
             BodyClaims { md5: order.md5, checksums: order.checksums, size_bytes: Some(order.size_bytes), ..trailer };
-        Some(self.0.set.store_body_as(order.blob, body, expect, cipher.as_ref()).await.map(WrittenBody::from))
+        let stored = self.0.set.store_body_as(order.blob, body, expect, cipher.as_ref(), order.skips_cache).await;
+        Some(stored.map(WrittenBody::from))
     }
 
     /// Removes and returns the damage that reads have met, for the primary's healer.

@@ -83,11 +83,27 @@ async fn damage_that_a_follower_meets_is_repaired() {
     let cluster = Cluster::healthy().await;
     cluster.put(0, &["large"]).await;
     let follower = cluster.until_healthy().await[1];
-    // Of two opposite slots, one has a data shard.
-    let shards = [0, 2].map(|node| only_shard(&cluster.configurations[node].store.drives[0]));
-    let intact = shards.clone().map(|shard| std::fs::read(shard).unwrap());
-    shards.iter().for_each(|shard| std::fs::write(shard, vec![0; intact[0].len()]).unwrap());
+    // A node reads its own shards, even if they are parity.
+    let shard = only_shard(&cluster.configurations[follower].store.drives[0]);
+    let intact = std::fs::read(&shard).unwrap();
+    std::fs::write(&shard, vec![0; intact.len()]).unwrap();
     cluster.holds(follower, &["large"]).await;
-    let is_intact = |(shard, intact): (&PathBuf, &Vec<u8>)| std::fs::read(shard).is_ok_and(|bytes| bytes == *intact);
-    cluster.until("the shard is repaired", || shards.iter().zip(&intact).any(is_intact)).await;
+    cluster.until("the shard is repaired", || std::fs::read(&shard).is_ok_and(|bytes| bytes == intact)).await;
+}
+
+#[tokio::test]
+async fn a_node_fetches_only_the_shards_that_it_lacks() {
+    let cluster = Cluster::healthy().await;
+    cluster.put(0, &["large"]).await;
+    let body = content("large");
+    for node in cluster.until_healthy().await {
+        // Hedged reads add traffic on a busy machine, so the best of several reads counts.
+        let mut least = usize::MAX;
+        for _ in 0..3 {
+            cluster.take_traffic(node);
+            assert!(cluster.call(node, Call::new("GET", "/box/large")).await.expect(200).body == body);
+            least = least.min(cluster.take_traffic(node));
+        }
+        assert!(least < body.len() * 7 / 10, "node {node} has transferred {least} bytes");
+    }
 }

@@ -67,6 +67,9 @@ pub struct WriteOrder {
     pub(crate) has_trailer: bool,
     /// The data key, and whether the ciphertext needs a checksum.
     pub(crate) cipher: Option<(Vec<u8>, bool)>,
+    /// Whether the files bypass the page cache. Only the primary sees all reads, so it decides.
+    #[serde(default)]
+    pub(crate) skips_cache: bool,
 }
 
 /// A body whose shard files another node has written.
@@ -117,6 +120,7 @@ impl ErasureSet {
             faults: self.faults.clone(),
             _pin: self.pins.keep_all(&record.blobs),
         };
+        record.blobs.iter().for_each(|blob| self.unread.note_read(blob.id, self.clock.now_millis()));
         let customer_key = key.map(|key| *key.master());
         delegate.read(ReadOrder { record: hex::encode(record.bytes()), range, customer_key }, lease).await
     }
@@ -131,6 +135,7 @@ impl ErasureSet {
             checksums: expect.checksums.clone(),
             has_trailer: expect.trailer.is_some(),
             cipher: cipher.map(|cipher| (cipher.key.random().to_vec(), cipher.needs_crc)),
+            skips_cache: !self.unread.expects_reader(),
         }))
     }
 
@@ -144,6 +149,7 @@ impl ErasureSet {
         let blob = Blob { size_bytes: stored_bytes, ..self.empty_blob(order.blob) };
         let (fresh, files_written_at) = (Some(Arc::new(self.pins.keep(blob.id))), Some(self.misses.resets()));
         Some(delegate.write(order).await?.map(|WrittenBody { missing, etag, crc64nvme, checksums, sealed_crc }| {
+            self.unread.note_write(size_bytes);
             let data = BlobSet { fresh, files_written_at, ..BlobSet::held(vec![blob], missing) };
             StoredBody { data, size_bytes, etag, crc64nvme, checksums, sealed_crc }
         }))

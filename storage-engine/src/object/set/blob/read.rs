@@ -2,7 +2,7 @@
 //!
 //! Normally only data shards are read. Where one is missing, unreachable, late or corrupt, the stripe is decoded from
 //! any k shards. One stripe is read ahead. A range that ends within a stripe reads only the blocks it needs, unless the
-//! stripe must be decoded.
+//! stripe must be decoded. On several nodes, local parity is preferred to remote data.
 use super::{INLINE_WORK_BYTES, needs_files};
 use crate::drive::interface::{RequestError, StoreDrive};
 use crate::drive::{self};
@@ -73,8 +73,14 @@ impl ErasureSet {
 
     /// Creates a reader for a blob of `record` that reports the damage it meets to the healer.
     pub(super) fn reporting_reader(&self, record: &Record, blob: &Blob, missing: u32) -> BlobReader {
+        // Between these sizes, parity is dropped from the page cache after it is written.
+        let has_cached_parity =
+            blob.size_bytes <= INLINE_WORK_BYTES as u64 || needs_files(blob.size_bytes, blob.k.into());
+        let fits = |code: &Arc<Code>| (code.k(), code.m()) == (blob.k.into(), blob.m.into());
         BlobReader {
+            code: self.code.clone().ok().filter(fits),
             faults: Some(self.faults.reporter(record, blob.id)),
+            preferred_slots: self.preferred_slots().filter(|_| has_cached_parity),
             ..BlobReader::new(&self.drives, blob, missing)
         }
     }
@@ -87,6 +93,9 @@ pub(super) struct BlobReader {
     /// One bit per shard that its drive did not return; it is asked again only when nothing else is left.
     absent: AtomicU32,
     faults: Option<FaultReporter>,
+    preferred_slots: Option<Range<usize>>,
+    /// The blob's erasure code, if it does not have to be computed.
+    code: Option<Arc<Code>>,
 }
 
 /// Why shards of a stripe could not be read.
@@ -101,7 +110,14 @@ impl BlobReader {
         let shards = usize::from(blob.k) + usize::from(blob.m);
         let lacks = |i: &usize| missing.checked_shr(blob.slot(*i, drives.len()) as u32).unwrap_or(0) & 1 == 1;
         let absent = (0..shards.min(32)).filter(lacks).fold(0, |bits, i| bits | 1 << i);
-        BlobReader { drives: drives.to_vec(), blob: blob.clone(), absent: AtomicU32::new(absent), faults: None }
+        BlobReader {
+            drives: drives.to_vec(),
+            blob: blob.clone(),
+            absent: AtomicU32::new(absent),
+            faults: None,
+            preferred_slots: None,
+            code: None,
+        }
     }
     fn is_absent(&self, shard: usize) -> bool {
         self.absent.load(Ordering::Relaxed).checked_shr(shard as u32).unwrap_or(0) & 1 == 1
@@ -112,13 +128,23 @@ impl BlobReader {
         self.is_absent(shard) || self.drives[self.blob.slot(shard, self.drives.len())].is_avoided()
     }
 
+    /// Ranks a shard by the cost of fetching it. For a small stripe that is the number of nodes to ask, so the ranks go node by
+    /// node. For a large one it is the bytes, so all other nodes are equal.
+    fn distance(&self, shard: usize, slice: &Slice) -> usize {
+        let Some(local) = &self.preferred_slots else { return 0 };
+        let drives = self.drives.len();
+        let nodes = (self.blob.slot(shard, drives) + drives - local.start) % drives / local.len();
+        if slice.data_bytes <= INLINE_WORK_BYTES { nodes } else { nodes.min(1) }
+    }
+
     /// Reads the requested byte range of one stripe.
     pub(super) async fn read(self: Arc<Self>, slice: Slice) -> Result<Vec<Bytes>, Error> {
         let piece = piece_bytes(slice.data_bytes, usize::from(self.blob.k.max(1)));
         let touched = slice.wanted.start / piece..slice.wanted.end.div_ceil(piece);
         // One bit per shard whose read has not ended.
         let late = AtomicU32::new(0);
-        if !touched.clone().any(|shard| self.is_avoided(shard)) {
+        let prefers_local = self.preferred_slots.is_some() && slice.wanted.len() == slice.data_bytes;
+        if !prefers_local && !touched.clone().any(|shard| self.is_avoided(shard)) {
             let all = touched.clone().fold(0, |bits, shard| bits | 1 << (shard & 31));
             late.store(all, Ordering::Relaxed);
             let mut hedge = Hedge::new(touched.len());
@@ -139,10 +165,9 @@ impl BlobReader {
         if let (Err(Error::Corrupt(_)), Some(faults)) = (&data, &self.faults) {
             faults.unreadable();
         }
-        let data = data?;
-        // A small range is copied, so that a slow reader does not keep the whole stripe in memory.
-        let is_small = wanted.len() <= INLINE_WORK_BYTES && wanted.len() < data.len();
-        Ok(vec![if is_small { Bytes::copy_from_slice(&data[wanted]) } else { data.slice(wanted) }])
+        let blocks = trimmed(data?, 0, wanted.clone());
+        // A small range is copied, so that a slow reader does not keep whole shards in memory.
+        Ok(if wanted.len() <= INLINE_WORK_BYTES { vec![blocks.concat().into()] } else { blocks })
     }
 
     /// Reads and verifies the byte range `within` of one shard's part of a stripe.
@@ -185,15 +210,20 @@ impl BlobReader {
         }
     }
 
-    /// Decodes all data of a stripe from any k of its shards. Data shards are asked first. The avoided ones, and those in
-    /// the bitmask `late`, are asked last.
-    async fn decode(self: Arc<Self>, slice: Slice, late: u32) -> Result<Bytes, Error> {
+    /// Decodes all data of a stripe from any k of its shards. Near shards and data shards are asked first. The avoided ones,
+    /// and those in the bitmask `late`, are asked last.
+    async fn decode(self: Arc<Self>, slice: Slice, late: u32) -> Result<Vec<Bytes>, Error> {
         let invalid =
             |err: crate::erasure::code::Error| Error::Corrupt(format!("cannot decode blob {}: {err}", self.blob.id));
-        let code = Code::new(self.blob.k.into(), self.blob.m.into()).map_err(invalid)?;
+        let code = match &self.code {
+            Some(code) => code.clone(),
+            None => Arc::new(Code::new(self.blob.k.into(), self.blob.m.into()).map_err(invalid)?),
+        };
         let piece = piece_bytes(slice.data_bytes, code.k());
         let mut order: Vec<usize> = (0..code.shards()).collect();
-        order.sort_by_cached_key(|shard| self.is_avoided(*shard) || late & (1 << (shard & 31)) != 0);
+        order.sort_by_cached_key(|&shard| {
+            (self.is_avoided(shard) || late & (1 << (shard & 31)) != 0, self.distance(shard, &slice))
+        });
         let mut losses = ShardLosses::default();
         let (reader, stripe) = (&*self, &slice);
         let read = |shard: usize| async move { (shard, reader.read_piece(shard, stripe, 0..piece).await) };
@@ -201,15 +231,9 @@ impl BlobReader {
         if found.len() < code.k() {
             return Err(losses.error(&self.blob, found.len()));
         }
-        let mut pieces: Vec<Option<Bytes>> = vec![None; code.shards()];
-        for (shard, blocks) in found {
-            pieces[shard] = Some(joined(blocks));
-        }
-        let decode = move || {
-            let pieces: Vec<Option<&[u8]>> = pieces.iter().map(Option::as_deref).collect();
-            erasure::decode(&code, &pieces, slice.data_bytes).map(Bytes::from)
-        };
-        if slice.data_bytes <= INLINE_WORK_BYTES {
+        let has_parity = found.iter().any(|(shard, _)| *shard >= code.k());
+        let decode = move || data_blocks(&code, found);
+        if slice.data_bytes <= INLINE_WORK_BYTES || !has_parity {
             return decode().map_err(invalid);
         }
         match spawn_blocking(decode).await {
@@ -236,6 +260,23 @@ impl ShardLosses {
             false => Error::Corrupt(format!("blob {}", blob.id)),
         }
     }
+}
+
+/// Returns the data blocks of a stripe in order, with its padding, from the blocks of k shards. No block is copied.
+fn data_blocks(code: &Code, found: Vec<(usize, Vec<Bytes>)>) -> Result<Vec<Bytes>, erasure::code::Error> {
+    let rows = found.first().map_or(0, |(_, blocks)| blocks.len());
+    let mut shards = vec![Vec::<Bytes>::new(); code.shards()];
+    for (shard, blocks) in found {
+        shards[shard] = blocks;
+    }
+    let lost: Vec<usize> = (0..code.k()).filter(|shard| shards[*shard].is_empty()).collect();
+    for row in 0..rows {
+        let blocks: Vec<_> = shards.iter().map(|blocks| blocks.get(row).map(Bytes::as_ref)).collect();
+        for (shard, block) in lost.iter().zip(code.rebuild(&blocks, &lost)?) {
+            shards[*shard].push(block.into());
+        }
+    }
+    Ok(shards.into_iter().take(code.k()).flatten().collect())
 }
 
 /// The part `within` of blocks that begin at `start`.

@@ -318,3 +318,54 @@ async fn a_shard_file_that_was_cut_off_is_rebuilt_and_a_whole_one_is_left_alone(
     // Only the length is looked at; the scrub finds damage.
     assert!(rebuilt(vec![0; whole.len()]).await == vec![0; whole.len()]);
 }
+
+/// Returns the store of one of four nodes with two drives each.
+fn store_on_node(node: usize) -> Store {
+    let store = store(8, 4, &[]);
+    let quorum = store.set.quorum;
+    Store { set: store.set.across_nodes(quorum, None, 2 * node..2 * node + 2), ..store }
+}
+
+#[tokio::test]
+async fn a_small_read_uses_this_node_and_the_next() {
+    for (node, size) in [(0, 1), (1, 4_095), (2, 4_096), (3, 65_536)] {
+        let (store, body) = (store_on_node(node), bytes(size));
+        let (record, _) = store.write(&body, BodyClaims::default()).await.unwrap();
+        (4..8).for_each(|far| store.damage((2 * node + far) % 8, 0));
+        assert_eq!(store.read(&record, 0..size as u64).await.unwrap(), body);
+        assert!(store.set.faults.take().is_empty(), "node {node} has read a far shard");
+    }
+}
+
+/// A node that writes on the primary's order, with a new object layer for each request.
+struct Follower(Mutex<Vec<usize>>);
+
+#[async_trait]
+impl delegate::BodyDelegate for Follower {
+    async fn read(&self, _: delegate::ReadOrder, _: delegate::ReadLease) -> bool {
+        true
+    }
+    async fn write(&self, order: delegate::WriteOrder) -> Option<Result<delegate::WrittenBody, Error>> {
+        let (store, body) = (store_on_node(1), chunks(&vec![7; order.size_bytes as usize]));
+        let stored = store.set.store_body_as(order.blob, body, BodyClaims::default(), None, order.skips_cache).await;
+        self.0.lock().unwrap().push(store.shelves.iter().filter(|shelf| !*shelf.skips_cache.lock().unwrap()).count());
+        Some(stored.map(Into::into))
+    }
+}
+
+#[tokio::test]
+async fn direct_transfers_decide_whether_new_shards_are_cached() {
+    let (primary, follower) = (store_on_node(0), Arc::new(Follower(Mutex::default())));
+    let upload = async || {
+        delegate::note_upload();
+        primary.write(b"", BodyClaims { size_bytes: Some(5 << 20), ..BodyClaims::default() }).await.unwrap().0
+    };
+    primary.set.unread.note_write(252 << 20);
+    let requests = async {
+        upload().await;
+        assert!(primary.set.delegate_read(&upload().await.into(), 0..5 << 20, None).await);
+        upload().await;
+    };
+    delegate::with_delegate(follower.clone(), requests).await;
+    assert_eq!(*follower.0.lock().unwrap(), [8, 0, 8]);
+}

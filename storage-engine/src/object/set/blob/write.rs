@@ -80,7 +80,9 @@ impl ErasureSet {
         {
             return stored;
         }
-        self.store_body_as(self.new_blob_id(), body, expect, cipher).await
+        // Nobody waits for a replica.
+        let skips_cache = expect.is_replica || !self.unread.expects_reader();
+        self.store_body_as(self.new_blob_id(), body, expect, cipher, skips_cache).await
     }
 
     /// IDs that rise with time put new rows of the index side by side, so its older files are not written again.
@@ -112,6 +114,7 @@ impl ErasureSet {
         body: Body,
         expect: BodyClaims,
         cipher: Option<&BodyCipher>,
+        skips_cache: bool,
     ) -> Result<StoredBody, Error> {
         let sums = Checksums::new(&expect)?;
         self.check_writable()?;
@@ -121,8 +124,7 @@ impl ErasureSet {
         let mut reader = StripeReader { body, rest: Bytes::new(), received: 0, size_bytes, stripe_bytes };
         let mut stripe = reader.gather().await?;
         self.backpressure.admit(|| self.lacks_room()).await;
-        let mut writer =
-            BlobWriter::new(self, id, size_bytes.unwrap_or(stripe.len() as u64), key, expect.is_replica).await?;
+        let mut writer = BlobWriter::new(self, id, size_bytes.unwrap_or(stripe.len() as u64), key, skips_cache).await?;
         let sealed = cipher.is_some_and(|cipher| cipher.needs_crc);
         let sealed = sealed.then(|| crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme));
         let mut hashes = Hashes { md5: (!expect.is_replica).then(Md5::new), sums, sealed };
@@ -250,11 +252,12 @@ impl<'a> BlobWriter<'a> {
         id: Uuid,
         size_hint: u64,
         key: Option<Arc<DataKey>>,
-        is_replica: bool,
+        skips_cache: bool,
     ) -> Result<Self, Error> {
         let k = set.quorum.k;
         let code = set.code.clone().map_err(|e| Error::Invalid(e.to_string()))?;
         let blob = set.empty_blob(id);
+        let usually_read = if set.preferred_slots().is_some() { set.quorum.n } else { k };
         let mut writer = BlobWriter {
             drives: &set.drives,
             write_quorum: set.quorum.write(),
@@ -263,8 +266,7 @@ impl<'a> BlobWriter<'a> {
             blob,
             stripes: 0,
             least_shard_bytes: erasure::shard_bytes(size_hint, STRIPE_BYTES, k),
-            // Nobody waits for a replica, and parity is read only when a data shard is lost.
-            cached: if !is_replica && set.unread.expects_reader() { k } else { 0 },
+            cached: if skips_cache { 0 } else { usually_read },
             pin: set.pins.keep(id),
             resets: set.misses.resets(),
             output: ShardOutput::Inline(Vec::new()),
