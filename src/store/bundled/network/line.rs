@@ -81,7 +81,7 @@ pub async fn keep(
 
 /// Why an attempt to connect to the store failed.
 #[derive(Debug, thiserror::Error)]
-enum DialError {
+pub(super) enum DialError {
     /// The TLS handshake or the check of the store's certificate failed.
     #[error("{0}")]
     Tls(String),
@@ -115,20 +115,22 @@ pub(super) async fn maintain(
 ) {
     let mut pauses = backoff();
     let mut number = 0;
+    let mut replaced = None;
     loop {
-        let dialled = tokio::select! {
-            () = stop.cancelled() => break,
-            dialled = dial(&target, &identity, &tasks) => dialled,
-        };
+        let dialling = dial(replaced.take(), &target, &identity, &tasks);
+        let Some(dialled) = stop.run_until_cancelled(dialling).await else { break };
         failures.send_modify(|failures| failures.in_tls = matches!(dialled, Err(DialError::Tls(_))));
         let why = match dialled {
             Ok((sender, mut running)) => {
                 (pauses, number) = (backoff(), number + 1);
-                line.send_replace(Line::Up { number, sender });
+                line.send_replace(Line::Up { number, sender: sender.clone() });
                 tracing::info!(endpoint = target.endpoint, "Connected to the store.");
                 let ended = tokio::select! {
                     () = stop.cancelled() => break,
-                    () = tokio::time::sleep(RENEW) => continue,
+                    () = tokio::time::sleep(RENEW) => {
+                        replaced = Some(sender);
+                        continue;
+                    }
                     ended = &mut running => ended,
                 };
                 let why = match ended {
@@ -165,17 +167,28 @@ pub(super) async fn maintain(
     line.send_replace(Line::Down("this process is stopping".into()));
 }
 
-/// Connects, and checks that the other end is this site's store and speaks the same protocol version.
-async fn dial(
+/// Connects to the store. If the new connection has `replaced` another, that one must still work, because otherwise the store may
+/// have restarted or changed its primary in between.
+pub(super) async fn dial(
+    replaced: Option<Sender>,
     target: &Target,
     identity: &Identity,
     tasks: &TaskTracker,
 ) -> Result<(Sender, JoinHandle<hyper::Result<()>>), DialError> {
     let (sender, connection) = connect(target, identity).await?;
     let running = tasks.spawn(connection);
+    greet(target, sender.clone()).await?;
+    if let Some(replaced) = replaced {
+        greet(target, replaced).await?;
+    }
+    Ok((sender, running))
+}
+
+/// Checks that the other end is this site's store and speaks the same protocol version.
+async fn greet(target: &Target, sender: Sender) -> Result<(), DialError> {
     let hello = framed(&ApiRequest::from(ApiCall::Hello).to_bytes());
     let body = Full::new(hello).map_err(|never| match never {}).boxed_unsync();
-    let asked = tokio::time::timeout(HANDSHAKE_MAX, exchange(sender.clone(), ApiCall::Hello.operation(), body));
+    let asked = tokio::time::timeout(HANDSHAKE_MAX, exchange(sender, ApiCall::Hello.operation(), body));
     let answered = asked.await.map_err(|_| DialError::other("the store did not respond to the Hello request"))?;
     let answered = answered.map_err(|broken| DialError::Other(broken.0))?;
     match answered.map_err(DialError::other)?.0 {
@@ -188,7 +201,7 @@ async fn dial(
              configuration or apiEndpoint in the Site resource",
             target.origin
         ))),
-        ApiAnswer::Hello { .. } => Ok((sender, running)),
+        ApiAnswer::Hello { .. } => Ok(()),
         _ => Err(DialError::other("unexpected response to the Hello request")),
     }
 }

@@ -65,16 +65,21 @@ impl Served {
         (self.certificates, self.drives, self.addr)
     }
 
-    /// Connects to the store with the certificate in `folder`.
-    async fn dial(&self, folder: &str, change: impl FnOnce(&mut Target)) -> Arc<NetworkStore> {
+    /// Returns the store's address, and the certificate in `folder`.
+    async fn target(&self, folder: &str) -> (Target, Arc<Identity>) {
         let files = IdentityFiles::in_folder(&self.certificates.path().join(folder));
-        let identity = Arc::new(Identity::load(files).await.unwrap());
-        let mut target = Target {
+        let target = Target {
             endpoint: self.addr.to_string(),
             server_name: "localhost".into(),
             identity: certificate::store_id(TRUST, "here"),
             origin: "here".into(),
         };
+        (target, Arc::new(Identity::load(files).await.unwrap()))
+    }
+
+    /// Connects to the store with the certificate in `folder`.
+    async fn dial(&self, folder: &str, change: impl FnOnce(&mut Target)) -> Arc<NetworkStore> {
+        let (mut target, identity) = self.target(folder).await;
         change(&mut target);
         Arc::new(NetworkStore::start(target, identity, &self.tasks, self.stop.child_token()))
     }
@@ -178,4 +183,17 @@ fn an_older_store_is_recognized_by_its_response_to_an_unknown_operation() {
     let released = "POST /v1/Provision is no operation of this store; it speaks version 1";
     assert!(super::lacks_provision(&Error::Invalid(released.into())));
     assert!(!super::lacks_provision(&Error::Invalid("invalid bucket policy".into())));
+}
+
+#[tokio::test]
+async fn renewing_a_connection_fails_if_the_store_has_restarted_meanwhile() {
+    let served = Served::start().await;
+    let ((target, identity), tasks) = (served.target("here").await, TaskTracker::new());
+    let dial = |replaced| line::dial(replaced, &target, &identity, &tasks);
+    let (first, _) = dial(None).await.unwrap();
+    let (second, _) = dial(Some(first)).await.unwrap();
+    let (certificates, drives, addr) = served.die().await;
+    let _restarted = Served::over(certificates, drives, addr).await;
+    assert!(dial(Some(second)).await.is_err());
+    assert!(dial(None).await.is_ok());
 }
