@@ -51,6 +51,12 @@ pub fn unknown(why: Option<String>) -> u8 {
 
 /// Returns the exit code and the first line of the output.
 fn verdict(store: &StoreReport) -> (u8, String) {
+    if lacks_primary(store) {
+        return (
+            exit::DEGRADED,
+            "DEGRADED  nothing is healed while the store has no primary: isthmus store nodes".into(),
+        );
+    }
     let (all, online, needed) = (store.drives.len(), store.online(), store.needed_to_read());
     let healing = store.drives.iter().filter(|d| store.healing_of(d).is_some()).count();
     let in_sync = store.drives.iter().filter(|d| d.offline.is_none() && store.healing_of(d).is_none()).count();
@@ -81,10 +87,14 @@ fn verdict(store: &StoreReport) -> (u8, String) {
     (exit::DEGRADED, headline)
 }
 
+fn lacks_primary(store: &StoreReport) -> bool {
+    store.cluster.as_ref().is_some_and(|cluster| cluster.primary.is_none())
+}
+
 fn row(store: &StoreReport, drive: &DriveReport) -> Vec<String> {
     let healing = store.healing_of(drive);
     let (state, error) = match (healing, &drive.offline, &drive.slow) {
-        (Some(_), ..) if store.online() < store.needed_to_read() => ("waiting", None),
+        (Some(_), ..) if lacks_primary(store) || store.online() < store.needed_to_read() => ("waiting", None),
         (Some(healing), _, slow) => (healing.state(), slow.as_ref()),
         (None, Some(why), _) => ("offline", Some(why)),
         (None, None, Some(why)) => ("slow", Some(why)),
@@ -106,6 +116,7 @@ mod tests {
     use super::*;
     use crate::report::HealingReport;
     use crate::report::redundancy::tests::{store, with_lost_versions};
+    use storage_engine::object::cluster::ClusterReport;
 
     fn word(store: &StoreReport) -> (u8, String) {
         let (code, headline) = verdict(store);
@@ -124,6 +135,18 @@ mod tests {
         assert!(verdict(&store("....", Some(1))).1.starts_with("HEALING  redundancy is reduced"));
         let lost = "DEGRADED  1 version is lost: isthmus store lost";
         assert_eq!(verdict(&with_lost_versions("....", 1)), (exit::DEGRADED, lost.into()));
+    }
+
+    #[test]
+    fn a_store_on_several_nodes_heals_only_with_a_primary() {
+        let with = |primary| StoreReport {
+            cluster: Some(ClusterReport { primary, ..ClusterReport::default() }),
+            ..store("xr..", Some(0))
+        };
+        assert!(verdict(&with(Some("node1".into()))).1.contains("1 healing, 1 offline: check the nodes"));
+        let read_only = with(None);
+        assert_eq!(word(&read_only), (exit::DEGRADED, "DEGRADED".into()));
+        assert_eq!(row(&read_only, &read_only.drives[1])[1], "waiting");
     }
 
     #[test]

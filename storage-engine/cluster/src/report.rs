@@ -2,6 +2,7 @@
 use crate::Member;
 use crate::state::founding;
 use crate::state::{NodeState, Nodes, Peer, Stage};
+use std::collections::BTreeSet;
 use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
 
 /// Why a node should not get requests, and no other node should be stopped.
@@ -13,6 +14,8 @@ pub enum NotReady {
     Unchecked,
     #[error("waiting for this node's drives to catch up")]
     CatchingUp,
+    #[error("a drive of this node has failed or is being rebuilt, so stopping another node would stop writes")]
+    DriveMissing,
     #[error("waiting for the other nodes")]
     NoPrimary,
 }
@@ -26,13 +29,23 @@ pub fn readiness(nodes: &Nodes) -> Result<(), NotReady> {
     match nodes.primary() {
         _ if own.is_stopping => Err(NotReady::Stopping),
         Some((_, primacy)) if primacy.is_unchecked => Err(NotReady::Unchecked),
-        Some(_) if has_caught_up => Ok(()),
-        Some(_) => Err(NotReady::CatchingUp),
+        Some(_) if !has_caught_up => Err(NotReady::CatchingUp),
+        Some(_) if uses_up_redundancy(nodes) => Err(NotReady::DriveMissing),
+        Some(_) => Ok(()),
         // Requests wait for the end of an election.
         None if own.role != NodeRole::ReadOnly && own.has_caught_up => Ok(()),
         None if own.role == NodeRole::ReadOnly && can_read && !is_cut_off && has_served(nodes) => Ok(()),
         None => Err(NotReady::NoPrimary),
     }
+}
+
+/// Whether this node must count as the one that may be down, which keeps a PodDisruptionBudget from evicting another.
+/// It stays ready if no intact node is left to take the requests.
+fn uses_up_redundancy(nodes: &Nodes) -> bool {
+    let is_intact = |state: &NodeState| state.voting_drives == nodes.layout.drives_per_node;
+    !is_intact(nodes.own())
+        && nodes.voting_drives() < nodes.layout.quorum().write() + nodes.layout.drives_per_node
+        && nodes.up().any(|(_, state)| is_intact(state) && state.has_caught_up && !state.is_stopping)
 }
 
 /// Whether the store has ever had a primary.
@@ -43,7 +56,7 @@ pub fn has_served(nodes: &Nodes) -> bool {
 pub fn describe(nodes: &Nodes, members: &[Member]) -> ClusterReport {
     let node = |(node, Member { name, address }): (usize, Member)| {
         let (role, problems) = match &nodes.peers[node] {
-            Peer::Up { state, .. } => (state.role, node_problems(nodes, node, state)),
+            Peer::Up { state, .. } => (state.role, node_problems(nodes, members, node, state)),
             Peer::Down(why) => (NodeRole::Down, vec![why.clone()]),
             Peer::Refused(why) => (NodeRole::Refused, vec![why.clone()]),
         };
@@ -66,7 +79,7 @@ pub fn describe(nodes: &Nodes, members: &[Member]) -> ClusterReport {
     }
 }
 
-fn node_problems(nodes: &Nodes, node: usize, state: &NodeState) -> Vec<String> {
+fn node_problems(nodes: &Nodes, members: &[Member], node: usize, state: &NodeState) -> Vec<String> {
     let mut problems = Vec::from_iter(state.raft_problem.clone());
     let expected = nodes.own().store.or_else(|| founding::usual_store(nodes));
     let has_several = founding::first_group(nodes) == Err(founding::Obstacle::SeveralStores);
@@ -78,6 +91,10 @@ fn node_problems(nodes: &Nodes, node: usize, state: &NodeState) -> Vec<String> {
             None => problems.extend(directory.problem.clone()),
         }
     }
+    let (voting, all) = (state.voting_drives, nodes.layout.drives_per_node);
+    if voting < all && problems.is_empty() && has_served(nodes) {
+        problems.push(format!("drives offline or being rebuilt: {} of {all}", all - voting));
+    }
     if let Some(seconds) = nodes.clock_error(node) {
         let (seconds, direction) = (seconds.unsigned_abs(), if seconds > 0 { "ahead of" } else { "behind" });
         problems.push(format!("its clock is {seconds} s {direction} the other nodes, so it cannot be the primary"));
@@ -86,10 +103,12 @@ fn node_problems(nodes: &Nodes, node: usize, state: &NodeState) -> Vec<String> {
     if primary.is_some_and(|primary| primary.accounts_digest != state.accounts_digest) {
         problems.push("its configured users, keys or policies differ from those of the primary".into());
     }
-    let lacking =
-        primary.iter().flat_map(|primary| &primary.master_keys).filter(|key| !state.master_keys.contains(key));
-    for (name, _) in lacking.filter_map(|key| key.rsplit_once(':')) {
-        problems.push(format!("its master key {name} is missing, or differs from that of the primary"));
+    let lacking = nodes.missing_keys(state).into_iter().filter_map(|key| Some(key.rsplit_once(':')?.0));
+    for name in lacking.collect::<BTreeSet<_>>() {
+        problems.push(format!("its master key {name} is missing, or differs from that of another node"));
+    }
+    for other in state.unreachable.iter().filter(|other| nodes.state(**other).is_some()) {
+        problems.push(format!("it cannot connect to {}", members[*other].name));
     }
     problems
 }

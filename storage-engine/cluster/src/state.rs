@@ -5,6 +5,7 @@ pub mod founding;
 
 use crate::Layout;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage_engine::clock::SKEW_MAX_MILLIS;
 use storage_engine::object::cluster::NodeRole;
@@ -191,6 +192,17 @@ impl Nodes {
             differences.filter(|seconds| seconds.unsigned_abs() > SKEW_MAX_MILLIS / 1000).collect();
         large.sort_unstable();
         (large.len() * 2 >= self.up().count()).then(|| large[large.len() / 2])
+    }
+
+    /// Whether this node lacks a master key that most nodes have, so that it could not decrypt their objects.
+    pub fn lacks_usual_key(&self) -> bool {
+        let holders = |key: &String| self.up().filter(|(_, state)| state.master_keys.contains(key)).count();
+        self.missing_keys(self.own()).into_iter().any(|key| holders(key) * 2 > self.up().count())
+    }
+
+    /// Returns the master keys that some node has, but not the one in `state`.
+    pub fn missing_keys(&self, state: &NodeState) -> BTreeSet<&String> {
+        self.up().flat_map(|(_, other)| &other.master_keys).filter(|key| !state.master_keys.contains(key)).collect()
     }
 
     /// Returns the node that should be the next primary. During a rollout, the one that started last is already updated.

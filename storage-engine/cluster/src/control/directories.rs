@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 use storage_engine::drive::folder::{self, CLUSTER, SetLayout};
 use storage_engine::drive::superblock::Superblock;
@@ -49,6 +49,7 @@ struct Place {
     /// Held while a thread uses the directory, so that a hung one takes only one thread.
     turn: Arc<tokio::sync::Mutex<()>>,
     saved: Mutex<Option<Saved>>,
+    warning: Once,
 }
 
 impl Place {
@@ -59,8 +60,12 @@ impl Place {
 
     fn survey(&self) -> Directory {
         // A damaged copy counts as missing, and the next change replaces it.
-        let text = fs::read(self.path.join(CLUSTER).join(STATE_FILE)).unwrap_or_default();
-        let saved = serde_json::from_slice::<Saved>(&text).ok();
+        let file = self.path.join(CLUSTER).join(STATE_FILE);
+        let parsed = fs::read(&file).ok().map(|text| serde_json::from_slice::<Saved>(&text));
+        if let Some(Err(error)) = &parsed {
+            self.warning.call_once(|| tracing::warn!(file = %file.display(), %error, "Ignoring damaged Raft state."));
+        }
+        let saved = parsed.and_then(Result::ok);
         let (drive_of, usable) = match folder::inspect(&self.path) {
             Ok(block) => {
                 let layout = SetLayout { store: block.store, ..self.layout };
@@ -134,8 +139,9 @@ impl Directories {
     pub fn new(shared: Arc<Shared>, paths: Vec<PathBuf>) -> Directories {
         let layout =
             SetLayout { store: Uuid::nil(), drives: shared.layout.drives() as u8, parity: shared.layout.parity as u8 };
-        let place =
-            |(path, slot)| Arc::new(Place { path, slot, layout, turn: Arc::default(), saved: Mutex::default() });
+        let place = |(path, slot)| {
+            Arc::new(Place { path, slot, layout, turn: Arc::default(), saved: Mutex::default(), warning: Once::new() })
+        };
         let places = paths.into_iter().zip(shared.layout.slots_of(shared.node)).map(place).collect();
         Directories { shared, places, latest: Arc::default() }
     }

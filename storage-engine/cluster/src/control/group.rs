@@ -19,6 +19,8 @@ const TICK: Duration = Duration::from_millis(100);
 const RESTART_PAUSE: Duration = Duration::from_secs(2);
 /// A node whose request threads have not run for this many ticks gives up being the primary.
 const STUCK_TICKS: u32 = 200;
+/// A node that lacks a master key is a candidate only after this many ticks without a primary.
+const LAST_RESORT_TICKS: u32 = 100;
 
 /// Takes part in the store's Raft group until the future is dropped.
 pub async fn run(shared: &Arc<Shared>, directories: &Arc<Directories>) {
@@ -93,6 +95,7 @@ async fn take_part(shared: &Arc<Shared>, file: &Arc<StateFile>) -> io::Result<Sa
         consensus.found().await.map_err(io::Error::other)?;
     }
     let mut stuck_ticks = 0;
+    let mut vacant_ticks = 0u32;
     loop {
         let view = consensus.view().borrow().clone();
         if let Some(failure) = view.failure {
@@ -106,7 +109,9 @@ async fn take_part(shared: &Arc<Shared>, file: &Arc<StateFile>) -> io::Result<Sa
         let is_fit = nodes.clock_error(shared.node).is_none() && stuck_ticks < STUCK_TICKS;
         // A node whose new address the others do not know yet could win an election, but nobody could forward to it.
         let is_reachable = nodes.has_majority(|state| !state.unreachable.contains(&shared.node));
-        let is_candidate = is_fit && is_reachable && !nodes.own().is_stopping;
+        vacant_ticks = if nodes.primary().is_some() { 0 } else { vacant_ticks.saturating_add(1) };
+        let yields = nodes.lacks_usual_key() && vacant_ticks < LAST_RESORT_TICKS;
+        let is_candidate = is_fit && is_reachable && !yields && !nodes.own().is_stopping;
         consensus.set_candidate(is_candidate);
         shared.update(|state| {
             (state.group, state.raft_problem) = (Some(group.clone()), None);

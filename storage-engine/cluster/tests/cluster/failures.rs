@@ -120,6 +120,28 @@ async fn a_node_and_a_drive_down_leave_the_store_readable() {
 }
 
 #[tokio::test]
+async fn a_node_with_a_failed_drive_is_not_ready_unless_no_node_is_intact() {
+    let cluster = Cluster::healthy().await;
+    cluster.put(0, &["key"]).await;
+    cluster.until_healthy().await;
+    let drive = |node: usize| &cluster.configurations[node].store.drives[0];
+    let fail = |node| std::fs::rename(drive(node), tempfile::tempdir_in(cluster.dir.path()).unwrap().keep()).unwrap();
+    let ready = || (0..NODES).filter(|node| cluster.handle(*node).readiness().is_ok()).collect::<Vec<_>>();
+    fail(1);
+    cluster.until("only that node is not ready", || ready() == [0, 2, 3]).await;
+    assert!(cluster.handle(1).readiness().unwrap_err().to_string().contains("would stop writes"));
+    cluster.until_reported(0, "drives offline or being rebuilt: 1 of 2").await;
+    cluster.holds(1, &["key"]).await;
+    std::fs::create_dir(drive(1)).unwrap();
+    cluster.until_healthy().await;
+    (0..NODES - 1).for_each(fail);
+    cluster.until("only the intact node is ready", || ready() == [3]).await;
+    fail(3);
+    cluster.until("all nodes take reads", || ready().len() == NODES).await;
+    cluster.holds(1, &["key"]).await;
+}
+
+#[tokio::test]
 async fn nodes_that_return_empty_or_restored_are_rebuilt() {
     let mut cluster = Cluster::healthy().await;
     cluster.put(0, &["deleted", "large"]).await;
@@ -218,6 +240,7 @@ async fn a_node_that_nobody_can_dial_is_not_elected() {
     cluster
         .until("a reachable node leads", || (0..3).any(|node| cluster.handle(node).primary_objects().is_some()))
         .await;
+    cluster.until_reported(3, "it cannot connect to n3").await;
 }
 
 #[tokio::test]

@@ -121,3 +121,23 @@ async fn different_master_keys_of_one_name_are_reported_and_encrypt_nothing() {
     let encrypted = Call::new("PUT", "/box/secret").header("x-amz-server-side-encryption", "AES256").body(b"secret");
     cluster.call(0, encrypted).await.expect(503);
 }
+
+#[tokio::test]
+async fn a_missing_master_key_is_reported_in_any_role_and_rules_out_a_candidate() {
+    let mut cluster = Cluster::healthy().await;
+    let [primary, a, b, c] = cluster.until_healthy().await;
+    let keys = cluster.dir.path().join("keys");
+    std::fs::write(&keys, format!("late:{}=", "A".repeat(43))).unwrap();
+    for node in [a, b, c] {
+        cluster.stop(node).await;
+        cluster.configurations[node].store.encryption_keys_file = Some(keys.clone());
+        cluster.start(node).await;
+        cluster.until("the node is ready", || cluster.handle(node).readiness().is_ok()).await;
+    }
+    let is_reported = || cluster.handle(a).report().nodes[primary].problems.concat().contains("late is missing");
+    cluster.until("the key is missing on the primary", is_reported).await;
+    let move_to = |node| cluster.command(a, Command::MovePrimary { to: Some(format!("n{node}")) });
+    move_to(a).await.unwrap();
+    assert!(move_to(primary).await.unwrap_err().to_string().contains("cannot become the primary"));
+    assert!(is_reported());
+}

@@ -104,7 +104,9 @@ async fn a_running_store_does_not_use_a_foreign_drive_or_a_wrong_clock() {
     cluster.configurations[3].clock_ahead_millis = 180_000;
     cluster.start(3).await;
     cluster.until_reported(0, "foreign7 belongs to another store").await;
-    cluster.until("the node is ready", || cluster.handle(3).readiness().is_ok()).await;
+    cluster
+        .until("the node has joined", || cluster.handle(3).readiness() == Err(storage_cluster::NotReady::DriveMissing))
+        .await;
     let refused = cluster.command(0, Command::MovePrimary { to: Some("n3".into()) }).await.unwrap_err();
     assert!(refused.to_string().ends_with("the candidates are n0, n1, n2"), "{refused}");
     cluster.put(3, &["key"]).await;

@@ -103,8 +103,10 @@ async fn restart_before_the_record() -> Verdict {
         }
         cluster.network.repair();
     };
-    tokio::join!(clients.put(&primary.objects, KEY, LARGE, Some(None)), restart);
-    check_without(&mut cluster, 0, KEY).await
+    let (is_acknowledged, ()) = tokio::join!(clients.put(&primary.objects, KEY, LARGE, Some(None)), restart);
+    check_without(&mut cluster, 0, KEY).await?;
+    assert!(!is_acknowledged, "only two drives have their shard");
+    Ok(())
 }
 
 /// Two primaries write one null version in the same millisecond, and a drive that has the first write gets the second.
