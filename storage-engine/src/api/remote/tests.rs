@@ -104,3 +104,12 @@ async fn a_read_is_dropped_with_its_reader_and_their_number_is_limited() {
     let state = reads.0.state();
     assert!(state.waiting.is_empty() && state.readers.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_primary_does_not_reuse_the_numbers_of_reads() {
+    let first_number = async || {
+        let (reads, buckets) = (RemoteReads::default(), buckets());
+        tokio::join!(reads.next(&buckets, SOON), reads.find("orders", "there", None)).0.unwrap().number
+    };
+    assert_ne!(first_number().await, first_number().await);
+}
