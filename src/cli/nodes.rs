@@ -3,6 +3,7 @@
 //! They connect to the node port with the store's certificate, so they need neither a primary nor a replicator.
 use super::output::{self, Format};
 use crate::report::health::node_reasons;
+use crate::setup::node::STORE;
 use crate::{config, exit};
 use serde::Serialize;
 use std::path::PathBuf;
@@ -58,7 +59,8 @@ pub async fn recover(args: &Args) -> u8 {
 
 /// Sends a command and prints its result. The error is the exit code.
 async fn send(args: &Args, command: Command) -> Result<ClusterReport, u8> {
-    let settings = config::store(&args.config).map_err(|problems| {
+    let file = if args.config.is_dir() { args.config.join(STORE) } else { args.config.clone() };
+    let settings = config::store(&file).map_err(|problems| {
         problems.iter().for_each(|problem| eprintln!("isthmus: {problem}"));
         exit::USAGE
     })?;

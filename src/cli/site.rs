@@ -116,7 +116,8 @@ fn find_or_make(args: &Args, typed: &Typed) -> Result<Prepared, String> {
         if config.is_dir() {
             return Err(format!("{0} is a directory; run: isthmus site {0}", config.display()));
         }
-        return Ok(Prepared { config, reserved: Vec::new(), dir: None, is_node: false, next_steps: Vec::new() });
+        let is_node = node::is_configured_by(&config);
+        return Ok(Prepared { config, reserved: Vec::new(), dir: None, is_node, next_steps: Vec::new() });
     };
     if dir.is_file() {
         return Err(format!("{0} is a file; run: isthmus site --config {0}", dir.display()));

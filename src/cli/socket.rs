@@ -16,6 +16,7 @@ use tokio::net::UnixStream;
 
 /// Longest wait for an answer. The process answers from memory, or after asking its store with a shorter timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
+const NODE_HINT: &str = "only the first node answers this command, once the store is set up; try `isthmus store nodes`";
 
 /// Why a request to the admin socket failed.
 #[derive(Debug)]
@@ -113,8 +114,7 @@ async fn read<T: DeserializeOwned>(
     timeout: Duration,
 ) -> Result<T, Error> {
     let answer = tokio::time::timeout(timeout, answer).await;
-    let late = || anyhow::anyhow!("no response from {} within {}s", socket.display(), timeout.as_secs());
-    let (status, body) = answer.map_err(|_| Error::Unknown(late()))?.map_err(Error::Unknown)?;
+    let (status, body) = answer.map_err(|_| Error::Unknown(timeout_error(socket, timeout)))?.map_err(Error::Unknown)?;
     let text = || String::from_utf8_lossy(&body).trim().to_string();
     match () {
         () if status.is_client_error() => Err(Error::Refused(text())),
@@ -132,7 +132,7 @@ async fn read<T: DeserializeOwned>(
 pub async fn get<T: DeserializeOwned>(socket: &Path, path: &str) -> anyhow::Result<T> {
     let (status, body) = tokio::time::timeout(TIMEOUT, fetch(socket, Method::GET, path, None))
         .await
-        .with_context(|| format!("no response from {} within {}s", socket.display(), TIMEOUT.as_secs()))??;
+        .map_err(|_| timeout_error(socket, TIMEOUT))??;
     if !status.is_success() {
         bail!("{}: {status}: {}", socket.display(), String::from_utf8_lossy(&body).trim());
     }
@@ -168,10 +168,20 @@ async fn fetch(
     }
 }
 
+fn is_of_node(socket: &Path) -> bool {
+    socket.parent().is_some_and(crate::setup::node::exists)
+}
+
+fn timeout_error(socket: &Path, timeout: Duration) -> anyhow::Error {
+    let hint = if is_of_node(socket) { format!(" ({NODE_HINT})") } else { String::new() };
+    anyhow::anyhow!("no response from {} within {}s{hint}", socket.display(), timeout.as_secs())
+}
+
 /// Adds the socket's path and the likely remedy to the error of a connection attempt.
 fn connect_error(socket: &Path, error: io::Error) -> anyhow::Error {
     let hint = match error.kind() {
         io::ErrorKind::PermissionDenied => "run the command as the user that runs the process",
+        _ if is_of_node(socket) => NODE_HINT,
         _ => "is the process running?",
     };
     anyhow::Error::new(error).context(format!("cannot connect to {} ({hint})", socket.display()))

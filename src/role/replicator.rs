@@ -37,6 +37,7 @@ async fn serve(settings: config::Replicator) -> Result<(), Failed> {
 
 /// A store node in this process, which the replicator uses instead of the store that the Site resource names.
 pub(super) struct LocalNode<'a> {
+    pub handle: storage_cluster::ClusterHandle,
     /// The address of the node's private API.
     pub endpoint: String,
     /// The node's certificate, which the replicator presents too. Those of all nodes are valid for `localhost`.
@@ -86,6 +87,8 @@ pub(super) async fn serve_until(
     write_ports(ports_file.as_deref(), &addresses).map_err(Internal)?;
     if let Some(node) = node {
         (node.listening)(&addresses);
+        // Every worker would log a warning, which hides the commands that were just printed for the other nodes.
+        stop.run_until_cancelled(node.handle.joined()).await;
     }
 
     trace::at_site(&site.site_id);

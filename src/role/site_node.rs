@@ -43,7 +43,7 @@ async fn serve(
     // The links need the node while they drain, so it stops after the replicator.
     let stop_node = if replicator.is_some() { CancellationToken::new() } else { stop.clone() };
     let options = OpenOptions::default();
-    let (bound, node) =
+    let (bound, handle, node) =
         Box::pin(node::start(file, store, cluster, new_store, options, &mut reserved, stop_node.clone())).await?;
     let announce = |replicator: &Json| {
         listening(&json!({
@@ -55,7 +55,7 @@ async fn serve(
         return node.await;
     };
     let endpoint = bound["api"].as_str().context("the private API is not bound").map_err(Internal)?.to_owned();
-    let local = LocalNode { endpoint, files, reserved, listening: &announce };
+    let local = LocalNode { handle, endpoint, files, reserved, listening: &announce };
     let (stored, replicated) = tokio::join!(
         async {
             let _then = stop.clone().drop_guard();

@@ -58,6 +58,8 @@ async fn four_commands_create_a_site_that_replicates_and_outlives_its_first_node
     let lines = printed(&first).await;
     let [second, third, fourth] = start_others(dir, &lines).await;
     succeeds(dir, "status --socket 1/fra").await;
+    assert!(said(dir, "status --socket 2/fra-node2", 2).contains("only the first node"));
+    succeeds(dir, "store nodes --config 2/fra-node2").await;
     for file in ["store", "replicator"] {
         said(dir, &format!("check --config 1/fra/{file}.yaml"), 0);
     }
@@ -75,6 +77,14 @@ async fn four_commands_create_a_site_that_replicates_and_outlives_its_first_node
     let first = start(dir, "1", "fra --token-file ../token --node node1 --listen 127.0.0.1:0").await;
     succeeds(dir, "store heal-status --socket 1/fra").await;
     assert_eq!(arrives(&first.client(), "meanwhile").await, b"meanwhile");
+
+    let (client, secret) = (first.client(), first.said("secret key").to_owned());
+    process::kill(first.process).await;
+    fs::write(&first.log, "").unwrap();
+    let _service = process::spawn(&dir.join("1"), &["site", "--config", "fra/store.yaml"]);
+    succeeds(dir, "store heal-status --socket 1/fra").await;
+    assert_eq!(arrives(&client, "meanwhile").await, b"meanwhile");
+    assert!(!fs::read_to_string(&first.log).unwrap().contains(&secret));
 
     process::kill(fourth.process).await;
     let fourth = start(dir, "4", &lines[2]).await;
@@ -137,6 +147,7 @@ async fn wrong_tokens_and_member_lists_are_refused_and_write_nothing() {
         (format!("new --token {head}"), "cut off"),
         ("new --token isthmus1-abc".into(), "isthmus join"),
         ("new --token-file missing".into(), "cannot read missing"),
+        (format!("new --token-file {token}"), "expects the name of a file"),
         ("new --node node2".into(), "needs a node token"),
         (format!("new --token {token}"), "choose one with --node"),
         (format!("new --token {token} --node node5"), "not in the member list"),

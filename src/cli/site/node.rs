@@ -8,7 +8,7 @@ use super::lines::Typed;
 use super::{Args, Prepared, again, some};
 use crate::config::{self, Problem};
 use crate::document;
-use crate::setup::node::token::NodeToken;
+use crate::setup::node::token::{NodeToken, PREFIX};
 use crate::setup::node::{self, STORE, members};
 use crate::setup::{self, Found};
 use anyhow::{Context, Error, anyhow, bail, ensure};
@@ -57,12 +57,20 @@ impl NodeArgs {
     fn read_token(&self) -> anyhow::Result<Option<NodeToken>> {
         let (source, text) = match (&self.token, &self.token_file, std::env::var_os(TOKEN_VARIABLE)) {
             (Some(text), _, _) => ("--token", text.clone()),
+            (None, Some(file), _) if file.to_string_lossy().starts_with(PREFIX) && !file.exists() => {
+                bail!("--token-file expects the name of a file; pass the token itself in {TOKEN_VARIABLE}")
+            }
             (None, Some(file), _) => ("--token-file", read_text(file)?),
             (None, None, Some(text)) => (TOKEN_VARIABLE, text.to_string_lossy().into_owned()),
             (None, None, None) => return Ok(None),
         };
         NodeToken::read(&text).context(source).map(Some)
     }
+}
+
+/// Whether `file` is the configuration in a node's directory.
+pub(super) fn is_configured_by(file: &Path) -> bool {
+    file.ends_with(STORE) && read_yaml(file).is_ok_and(|settings| settings.get("cluster").is_some())
 }
 
 /// Finds the node's configuration, and creates its directory if needed.

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::path::Path;
 use std::sync::Arc;
-use storage_cluster::{ClusterNode, ClusterSettings};
+use storage_cluster::{ClusterHandle, ClusterNode, ClusterSettings};
 use storage_engine::clock::SystemClock;
 use storage_engine::node::{OpenOptions, Standby, StoreNode};
 use storage_engine::version::Origin;
@@ -27,12 +27,12 @@ pub(super) async fn serve(
     options: OpenOptions,
 ) -> Result<(), Failed> {
     let stop = shutdown::on_signal().context("cannot install the signal handlers").map_err(Internal)?;
-    let (_, node) = start(file, settings, cluster, new_store, options, &mut Vec::new(), stop).await?;
+    let (.., node) = start(file, settings, cluster, new_store, options, &mut Vec::new(), stop).await?;
     node.await
 }
 
-/// Binds the node's listeners, or takes them from `reserved`. Returns their addresses, and a future that runs the node until
-/// `stop` is cancelled.
+/// Binds the node's listeners, or takes them from `reserved`. Returns their addresses, a handle, and a future that runs the
+/// node until `stop` is cancelled.
 pub(in crate::role) async fn start(
     file: &Path,
     mut settings: config::Store,
@@ -41,7 +41,7 @@ pub(in crate::role) async fn start(
     options: OpenOptions,
     reserved: &mut Vec<std::net::TcpListener>,
     stop: CancellationToken,
-) -> Result<(serde_json::Value, BoxFuture<'static, Result<(), Failed>>), Failed> {
+) -> Result<(serde_json::Value, ClusterHandle, BoxFuture<'static, Result<(), Failed>>), Failed> {
     let marker = StartMarker::beside(file, &settings.origin);
     settings.store.had_store = marker.exists() && !new_store;
     let private_files = PrivateFiles::prepare(Some(&settings.store), None).with_secret(&settings.api.files.key);
@@ -83,10 +83,11 @@ pub(in crate::role) async fn start(
         readiness: Box::new(move || handle.readiness()),
         stop: stop.clone(),
     };
+    let handle = node.handle();
     let running = node.run(stop);
     let serving = async move {
         let _after_joining = after_joining;
         serve_until_stopped(admin, state, tokio::spawn(async { running.await.context("the node has failed") })).await
     };
-    Ok((addresses, serving.boxed()))
+    Ok((addresses, handle, serving.boxed()))
 }
