@@ -82,9 +82,7 @@ def rate(measure: str, nodes: list[Node], seconds: float) -> tuple[float, int]:
 
 def silent_follower(store: Store, seconds: float) -> int:
     """Reads through the other three nodes before and after a follower is paused. Returns the number of errors."""
-    # The primary reads small objects from the next node, so that one is the worst to lose.
-    follower = store.nodes[(store.nodes.index(store.restore()[0]) + 1) % len(store.nodes)]
-    others = [node for node in store.nodes if node is not follower]
+    *others, follower = store.restore()
     requests = gets(SMALL_PATHS, SMALL)
     os.sync()
     before = Traffic(others, 15, requests).run(seconds)

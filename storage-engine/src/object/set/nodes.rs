@@ -13,8 +13,7 @@ const SEND_LOCKS: usize = 32;
 
 /// The state of a set whose drives are on several nodes.
 pub(super) struct AcrossNodes {
-    /// The orders in which reads ask the drives. Each begins with the local ones, and goes on with the same next node, so
-    /// that concurrent reads share their messages.
+    /// The orders in which reads ask the drives. Each begins with the local ones, and goes on node by node.
     orders: Vec<Vec<Arc<dyn StoreDrive>>>,
     local: Range<usize>,
     sending: [Mutex<()>; SEND_LOCKS],
@@ -42,12 +41,13 @@ impl AcrossNodes {
 impl ErasureSet {
     /// Makes this the set of a primary that has fenced the drives with `epoch`, or without one that of a read-only node.
     pub(in crate::object) fn across_nodes(self, quorum: SetQuorum, epoch: Option<u64>, local: Range<usize>) -> Self {
-        let (all, per_node) = (self.drives.len(), local.len().max(1));
-        let slot =
-            |turn: usize, rank: usize| (local.start + rank / per_node * per_node + (rank + turn) % per_node) % all;
-        let order = |turn: usize| (0..all).map(|rank: usize| self.drives[slot(turn, rank)].clone()).collect();
+        let (near, far): (Vec<_>, Vec<_>) = self.drives.iter().partition(|drive| local.contains(&drive.slot()));
+        let order = |turn: usize| {
+            let near = near.iter().cycle().skip(turn).take(near.len());
+            near.chain(far.iter().cycle().skip(turn).take(far.len())).map(|drive| Arc::clone(drive)).collect()
+        };
         let nodes = AcrossNodes {
-            orders: (0..per_node).map(order).collect(),
+            orders: (0..far.len().max(1)).map(order).collect(),
             local,
             sending: Default::default(),
             adoption: RwLock::default(),
@@ -75,7 +75,7 @@ impl ErasureSet {
         self.nodes.as_ref().map_or(&self.drives, |nodes| &nodes.orders[0])
     }
 
-    /// Returns this node's slots if reads should use their shards, even parity. That is worth the decoding if they hold at
+    /// Returns this node's slots if reads should use their shard files, even parity. That is worth the decoding if they hold at
     /// least half of a stripe.
     pub(super) fn preferred_slots(&self) -> Option<Range<usize>> {
         self.nodes.as_ref().map(|nodes| nodes.local.clone()).filter(|local| 2 * local.len() >= self.quorum.k)

@@ -2,7 +2,7 @@
 //!
 //! Normally only data shards are read. Where one is missing, unreachable, late or corrupt, the stripe is decoded from
 //! any k shards. One stripe is read ahead. A range that ends within a stripe reads only the blocks it needs, unless the
-//! stripe must be decoded. On several nodes, local parity is preferred to remote data.
+//! stripe must be decoded. On several nodes, local parity files are preferred to remote data.
 use super::{INLINE_WORK_BYTES, needs_files};
 use crate::drive::interface::{RequestError, StoreDrive};
 use crate::drive::{self};
@@ -73,14 +73,9 @@ impl ErasureSet {
 
     /// Creates a reader for a blob of `record` that reports the damage it meets to the healer.
     pub(super) fn reporting_reader(&self, record: &Record, blob: &Blob, missing: u32) -> BlobReader {
-        // Between these sizes, parity is dropped from the page cache after it is written.
-        let has_cached_parity =
-            blob.size_bytes <= INLINE_WORK_BYTES as u64 || needs_files(blob.size_bytes, blob.k.into());
-        let fits = |code: &Arc<Code>| (code.k(), code.m()) == (blob.k.into(), blob.m.into());
         BlobReader {
-            code: self.code.clone().ok().filter(fits),
             faults: Some(self.faults.reporter(record, blob.id)),
-            preferred_slots: self.preferred_slots().filter(|_| has_cached_parity),
+            preferred_slots: self.preferred_slots().filter(|_| needs_files(blob.size_bytes, blob.k.into())),
             ..BlobReader::new(&self.drives, blob, missing)
         }
     }
@@ -94,8 +89,6 @@ pub(super) struct BlobReader {
     absent: AtomicU32,
     faults: Option<FaultReporter>,
     preferred_slots: Option<Range<usize>>,
-    /// The blob's erasure code, if it does not have to be computed.
-    code: Option<Arc<Code>>,
 }
 
 /// Why shards of a stripe could not be read.
@@ -116,7 +109,6 @@ impl BlobReader {
             absent: AtomicU32::new(absent),
             faults: None,
             preferred_slots: None,
-            code: None,
         }
     }
     fn is_absent(&self, shard: usize) -> bool {
@@ -128,13 +120,8 @@ impl BlobReader {
         self.is_absent(shard) || self.drives[self.blob.slot(shard, self.drives.len())].is_avoided()
     }
 
-    /// Ranks a shard by the cost of fetching it. For a small stripe that is the number of nodes to ask, so the ranks go node by
-    /// node. For a large one it is the bytes, so all other nodes are equal.
-    fn distance(&self, shard: usize, slice: &Slice) -> usize {
-        let Some(local) = &self.preferred_slots else { return 0 };
-        let drives = self.drives.len();
-        let nodes = (self.blob.slot(shard, drives) + drives - local.start) % drives / local.len();
-        if slice.data_bytes <= INLINE_WORK_BYTES { nodes } else { nodes.min(1) }
+    fn is_preferred(&self, shard: usize) -> bool {
+        self.preferred_slots.as_ref().is_some_and(|slots| slots.contains(&self.blob.slot(shard, self.drives.len())))
     }
 
     /// Reads the requested byte range of one stripe.
@@ -210,19 +197,16 @@ impl BlobReader {
         }
     }
 
-    /// Decodes all data of a stripe from any k of its shards. Near shards and data shards are asked first. The avoided ones,
+    /// Decodes all data of a stripe from any k of its shards. Local shards and data shards are asked first. The avoided ones,
     /// and those in the bitmask `late`, are asked last.
     async fn decode(self: Arc<Self>, slice: Slice, late: u32) -> Result<Vec<Bytes>, Error> {
         let invalid =
             |err: crate::erasure::code::Error| Error::Corrupt(format!("cannot decode blob {}: {err}", self.blob.id));
-        let code = match &self.code {
-            Some(code) => code.clone(),
-            None => Arc::new(Code::new(self.blob.k.into(), self.blob.m.into()).map_err(invalid)?),
-        };
+        let code = Code::new(self.blob.k.into(), self.blob.m.into()).map_err(invalid)?;
         let piece = piece_bytes(slice.data_bytes, code.k());
         let mut order: Vec<usize> = (0..code.shards()).collect();
         order.sort_by_cached_key(|&shard| {
-            (self.is_avoided(shard) || late & (1 << (shard & 31)) != 0, self.distance(shard, &slice))
+            (self.is_avoided(shard) || late & (1 << (shard & 31)) != 0, !self.is_preferred(shard))
         });
         let mut losses = ShardLosses::default();
         let (reader, stripe) = (&*self, &slice);

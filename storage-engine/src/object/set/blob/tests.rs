@@ -326,17 +326,6 @@ fn store_on_node(node: usize) -> Store {
     Store { set: store.set.across_nodes(quorum, None, 2 * node..2 * node + 2), ..store }
 }
 
-#[tokio::test]
-async fn a_small_read_uses_this_node_and_the_next() {
-    for (node, size) in [(0, 1), (1, 4_095), (2, 4_096), (3, 65_536)] {
-        let (store, body) = (store_on_node(node), bytes(size));
-        let (record, _) = store.write(&body, BodyClaims::default()).await.unwrap();
-        (4..8).for_each(|far| store.damage((2 * node + far) % 8, 0));
-        assert_eq!(store.read(&record, 0..size as u64).await.unwrap(), body);
-        assert!(store.set.faults.take().is_empty(), "node {node} has read a far shard");
-    }
-}
-
 /// A node that writes on the primary's order, with a new object layer for each request.
 struct Follower(Mutex<Vec<usize>>);
 
