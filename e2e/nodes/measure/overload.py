@@ -66,7 +66,7 @@ def overload(store: Store, seconds: float, connections: int) -> None:
 
         started = reported = time.monotonic()
         with Traffic(nodes, connections, requests(is_full)).running() as traffic:
-            while time.monotonic() - started < seconds:
+            while time.monotonic() - started < seconds and not traffic.has_ended:
                 time.sleep(SAMPLE_SECONDS)
                 for node in nodes:
                     expect(node.process and node.process.poll() is None, f"{node.name} exited; see {directory}")

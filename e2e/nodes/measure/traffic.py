@@ -10,7 +10,7 @@ import time
 from collections import Counter
 from collections.abc import Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import cache
 from typing import NamedTuple
 
@@ -62,6 +62,7 @@ class Traffic:
         self.succeeded = 0
         self.errors: Counter[str] = Counter()
         self.seconds = 0.0
+        self.has_ended = False
         self.longest_gap_seconds = 0.0
         self._requests = requests
         self._latencies: Counter[int] = Counter()
@@ -100,13 +101,15 @@ class Traffic:
             missing -= count
 
     def _connection(self, index: int) -> Generator[None, None, None]:
-        with socket.socket() as stream:
+        with socket.socket() as stream, ExitStack() as cleanup:
             self._started[index] = time.monotonic()
             self._owners[stream.fileno()] = index
             stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             stream.setblocking(False)
             stream.connect_ex((self._addresses[index], 9000))
             self._poller.register(stream, select.EPOLLOUT)
+            # Closing is not enough while a child process that is being started shares the socket.
+            cleanup.callback(self._poller.unregister, stream)
             yield
             if error := stream.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                 raise OSError(error, os.strerror(error))
@@ -154,6 +157,7 @@ class Traffic:
     def running(self) -> Iterator["Traffic"]:
         with ThreadPoolExecutor(1) as pool:
             worker = pool.submit(self.run, float("inf"))
+            worker.add_done_callback(lambda _: setattr(self, "has_ended", True))
             try:
                 yield self
             finally:
