@@ -11,6 +11,8 @@ use tokio::time::timeout;
 const RESULT_MAX: Duration = Duration::from_secs(30);
 /// How long a recovery waits for the other nodes to follow the new primary, before it reports them as they are.
 const FOLLOW_MAX: Duration = Duration::from_secs(5);
+/// How long a move waits for its target to become a candidate. After a restart, the other nodes must first reconnect to it.
+const CANDIDATE_MAX: Duration = Duration::from_secs(5);
 
 pub async fn execute(shared: &Shared, command: Command) -> Answer {
     let running = async {
@@ -27,6 +29,17 @@ pub async fn execute(shared: &Shared, command: Command) -> Answer {
 }
 
 async fn move_primary(shared: &Shared, to: Option<String>) -> Answer {
+    let candidates = |nodes: &Nodes| -> Vec<usize> {
+        nodes.up().filter(|(_, state)| state.is_candidate).map(|(node, _)| node).collect()
+    };
+    let name = |node: usize| shared.members[node].name.as_str();
+    let target = |nodes: &Nodes| match &to {
+        Some(to) => candidates(nodes).into_iter().find(|node| name(*node) == to),
+        None => nodes.successor(),
+    };
+    let can_decide =
+        |nodes: &Nodes| target(nodes).is_some() || nodes.primary().is_none_or(|(node, _)| node != nodes.own);
+    _ = timeout(CANDIDATE_MAX, shared.until(&can_decide)).await;
     let nodes = shared.nodes();
     let Some((primary, _)) = nodes.primary() else { return Answer::Failed("the store has no primary to move".into()) };
     if primary != shared.node {
@@ -36,16 +49,15 @@ async fn move_primary(shared: &Shared, to: Option<String>) -> Answer {
         };
         return passed_on.await.unwrap_or_else(|error| Answer::Failed(format!("cannot reach the primary: {error}")));
     }
-    let candidates =
-        || nodes.up().filter(|(_, state)| state.is_candidate).map(|(node, _)| (node, &*shared.members[node].name));
-    let target = match &to {
-        Some(to) => candidates().find(|(_, name)| name == to).map(|(node, _)| node),
-        None => nodes.successor(),
-    };
-    let Some(target) = target else {
-        let names: Vec<&str> = candidates().map(|(_, name)| name).collect();
+    let Some(target) = target(&nodes) else {
+        let names: Vec<&str> = candidates(&nodes).into_iter().map(name).collect();
         let who = to.map_or_else(|| "no other node can".to_owned(), |name| format!("{name:?} cannot"));
-        return Answer::Failed(format!("{who} become the primary now; the candidates are {}", names.join(", ")));
+        let others = if names.is_empty() {
+            "see `isthmus store nodes`".into()
+        } else {
+            format!("the candidates are {}", names.join(", "))
+        };
+        return Answer::Failed(format!("{who} become the primary now; {others}"));
     };
     if target != primary {
         shared.move_to.send_replace(Some(target));
