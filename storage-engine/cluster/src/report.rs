@@ -26,14 +26,14 @@ pub fn readiness(nodes: &Nodes) -> Result<(), NotReady> {
     let has_caught_up = own.has_caught_up || nodes.up().all(|(_, state)| !state.has_caught_up);
     let is_cut_off = nodes.up().any(|(_, state)| state.role == NodeRole::Follower);
     let can_read = nodes.voting_drives() >= nodes.layout.quorum().k && nodes.clock_error(nodes.own).is_none();
+    let drives = if uses_up_redundancy(nodes) { Err(NotReady::DriveMissing) } else { Ok(()) };
     match nodes.primary() {
         _ if own.is_stopping => Err(NotReady::Stopping),
         Some((_, primacy)) if primacy.is_unchecked => Err(NotReady::Unchecked),
         Some(_) if !has_caught_up => Err(NotReady::CatchingUp),
-        Some(_) if uses_up_redundancy(nodes) => Err(NotReady::DriveMissing),
-        Some(_) => Ok(()),
+        Some(_) => drives,
         // Requests wait for the end of an election.
-        None if own.role != NodeRole::ReadOnly && own.has_caught_up => Ok(()),
+        None if own.role != NodeRole::ReadOnly && own.has_caught_up => drives,
         None if own.role == NodeRole::ReadOnly && can_read && !is_cut_off && has_served(nodes) => Ok(()),
         None => Err(NotReady::NoPrimary),
     }
