@@ -51,12 +51,6 @@ pub fn unknown(why: Option<String>) -> u8 {
 
 /// Returns the exit code and the first line of the output.
 fn verdict(store: &StoreReport) -> (u8, String) {
-    if lacks_primary(store) {
-        return (
-            exit::DEGRADED,
-            "DEGRADED  nothing is healed while the store has no primary: isthmus store nodes".into(),
-        );
-    }
     let (all, online, needed) = (store.drives.len(), store.online(), store.needed_to_read());
     let healing = store.drives.iter().filter(|d| store.healing_of(d).is_some()).count();
     let in_sync = store.drives.iter().filter(|d| d.offline.is_none() && store.healing_of(d).is_none()).count();
@@ -74,13 +68,16 @@ fn verdict(store: &StoreReport) -> (u8, String) {
         format!("{in_sync} of {all} drives in sync, {healing} healing{offline}; ")
     };
     let headline = match store.safety() {
-        Safety::Full { .. } | Safety::NotReported if in_sync == all => {
+        Safety::Full { .. } | Safety::NotReported if in_sync == all && !lacks_primary(store) => {
             return (exit::OK, format!("WHOLE  {all} drives in sync; {details}"));
         }
         _ if online < needed => format!(
             "DEGRADED  {online} of {all} drives online, and a rebuild needs {needed}: bring the original disks back, \
              and do not erase them; {details}"
         ),
+        _ if lacks_primary(store) => {
+            format!("DEGRADED  nothing is healed while the store has no primary (see `isthmus store nodes`); {details}")
+        }
         Safety::Lost { .. } => format!("DEGRADED  {drives}{details}"),
         _ => format!("HEALING  {drives}{details}"),
     };
@@ -147,6 +144,8 @@ mod tests {
         let read_only = with(None);
         assert_eq!(word(&read_only), (exit::DEGRADED, "DEGRADED".into()));
         assert_eq!(row(&read_only, &read_only.drives[1])[1], "waiting");
+        let unreadable = StoreReport { cluster: read_only.cluster, ..store("xxx.", Some(0)) };
+        assert!(verdict(&unreadable).1.contains("do not erase them"));
     }
 
     #[test]

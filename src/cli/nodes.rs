@@ -13,7 +13,7 @@ use storage_engine::object::cluster::{ClusterReport, NodeReport};
 /// Arguments of all commands for nodes.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Connect to the node that runs with this YAML configuration file.
+    /// Connect to the node that runs with this YAML configuration file, or in this directory.
     #[arg(long, value_name = "FILE", default_value = "store.yaml")]
     config: PathBuf,
     /// Choose the output format.

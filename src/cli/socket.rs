@@ -180,9 +180,9 @@ fn timeout_error(socket: &Path, timeout: Duration) -> anyhow::Error {
 /// Adds the socket's path and the likely remedy to the error of a connection attempt.
 fn connect_error(socket: &Path, error: io::Error) -> anyhow::Error {
     let hint = match error.kind() {
-        io::ErrorKind::PermissionDenied => "run the command as the user that runs the process",
-        _ if is_of_node(socket) => NODE_HINT,
-        _ => "is the process running?",
+        io::ErrorKind::PermissionDenied => "run the command as the user that runs the process".into(),
+        _ if is_of_node(socket) => format!("is the process running? {NODE_HINT}"),
+        _ => "is the process running?".into(),
     };
     anyhow::Error::new(error).context(format!("cannot connect to {} ({hint})", socket.display()))
 }

@@ -218,8 +218,11 @@ async fn a_rebuild_that_fails_logs_a_warning_and_is_the_last_error_of_its_worker
     assert_eq!((tombstones.state, tombstones.last_success_at), (Waiting, None));
     let error = heal.last_error.unwrap().message;
     // Each failure may name either of the pulled drives.
-    let error = error.split(": drive ").next().unwrap();
+    let error = error.replace("drive 2", "drive 1");
     let warnings = log.lines_with("Cannot finish the drive rebuild yet");
-    assert!(matches!(&warnings[..], [line] if line.contains("WARN") && line.contains(error)), "{error}: {warnings:?}");
+    assert!(
+        matches!(&warnings[..], [line] if line.contains("WARN") && line.replace("drive 2", "drive 1").contains(&error)),
+        "{error}: {warnings:?}"
+    );
     assert_eq!(named("heal").unwrap().state, Stopped, "its future was dropped");
 }

@@ -27,7 +27,7 @@ impl NodeTls {
     pub(super) async fn connect(&self, tcp: TcpStream) -> io::Result<Socket> {
         let verifier = self.verifier();
         let base = verifier.configs.client.clone();
-        // Encryption is the largest cost of moving shards, and AES-128 needs about a quarter less time than AES-256.
+        // Encryption is the largest cost of moving shards, and AES-128 has 10 rounds where AES-256 has 14.
         let mut provider = CryptoProvider::clone(base.crypto_provider());
         provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
         let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
