@@ -11,6 +11,7 @@ pub mod ground;
 pub mod line;
 mod log;
 mod net;
+mod process;
 mod site;
 mod store;
 mod storm;
@@ -198,8 +199,8 @@ pub fn run(ground: &Ground, options: &Options) -> Result<Report, Failure> {
     Ok(Report {
         acked: sites.iter().map(|s| s.acked().len() as u64).sum(),
         received: before,
-        connections: sites.iter().map(|s| s.counters.connections.load(Ordering::Relaxed)).sum(),
-        broken: sites.iter().map(|s| s.caller.broken.load(Ordering::Relaxed)).sum(),
+        connections: sites.iter().map(|s| s.launcher.counters.connections.load(Ordering::Relaxed)).sum(),
+        broken: sites.iter().map(|s| s.launcher.caller.broken.load(Ordering::Relaxed)).sum(),
         simulated: sim.elapsed(),
         happened: storm.happened.into_iter().chain(log.endings()).collect(),
         state: sites.first().map_or(0, |site| state(site).values().fold(0, |h, v| rng::mix(h ^ *v))),
@@ -266,7 +267,7 @@ fn judge(sites: &[Arc<Site>], log: &Log) -> Result<(), String> {
         }
         // Any handshake may fail on a broken connection; honest sites never refuse each other for another reason.
         let refused = Refusal::ALL.iter().filter(|why| !matches!(why, Refusal::Handshake | Refusal::Certificate));
-        let refused: Vec<_> = refused.filter(|why| site.counters.refused(**why) > 0).collect();
+        let refused: Vec<_> = refused.filter(|why| site.launcher.counters.refused(**why) > 0).collect();
         if !refused.is_empty() {
             return Err(format!("{} refused {refused:?}", site.name));
         }

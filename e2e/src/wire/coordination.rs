@@ -370,8 +370,12 @@ impl Run {
         Ok(Report {
             acked: history.writes.iter().filter(|write| write.won().is_some()).count() as u64,
             received: held.len() as u64,
-            connections: world.sites.iter().map(|site| site.counters.connections.load(Ordering::Relaxed)).sum(),
-            broken: world.sites.iter().map(|site| site.caller.broken.load(Ordering::Relaxed)).sum(),
+            connections: world
+                .sites
+                .iter()
+                .map(|site| site.launcher.counters.connections.load(Ordering::Relaxed))
+                .sum(),
+            broken: world.sites.iter().map(|site| site.launcher.caller.broken.load(Ordering::Relaxed)).sum(),
             simulated: self.sim.elapsed(),
             happened: history.counts.clone(),
             ..Report::default()

@@ -2,34 +2,26 @@
 //! a writing client. Acknowledged writes are recorded outside the host.
 use super::ground::Ground;
 use super::locked;
-use super::net::{Caller, Wire};
+use super::net::Caller;
+use super::process::{Launcher, Process};
 use super::rng::Rng;
 use super::store::SiteStore;
 use super::storm::Host;
 use async_trait::async_trait;
-use isthmus::journal::memory::MemoryJournal;
 use isthmus::peer::frame::bucket::BucketAsk;
 use isthmus::peer::frame::reconcile::{Answer, Question};
-use isthmus::peer::server::{Counters, KnownPeer, Resolver, Server, Settings};
+use isthmus::peer::server::Settings;
 use isthmus::peer::{Ack, Incoming, Receiver};
 use isthmus::replicator::Replicator;
-use isthmus::replicator::compare::proof::Pace;
 use isthmus::replicator::receive::SiteReceiver;
-use isthmus::replicator::resources::SiteResources;
-use isthmus::replicator::send::claim::{Claims, Terms};
-use isthmus::rule::refs::Refs;
 use isthmus::rule::watch_directory::Snapshot;
-use isthmus::telemetry::metrics::Metrics;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_engine::clock::Clock;
-use storage_engine::identity::{Identity, IdentityFiles};
 use storage_engine::version::{Version, VersionKind};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 /// How many keys clients write: few, so that sites write the same ones.
 pub const KEYS: u64 = 24;
@@ -38,9 +30,7 @@ pub const KEYS: u64 = 24;
 pub struct Site {
     pub name: &'static str,
     pub store: SiteStore,
-    pub caller: Arc<Caller>,
-    pub settings: Settings,
-    pub counters: Arc<Counters>,
+    pub launcher: Launcher,
     /// Whether clients write.
     pub writes: AtomicBool,
     /// The size of the largest object that clients write.
@@ -49,22 +39,12 @@ pub struct Site {
     pub acked: Mutex<Vec<(u64, Version)>>,
     /// Versions handed to the receiver since the start, over all restarts.
     pub received: Arc<AtomicU64>,
-    pub journal: MemoryJournal,
     clock: Arc<dyn Clock>,
     pub rules: watch::Sender<Snapshot>,
-    refs: Refs,
-    files: IdentityFiles,
     rng: Mutex<Rng>,
     /// The average pause between two writes, milliseconds.
     pause_ms: u64,
-    starts: AtomicU64,
     process: Mutex<Option<Process>>,
-}
-
-/// The running process of a site: its replicator, and the token that stops it.
-struct Process {
-    replicator: Arc<Replicator>,
-    stop: CancellationToken,
 }
 
 /// Counts the versions handed to the receiver.
@@ -106,21 +86,15 @@ impl Site {
         Arc::new(Site {
             name,
             store: SiteStore::new(name, clock.clone()),
-            caller: Arc::new(Caller::new(Rng::new(rng.bits()))),
-            settings,
-            counters: Arc::default(),
+            launcher: Launcher::new(ground, name, clock.clone(), settings, Rng::new(rng.bits())),
             writes: AtomicBool::new(true),
             object_bytes_max: AtomicU64::new(u64::MAX),
             acked: Mutex::default(),
             received: Arc::default(),
-            journal: MemoryJournal::with_clock(clock.clone()),
             clock,
             rules: watch::Sender::new(ground.documents(count, name)),
-            refs: ground.refs(),
-            files: ground.files(name),
             pause_ms: rng.range(80, 500),
             rng: Mutex::new(rng),
-            starts: AtomicU64::new(0),
             process: Mutex::default(),
         })
     }
@@ -129,38 +103,15 @@ impl Site {
     pub async fn live(self: Arc<Self>) -> turmoil::Result {
         // The process of an earlier start has ended.
         drop(locked(&self.process).take());
-        let identity = Arc::new(Identity::load(self.files.clone()).await?);
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let journal = Arc::new(self.journal.clone());
-        let holder = format!("{}-{}", self.name, self.starts.fetch_add(1, Ordering::Relaxed));
-        let shared = SiteResources {
-            store: Arc::new(self.store.clone()),
-            claims: Arc::new(Claims::new(journal.clone(), holder, Terms::default())),
-            journal,
-            clock: self.clock.clone(),
-            metrics: Arc::new(Metrics::of(self.name)),
-            pace: Pace::default(),
-        };
-        let own = self.rules.borrow().rules.sites[self.name].clone();
-        let replicator = Replicator::new(&own, shared, self.refs.clone(), identity.clone(), self.rules.subscribe());
-        let replicator = Arc::new(replicator.dialling(self.caller.clone()));
-        let server = Server {
-            reception: None,
-            site: self.name.into(),
-            identity: identity.clone(),
-            resolver: resolver(self.rules.subscribe(), self.refs.clone()),
-            receiver: Arc::new(CountingReceiver { inner: replicator.receiver(), received: self.received.clone() }),
-            clock: self.clock.clone(),
-            settings: self.settings,
-            counters: self.counters.clone(),
-        };
-        *locked(&self.process) = Some(Process { replicator: replicator.clone(), stop: stop.clone() });
-        tasks.spawn(Arc::new(server).run(Wire::bind().await?, tasks.clone(), stop.clone()));
-        tasks.spawn(identity.keep_fresh(stop.clone()));
-        tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().write()));
-        replicator.run(stop).await;
-        tasks.close();
-        tasks.wait().await;
+        let (process, mut server) = self.launcher.prepare(Arc::new(self.store.clone()), &self.rules).await?;
+        let inner = process.replicator.receiver();
+        server.receiver = Arc::new(CountingReceiver { inner, received: self.received.clone() });
+        let identity = server.identity.clone();
+        *locked(&self.process) = Some(process.clone());
+        process.listen(server).await?;
+        process.tasks.spawn(identity.keep_fresh(process.stop.clone()));
+        process.tasks.spawn(process.stop.clone().run_until_cancelled_owned(self.clone().write()));
+        process.run().await;
         Ok(())
     }
 
@@ -247,21 +198,11 @@ impl Host for Site {
         self.name
     }
     fn caller(&self) -> &Caller {
-        &self.caller
+        &self.launcher.caller
     }
     fn stop(&self) {
         if let Some(process) = &*locked(&self.process) {
             process.stop.cancel();
         }
     }
-}
-
-/// Identifies a site's peers by the URIs in their certificates.
-pub fn resolver(rules: watch::Receiver<Snapshot>, refs: Refs) -> Resolver {
-    Arc::new(move |uri| {
-        let snapshot = rules.borrow();
-        let peer = snapshot.rules.peers.values().find(|p| p.identities.iter().any(|i| i == uri))?;
-        let authority = refs.bundle(peer).ok()?;
-        Some(KnownPeer { site: peer.site_id.clone(), peer: peer.name.clone(), authority })
-    })
 }

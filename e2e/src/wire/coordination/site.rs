@@ -3,36 +3,26 @@ use super::drive::PacedDrive;
 use super::history::History;
 use crate::wire::ground::{self, Ground};
 use crate::wire::locked;
-use crate::wire::net::{Caller, Wire};
+use crate::wire::net::Caller;
+use crate::wire::process::Launcher;
 use crate::wire::rng::Rng;
-use crate::wire::site::resolver;
 use crate::wire::store::BUCKET;
 use crate::wire::storm::Host;
-use isthmus::journal::memory::MemoryJournal;
-use isthmus::peer::server::{Counters, Server, Settings};
-use isthmus::replicator::Replicator;
-use isthmus::replicator::compare::proof::Pace;
-use isthmus::replicator::resources::SiteResources;
-use isthmus::replicator::send::claim::{Claims, Terms};
-use isthmus::rule::refs::Refs;
 use isthmus::rule::watch_directory::{self, LoadedFolder, Snapshot};
 use isthmus::store::bundled::BundledStore;
-use isthmus::telemetry::metrics::Metrics;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use storage_engine::clock::Clock;
 use storage_engine::drive::Drive;
 use storage_engine::drive::memory::MemoryDrive;
-use storage_engine::identity::{Identity, IdentityFiles};
 use storage_engine::object::coordination::{Reply, Request, RoleView};
 use storage_engine::object::{Objects, Versioning};
 use storage_engine::record::BucketId;
 use storage_engine::version::{Origin, Version, VersionId, merge};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 /// How often a site executes the operator's command and publishes its view of the role.
 const OPERATOR_INTERVAL: Duration = Duration::from_millis(50);
@@ -61,8 +51,7 @@ pub struct Command {
 /// The parts of a site that survive restarts.
 pub struct Site {
     pub name: &'static str,
-    pub caller: Arc<Caller>,
-    pub counters: Arc<Counters>,
+    pub launcher: Launcher,
     /// The command that the site repeats until the store accepts it.
     pub command: Mutex<Option<Command>>,
     /// What the site last knew about the deciding site.
@@ -78,13 +67,8 @@ pub struct Site {
     /// The store has one drive, so a record on it is committed.
     drive: Mutex<Arc<MemoryDrive>>,
     bucket: OnceLock<BucketId>,
-    journal: MemoryJournal,
     clock: Arc<dyn Clock>,
-    settings: Settings,
-    refs: Refs,
-    files: IdentityFiles,
     rng: Mutex<Rng>,
-    starts: AtomicU64,
     stop: Mutex<CancellationToken>,
 }
 
@@ -97,27 +81,23 @@ impl Site {
         clock: Arc<dyn Clock>,
         mut rng: Rng,
     ) -> Result<Arc<Site>, String> {
+        let faults = Rng::new(rng.bits());
+        let timeout_seconds = if rng.chance(500) { 3 } else { 10 };
         Ok(Arc::new(Site {
             name,
-            caller: Arc::new(Caller::new(Rng::new(rng.bits()))),
-            counters: Arc::default(),
+            launcher: Launcher::new(ground, name, clock.clone(), crate::wire::settings(&mut rng), faults),
             command: Mutex::default(),
             view: Mutex::default(),
             clients_write: AtomicBool::new(false),
             count,
-            timeout_seconds: if rng.chance(500) { 3 } else { 10 },
+            timeout_seconds,
             folder: tempfile::tempdir().map_err(|error| format!("cannot create a rules directory: {error}"))?,
             resources: Mutex::default(),
             rules: watch::Sender::default(),
             drive: Mutex::new(Arc::new(MemoryDrive::new(0))),
             bucket: OnceLock::new(),
-            journal: MemoryJournal::with_clock(clock.clone()),
             clock,
-            settings: crate::wire::settings(&mut rng),
-            refs: ground.refs(),
-            files: ground.files(name),
             rng: Mutex::new(rng),
-            starts: AtomicU64::new(0),
             stop: Mutex::default(),
         }))
     }
@@ -166,36 +146,10 @@ impl Site {
 
     /// Runs the replicator until it is asked to stop; a crash of the host may cut it off anywhere.
     pub async fn replicate(&self, objects: Objects) -> turmoil::Result {
-        let identity = Arc::new(Identity::load(self.files.clone()).await?);
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let journal = Arc::new(self.journal.clone());
-        let holder = format!("{}-{}", self.name, self.starts.fetch_add(1, Ordering::Relaxed));
-        let shared = SiteResources {
-            store: Arc::new(BundledStore(objects)),
-            claims: Arc::new(Claims::new(journal.clone(), holder, Terms::default())),
-            journal,
-            clock: self.clock.clone(),
-            metrics: Arc::new(Metrics::of(self.name)),
-            pace: Pace::default(),
-        };
-        let own = self.rules.borrow().rules.sites[self.name].clone();
-        let replicator = Replicator::new(&own, shared, self.refs.clone(), identity.clone(), self.rules.subscribe());
-        let replicator = replicator.dialling(self.caller.clone());
-        let server = Server {
-            reception: None,
-            site: self.name.into(),
-            identity,
-            resolver: resolver(self.rules.subscribe(), self.refs.clone()),
-            receiver: replicator.receiver(),
-            clock: self.clock.clone(),
-            settings: self.settings,
-            counters: self.counters.clone(),
-        };
-        *locked(&self.stop) = stop.clone();
-        tasks.spawn(Arc::new(server).run(Wire::bind().await?, tasks.clone(), stop.clone()));
-        replicator.run(stop).await;
-        tasks.close();
-        tasks.wait().await;
+        let (process, server) = self.launcher.prepare(Arc::new(BundledStore(objects)), &self.rules).await?;
+        *locked(&self.stop) = process.stop.clone();
+        process.listen(server).await?;
+        process.run().await;
         Ok(())
     }
 
@@ -239,7 +193,7 @@ impl Host for Site {
         self.name
     }
     fn caller(&self) -> &Caller {
-        &self.caller
+        &self.launcher.caller
     }
     fn stop(&self) {
         locked(&self.stop).cancel();

@@ -92,7 +92,7 @@ impl Faults {
             *self.happened.entry(event.name()).or_default() += 1;
             match event {
                 Event::Store(fault) => site.store.set_fault(fault),
-                Event::JournalFull(is_full) => site.journal.set_full(is_full),
+                Event::JournalFull(is_full) => site.launcher.journal.set_full(is_full),
                 Event::WidenRule => change_rule(site, |rule| rule.filter.prefix.clear()),
                 Event::Restart => sim.bounce(site.name),
             }

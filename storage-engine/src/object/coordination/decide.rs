@@ -3,6 +3,7 @@
 //! The version gets this site as its origin, so this site's links replicate it like any local write. Its ID comes from the
 //! client's site, which makes a repeated proposal return the first result.
 use super::message::{Outcome, Terms};
+use super::planted::{self, Planted};
 use super::policy::{Change, Policy, Scope};
 use super::roles::Loaded;
 use super::synchronous::Expected;
@@ -134,7 +135,7 @@ impl Objects {
         // A forwarded write may have been delayed past a forced takeover, so it does not prove that its site is reachable.
         let admitted = self.admit_under(policy, &candidate.version, change_of(&candidate.version), None).await?;
         let role = self.hold_role(scope).await?;
-        if !role.role.is_deciding {
+        if !role.role.is_deciding && !planted::has(Planted::DecidesLocally) {
             return Ok(self.not_deciding());
         }
         let takeovers = takeovers(&role);
@@ -211,21 +212,6 @@ impl Objects {
             }
             Err(error) => verdict.into_inner().ok_or(error),
         }
-    }
-
-    /// Commits a write without being the deciding site, which is a deliberate bug.
-    pub(super) async fn decide_regardless(
-        &self,
-        bucket: &Bucket,
-        candidate: Candidate,
-        conditions: &Conditions,
-    ) -> Result<Outcome, Error> {
-        Ok(match self.commit_candidate(bucket, candidate, conditions, 0).await? {
-            Verdict::Made(order, base) => {
-                Outcome::Committed { order: Some(order), base, takeovers: 0, holders: Default::default() }
-            }
-            Verdict::Refused(condition, latest) => Outcome::Refused { condition: condition.map(str::to_owned), latest },
-        })
     }
 
     /// Waits until this store has the version at `order`, even if it has deleted it. Returns `false` after a timeout.

@@ -79,14 +79,11 @@ impl Objects {
             return Ok(Outcome::NotDeciding("the sites have not agreed on a deciding site yet".into()));
         };
         let terms = Terms { conditions: conditions.clone(), after: None };
+        if site == self.0.origin.as_str() || planted::has(Planted::DecidesLocally) {
+            return self.decide(bucket, (policy, scope), candidate.clone(), &terms, None).await;
+        }
         match scope.peers.get(&site) {
-            Some(_) if planted::has(Planted::DecidesLocally) => {
-                self.decide_regardless(bucket, candidate.clone(), conditions).await
-            }
             Some(link) => self.forward(bucket, (policy, scope), link, candidate, terms).await,
-            None if site == self.0.origin.as_str() => {
-                self.decide(bucket, (policy, scope), candidate.clone(), &terms, None).await
-            }
             None => Ok(Outcome::Failed(format!("site {site} decides, but is not a destination of the rule"))),
         }
     }
