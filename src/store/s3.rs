@@ -8,6 +8,7 @@ mod error;
 mod http;
 pub mod identity;
 pub mod list;
+mod owner_acl;
 mod patience;
 pub mod probe;
 pub mod rest;
@@ -47,6 +48,7 @@ pub struct Target {
     has_md5_etags: AtomicBool,
     /// Whether the target has refused an upload whose body was not signed.
     needs_signed_bodies: AtomicBool,
+    owner_acl: owner_acl::OwnerAcl,
     requests: Semaphore,
     requests_sent: AtomicU64,
 }
@@ -61,6 +63,7 @@ impl Target {
             has_lock,
             has_md5_etags: false.into(),
             needs_signed_bodies: false.into(),
+            owner_acl: owner_acl::OwnerAcl::default(),
             requests: Semaphore::new(REQUESTS_MAX),
             requests_sent: 0.into(),
         }

@@ -9,8 +9,11 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use isthmus::store::s3::send::PutOptions;
+use isthmus::store::s3::{Dialect, probe};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use storage_engine::version::{Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
 use tokio::net::TcpListener;
 
 /// Which id of the query or headers it keeps.
@@ -66,6 +69,8 @@ enum Ill {
     Denied,
     /// A bucket policy denies uploads whose body is not signed.
     NeedsSignedBodies,
+    /// Requests with an ACL get this status.
+    RefusesAcls(StatusCode),
 }
 
 struct StandIn {
@@ -138,13 +143,20 @@ impl StandIn {
             Kind::RustFs => "RustFS",
             Kind::Ceph => "Ceph Object Gateway",
         };
-        let answer = || Response::builder().header("server", server);
+        let answer = || {
+            let answer = Response::builder().header("server", server);
+            let is_marked = self.kind == Kind::Ceph && said.method == Method::HEAD;
+            if is_marked { answer.header("x-rgw-object-type", "Normal") } else { answer }
+        };
         let xml = |text: String| answer().body(Full::from(text)).unwrap();
         let plain = |status: StatusCode| answer().status(status).body(Full::default()).unwrap();
         let ill = *self.ill.lock().unwrap();
         if ill == Some(Ill::Expired) {
             let why = "<Error><Code>ExpiredToken</Code><Message>The provided token has expired.</Message></Error>";
             return answer().status(400).body(Full::from(why)).unwrap();
+        }
+        if let Some(Ill::RefusesAcls(status)) = ill.filter(|_| said.headers.contains_key("x-amz-acl")) {
+            return plain(status);
         }
         let is_unsigned = said.headers["x-amz-content-sha256"] == "UNSIGNED-PAYLOAD";
         if ill == Some(Ill::NeedsSignedBodies) && is_unsigned
@@ -354,10 +366,13 @@ async fn rustfs_is_told_under_both_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ceph_is_given_the_id_and_nothing_else() {
+async fn ceph_is_given_the_id_and_an_acl_for_the_bucket_owner() {
     let (stand_in, ids) = sent_to(Kind::Ceph, "Ceph").await;
     let put = &stand_in.said("object", Method::PUT)[0];
     assert_eq!(put.query["rgwx-version-id"], uuid(&ids[0]));
+    for request in [put, &stand_in.said("parts", Method::POST)[0]] {
+        assert_eq!(request.headers["x-amz-acl"], "bucket-owner-full-control");
+    }
     assert!(put.headers.keys().all(|name| !name.starts_with("x-minio")), "{put:?}");
 }
 
@@ -470,4 +485,39 @@ async fn a_target_that_denies_unsigned_bodies_gets_signed_ones() {
     let id = put(&fra.s3().client().await, "orders", "medium", &"x".repeat(300 << 10)).await;
     fra.shows("to-far", "the object", |_| stand_in.ids().contains(&uuid(&id))).await;
     assert_eq!(stand_in.said("medium", Method::PUT).len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_ceph_gets_an_acl_and_a_refused_write_is_repeated_without_it() {
+    let id = VersionId::from_bytes([7; 16]);
+    let canary = probe::Canary { prefix: String::new(), id, now_millis: 1 };
+    let options = PutOptions { object_lock: false, now_millis: 1 };
+    let order = Order { hlc: Hlc::from_millis(1), origin: Origin::new("fra"), version_id: id };
+    let birth = Birth { etag: "0".repeat(32), ..Birth::blank(order, VersionKind::Object) };
+    for (kind, status) in [(Kind::Ceph, 400), (Kind::Ceph, 403), (Kind::Ceph, 501), (Kind::MinIO, 403)] {
+        let (stand_in, endpoint) = StandIn::start(kind).await;
+        *stand_in.ill.lock().unwrap() = Some(Ill::RefusesAcls(StatusCode::from_u16(status).unwrap()));
+        let target = probe::open(&endpoint.settings(), "archive", Some(Dialect::Aws), &canary).await.unwrap();
+        target.try_again(&canary).await.unwrap();
+        let put = async |key: &str, size: usize| {
+            let birth = Birth { size_bytes: size as u64, ..birth.clone() };
+            let body = futures::stream::iter([Ok(Bytes::from(vec![0; size]))]);
+            target.put(&Version::blank(key, id), &birth, &options, Some(Box::pin(body))).await
+        };
+        let acls = |key, method| -> Vec<bool> {
+            stand_in.said(key, method).iter().map(|said| said.headers.contains_key("x-amz-acl")).collect()
+        };
+        put("small", 10).await.unwrap();
+        target.begin_upload(&Version::blank("parts", id), &birth, &options).await.unwrap();
+        if put("streamed", 9 << 20).await.is_err() {
+            put("streamed", 9 << 20).await.unwrap();
+        }
+        let expected: &[bool] = if kind == Kind::Ceph { &[true, false] } else { &[false] };
+        for (key, method) in [("small", Method::PUT), ("parts", Method::POST), ("streamed", Method::PUT)] {
+            assert_eq!(acls(key, method), expected, "{key}, {status}");
+        }
+        *stand_in.ill.lock().unwrap() = None;
+        put("later", 10).await.unwrap();
+        assert_eq!(acls("later", Method::PUT), [kind == Kind::Ceph]);
+    }
 }

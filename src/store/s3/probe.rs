@@ -155,6 +155,7 @@ impl Target {
         let has_metadata = head.as_ref().is_ok_and(|h| h.as_ref().is_some_and(|h| h.identity.is_some()));
         let has_md5 = head.as_ref().is_ok_and(|h| h.as_ref().is_some_and(|h| h.etag == birth.etag));
         self.has_md5_etags.store(has_md5, Ordering::Relaxed);
+        let is_ceph = self.is_ceph(&version.key, &put).await;
         let listed = self.versions_of(&version.key).await;
         let marker = self.canary(canary, VersionKind::DeleteMarker, 1);
         let marked = self.put_marker(&marker).await;
@@ -170,6 +171,7 @@ impl Target {
             let message = "the endpoint does not return user metadata, which identifies replicas, so it cannot be a replication target";
             return Err(Error::Unfit { reason: "TargetDropsMetadata", message: message.into() });
         }
+        self.owner_acl.set_needed(is_ceph? && ids_kept);
         Ok(ids_kept)
     }
 

@@ -1,5 +1,5 @@
 //! Sends a version to a target: its bytes and metadata, delete markers, permanent deletes, and later changes to tags,
-//! retention and legal hold. Each function sends one request and does not retry.
+//! retention and legal hold. Each function sends one request, and repeats it only as `owner_acl` describes.
 use super::dialect::Ask;
 use super::error::of;
 use super::identity::Identity;
@@ -143,11 +143,26 @@ impl Target {
             && (HASHED_BYTES_MAX + 1..=BUFFER_MAX).contains(&birth.size_bytes)
             && !self.needs_signed_bodies.load(Ordering::Relaxed);
         extra.headers.extend(md5.map(|md5| ("content-md5".to_owned(), md5)));
-        let request = self.rest.object(hyper::Method::PUT, &self.bucket, &version.key);
-        let request = extra.query.iter().fold(request, |request, (name, value)| request.query(name, value));
-        let request = extra.headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
+        let request = |acl: Option<(String, String)>, bytes: SdkBody| {
+            let request = self.rest.object(hyper::Method::PUT, &self.bucket, &version.key);
+            let request = extra.query.iter().fold(request, |request, (name, value)| request.query(name, value));
+            let headers = extra.headers.iter().chain(&acl);
+            let request = headers.fold(request, |request, (name, value)| request.header(name, value));
+            request.body(bytes, birth.size_bytes).unsigned_body(skips_hash)
+        };
         let put = body.feed(birth.size_bytes, async |bytes| {
-            let response = request.body(bytes.into_inner(), birth.size_bytes).unsigned_body(skips_hash).send().await;
+            let mut bytes = bytes.into_inner();
+            let response = loop {
+                // A streamed body has no copy, so only the link's next attempt can repeat it.
+                let copy = bytes.try_clone();
+                let attempt = self.owner_acl.attempt(&version.key);
+                let response = request(attempt.header(), bytes).send().await;
+                match (attempt.finish(&self.bucket, &response), copy) {
+                    (true, Some(copy)) => bytes = copy,
+                    _ => break response,
+                }
+                self.requests_sent.fetch_add(1, Ordering::Relaxed);
+            };
             if skips_hash && matches!(response, Err(Error::Denied(_) | Error::Refused(_))) {
                 // A bucket policy can require signed bodies. The link's next attempt has one.
                 self.needs_signed_bodies.store(true, Ordering::Relaxed);

@@ -22,9 +22,17 @@ impl Target {
     pub async fn begin_upload(&self, version: &Version, birth: &Birth, options: &PutOptions) -> Result<String, Error> {
         let mut extra = self.extra(Ask::Initiate, version);
         extra.headers.extend(self.object_headers(version, birth, options)?);
-        let request = self.client.create_multipart_upload().bucket(&self.bucket).key(&version.key);
-        let request = request.customize().with(extra);
-        let begun = self.limited(async { request.send().await.map_err(of) }).await;
+        let begun = loop {
+            let attempt = self.owner_acl.attempt(&version.key);
+            let mut extra = extra.clone();
+            extra.headers.extend(attempt.header());
+            let request = self.client.create_multipart_upload().bucket(&self.bucket).key(&version.key);
+            let request = request.customize().with(extra);
+            let begun = self.limited(async { request.send().await.map_err(of) }).await;
+            if !attempt.finish(&self.bucket, &begun) {
+                break begun;
+            }
+        };
         let begun = begun.map_err(|error| with_encryption_advice(birth, error))?;
         begun
             .upload_id()
