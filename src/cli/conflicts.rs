@@ -56,10 +56,9 @@ const UNKNOWN: &str = "unknown";
 
 /// Returns the kind of a conflict. One write that is known to be unconditional makes it an ordinary one.
 fn kind(pair: &ConflictReport) -> &'static str {
-    let is_unconditional = |version: &VersionMark| version.born_millis.is_some() && !version.is_conditional;
     if pair.is_conditional() {
         "conditional"
-    } else if is_unconditional(&pair.later) || is_unconditional(&pair.earlier) {
+    } else if pair.is_ordinary() {
         "concurrent"
     } else {
         UNKNOWN

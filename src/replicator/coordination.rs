@@ -67,10 +67,6 @@ pub(super) struct Coordination {
     answered: Mutex<BTreeMap<LinkName, Instant>>,
 }
 
-fn is_suspended_to_decider(link: &OptionLink, role: &RoleStatus) -> bool {
-    link.view.settings().suspend && role.term.as_ref().is_some_and(|term| term.site == link.view.peer.site_id())
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -135,6 +131,17 @@ impl Coordination {
         by_rule.into_values().map(|links| self.report(&links[0].view.rule, &links)).collect()
     }
 
+    /// Describes a role. The store learns of a lost connection only from seconds of silence, but writes fail at once.
+    fn role_state(&self, role: &RoleStatus, links: &[&OptionLink], too_old: &BTreeSet<String>) -> OptionState {
+        let to_decider =
+            role.term.as_ref().and_then(|term| links.iter().find(|it| it.view.peer.site_id() == term.site));
+        match to_decider {
+            Some(link) if link.view.settings().suspend => OptionState::suspended(),
+            Some(link) if self.connection(link).is_none() => OptionState::unreachable(&link.view.peer.site_id()),
+            _ => OptionState::of_role(role, too_old),
+        }
+    }
+
     fn report(&self, rule: &Rule, links: &[&OptionLink]) -> GuaranteeReport {
         let lacking = |supports: fn(&Connection) -> bool| -> BTreeSet<String> {
             let lacks = |link: &&&OptionLink| self.connection(link).is_some_and(|connection| !supports(&connection));
@@ -153,6 +160,7 @@ impl Coordination {
         let role = status.and_then(|it| it.roles.iter().find(|it| (&it.bucket, &it.prefix) == (bucket, prefix)));
         let role = role.filter(|role| Some(&role.named) == rule.deciding_site.as_ref());
         let synchronous = status.and_then(|it| it.synchronous.iter().find(|it| it.rule == rule.name));
+        let synchronous = synchronous.filter(|_| rule.synchronous.is_some());
         GuaranteeReport {
             rule: rule.name.clone(),
             bucket: bucket.clone(),
@@ -160,10 +168,10 @@ impl Coordination {
             configured_site: rule.deciding_site.clone(),
             deciding_site: role.and_then(|role| Some(role.term.as_ref()?.site.clone())),
             conditional_writes: rule.deciding_site.as_ref().map(|_| match role {
-                Some(role) if links.iter().any(|link| is_suspended_to_decider(link, role)) => OptionState::suspended(),
-                Some(role) => OptionState::of_role(role, &cannot_decide),
+                Some(role) => self.role_state(role, links, &cannot_decide),
                 None => otherwise.clone(),
             }),
+            is_degraded: synchronous.filter(|it| it.is_degraded || !it.has_unconfirmed_past).map(|it| it.is_degraded),
             synchronous: rule.synchronous.map(|settings| match synchronous {
                 Some(status) => OptionState::of_synchronous(status, settings.continues, &cannot_confirm),
                 None => otherwise.clone(),

@@ -1,8 +1,9 @@
 //! The JSON responses of the admin API. `replicator/admin.rs` produces them and `cli` reads them.
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The command or resource field that suspended a link, and when.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Suspended {
     /// The command that suspended the link, or the resource field that does.
     pub by: String,
@@ -11,7 +12,7 @@ pub struct Suspended {
 }
 
 /// A version that failed to replicate although its peer was reachable.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RowReport {
     pub rule: String,
     pub bucket: String,
@@ -30,7 +31,7 @@ pub struct RowReport {
 }
 
 /// Two versions of one key that were written concurrently at different sites. Both are kept.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ConflictReport {
     pub bucket: String,
     pub key: String,
@@ -42,7 +43,7 @@ pub struct ConflictReport {
 }
 
 /// A version and its current state in the local store. Fields that the store cannot provide are absent.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct VersionMark {
     pub version_id: String,
     /// ID of the site where the version was written.
@@ -61,16 +62,21 @@ impl ConflictReport {
     pub fn is_conditional(&self) -> bool {
         self.later.is_conditional && self.earlier.is_conditional
     }
+
+    /// Whether one of the writes is known to be unconditional, so that the conflict needs no action.
+    pub fn is_ordinary(&self) -> bool {
+        [&self.later, &self.earlier].iter().any(|version| version.born_millis.is_some() && !version.is_conditional)
+    }
 }
 
 /// The number of deletes that `isthmus release-deletes` released.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ReleaseReport {
     pub deletes: u64,
 }
 
 /// A delete that a mass-delete brake is holding.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DeleteReport {
     pub rule: String,
     pub bucket: String,
@@ -84,13 +90,13 @@ pub struct DeleteReport {
 }
 
 /// The number of versions that `isthmus retry` resends.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RetryReport {
     pub versions: usize,
 }
 
 /// The replication state of all versions of one object.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Explained {
     /// siteID of the site that answers; it holds all of these versions.
     pub site: String,
@@ -104,7 +110,7 @@ pub struct Explained {
 }
 
 /// One version, and its state at the peer of each link.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct VersionPlaces {
     pub version_id: String,
     /// ID of the site where the version was written; absent if only its tags or its deletion have arrived.
@@ -117,7 +123,7 @@ pub struct VersionPlaces {
 }
 
 /// The replication state of one version at one peer.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Place {
     pub rule: String,
     pub peer: String,
@@ -129,7 +135,7 @@ pub struct Place {
 }
 
 /// One row of a version list for `isthmus diff`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VersionRow {
     pub key: String,
     pub id: String,

@@ -1,4 +1,5 @@
 //! The state of a rule's `conditionalWrites` and `synchronous` options, derived from what the store reports.
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use storage_engine::object::coordination::{RoleStatus, SynchronousStatus};
@@ -11,7 +12,7 @@ pub const ASYNCHRONOUS: &str = "ContinuingAsynchronously";
 pub const PEER_TOO_OLD: &str = "PeerTooOld";
 
 /// The state of the options of one rule.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GuaranteeReport {
     pub rule: String,
     pub bucket: String,
@@ -24,10 +25,12 @@ pub struct GuaranteeReport {
     pub conditional_writes: Option<OptionState>,
     /// Whether writes are replicated before they are acknowledged; absent without `synchronous`.
     pub synchronous: Option<OptionState>,
+    /// Whether acknowledged writes are missing at the peers; absent without `synchronous`, or if that is not known.
+    pub is_degraded: Option<bool>,
 }
 
 /// Whether an option works, and why.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OptionState {
     /// Absent if that is not known.
     pub works: Option<bool>,
@@ -69,6 +72,14 @@ impl OptionState {
         Self::new(false, "Suspended", "conditional writes get 503: the link to the deciding site is suspended".into())
     }
 
+    /// The state of conditional writes while the deciding site `site` cannot be reached.
+    pub fn unreachable(site: &str) -> Self {
+        let message = format!(
+            "conditional writes get 503: site {site} does not answer; if it is lost, see `isthmus failover --take-over`"
+        );
+        Self::new(false, "DecidingSiteUnreachable", message)
+    }
+
     /// Describes the deciding site of a prefix. `too_old` lists the sites whose release does not support it.
     pub fn of_role(role: &RoleStatus, too_old: &BTreeSet<String>) -> Self {
         let failing = |reason, why: String| Self::new(false, reason, format!("conditional writes get 503: {why}"));
@@ -100,10 +111,7 @@ impl OptionState {
                 Self::new(true, "DecidedElsewhere", message)
             }
             (Some(site), None) if role.is_available => Self::new(true, AVAILABLE, format!("site {site} decides")),
-            (Some(site), _) if role.silent.contains(site) => failing(
-                "DecidingSiteUnreachable",
-                format!("site {site} does not answer; if it is lost, see `isthmus failover --take-over`"),
-            ),
+            (Some(site), _) if role.silent.contains(site) => Self::unreachable(site),
             (Some(site), _) if role.waits_for.is_empty() => {
                 failing("WaitingForSites", format!("site {site} has not started deciding yet"))
             }
@@ -140,6 +148,10 @@ impl OptionState {
             let message = "a write got 503 within the last minute, because the peers did not confirm it in time; check the \
                            lag, and that the timeout covers the largest object";
             Self::new(false, "WritesTimedOut", message.into())
+        } else if status.has_enough_links && status.has_unconfirmed_past {
+            let message =
+                "the peers have not confirmed the writes from before the store's restart yet; see `isthmus backlog`";
+            OptionState { works: None, reason: "EarlierWritesUnconfirmed".into(), message: message.into() }
         } else if status.has_enough_links {
             Self::new(true, AVAILABLE, "writes are acknowledged once enough peers have them".into())
         } else {
@@ -149,7 +161,7 @@ impl OptionState {
 }
 
 /// How an operator moves the role of the deciding site.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RoleMove {
     /// From this site to the peer. All sites must be reachable.
@@ -172,7 +184,7 @@ impl RoleMove {
 }
 
 /// The result of a command that moves the role of one rule.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MovedRole {
     pub rule: String,
     /// The site that had the role, if one had.
@@ -182,4 +194,24 @@ pub struct MovedRole {
     pub excused: Vec<String>,
     /// Why the role stays where it is.
     pub refusal: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_synchronous_rule_with_enough_links_is_available_only_if_nothing_is_in_doubt() {
+        let check = |status: SynchronousStatus, works, reason: &str| {
+            let state = OptionState::of_synchronous(&status, true, &BTreeSet::new());
+            assert_eq!((state.works, state.reason.as_str()), (works, reason));
+        };
+        let up = || SynchronousStatus { has_enough_links: true, ..SynchronousStatus::default() };
+        let restarted = || SynchronousStatus { has_unconfirmed_past: true, ..up() };
+        check(up(), Some(true), AVAILABLE);
+        check(SynchronousStatus { has_timed_out: true, ..up() }, Some(false), "WritesTimedOut");
+        check(restarted(), None, "EarlierWritesUnconfirmed");
+        check(SynchronousStatus { is_degraded: true, ..restarted() }, Some(false), ASYNCHRONOUS);
+        check(SynchronousStatus { has_enough_links: false, ..restarted() }, Some(false), "TooFewPeers");
+    }
 }

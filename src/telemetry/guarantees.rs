@@ -1,5 +1,5 @@
 //! Metrics of the rules that have a deciding site or replicate synchronously, derived from the status report at each scrape.
-use crate::report::guarantee::{ASYNCHRONOUS, GuaranteeReport};
+use crate::report::guarantee::GuaranteeReport;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -20,9 +20,11 @@ pub(super) fn add(all: &mut Registry, site: &str, rules: &[GuaranteeReport]) {
             conditional.get_or_create(&labels).set(works.into());
             deciding.get_or_create(&labels).set((works && rule.deciding_site.as_deref() == Some(site)).into());
         }
-        if let Some((state, works)) = rule.synchronous.as_ref().and_then(|state| Some((state, state.works?))) {
+        if let Some(works) = rule.synchronous.as_ref().and_then(|state| state.works) {
             synchronous.get_or_create(&labels).set(works.into());
-            degraded.get_or_create(&labels).set((state.reason == ASYNCHRONOUS).into());
+        }
+        if let Some(is_degraded) = rule.is_degraded {
+            degraded.get_or_create(&labels).set(is_degraded.into());
         }
     }
     all.register("rule_conditional_writes_available", "1 if a site decides the rule's conditional writes", conditional);

@@ -221,6 +221,12 @@ async fn only_conditional_writes_fail_while_the_deciding_site_is_down() {
     let body = content("body", 100);
     let before = ams.create("before", &body).await.unwrap();
     fra.kill().await;
+    ams.until("a write finds no connection", async || {
+        let written = ams.put("during", &body).if_none_match("*").send().await.map_err(Failure::from);
+        written.is_err_and(|failure| failure.message.contains("site fra is unreachable"))
+    })
+    .await;
+    assert_ne!(ams.guarantee().await.conditional_writes.and_then(|state| state.works), Some(true));
     ams.until_reason(|it| it.conditional_writes, "DecidingSiteUnreachable").await;
 
     let failure = Failure::from(ams.put("during", &body).if_none_match("*").send().await.unwrap_err());

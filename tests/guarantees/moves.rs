@@ -2,8 +2,9 @@
 use super::conditional::race;
 use super::decided_by;
 use super::s3::{Failure, content, settled, status};
-use super::sites::{PAUSE, ROUND_TRIP, Site, Sites};
+use super::sites::{Layout, PAUSE, ROUND_TRIP, Site, Sites};
 use bytes::Bytes;
+use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -157,4 +158,53 @@ async fn a_forced_takeover_fences_the_old_site_when_a_partition_ends() {
     for site in [fra, ams] {
         assert_eq!(site.versions("contested").await, ids, "{} keeps both versions", site.name);
     }
+}
+
+/// Repeats a command until it is refused for this reason. It must never succeed.
+async fn until_refused(site: &Site, line: &str, why: &str) {
+    site.until(why, async || site.run(line).await.expect_err("the move is unsafe").contains(why)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_suspended_link_is_reported_and_refuses_the_moves_that_would_wait_for_it() {
+    let sites = Sites::write(&[Layout::OneProcess; 2], decided_by("fra")).await;
+    let [fra, ams] = sites.pair();
+    let suspended = json!({"conditionalWrites": {"decidingSite": "fra"}, "suspend": true});
+    sites.set_options(fra, &suspended);
+    sites.all.iter().for_each(Site::start);
+    ams.until_serving().await;
+    ams.until_reason(|it| it.conditional_writes, "DecidingSiteCannotSend").await;
+    until_refused(ams, "failover --peer fra --take-over", "this site needs all writes first").await;
+    until_refused(fra, "failover --peer ams --hand-over", "the peer needs all writes first").await;
+    fra.until_decided_by("fra").await;
+
+    sites.set_options(ams, &suspended);
+    ams.until_reason(|it| it.conditional_writes, "Suspended").await;
+    assert_eq!(status(ams.put("key", &content("key", 10)).if_none_match("*").send().await), 503);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_leaves_other_rules_and_the_role_of_a_third_site_alone() {
+    let under = |prefix: &str| json!({"conditionalWrites": {"decidingSite": "fra"}, "filter": {"prefix": prefix}});
+    let sites = Sites::write(&[Layout::OneProcess; 3], under("orders/")).await;
+    for site in &sites.all {
+        sites.set_rule(site, "tables", &under("tables/"));
+        site.start();
+    }
+    let until_decided_by = async |expected: [&str; 2]| {
+        for site in &sites.all {
+            site.until(&format!("{expected:?} decide"), async || {
+                let mut rules = site.status().await.unwrap_or_default().guarantees;
+                rules.retain(|it| it.conditional_writes.as_ref().is_some_and(|state| state.works == Some(true)));
+                rules.iter().filter_map(|it| it.deciding_site.as_deref()).eq(expected)
+            })
+            .await;
+        }
+    };
+    let [fra, _] = sites.pair();
+    until_decided_by(["fra", "fra"]).await;
+    fra.until_succeeds("failover --peer ams --rule tables --hand-over").await;
+    until_refused(fra, "failover --peer nyc --rule tables --take-over", "neither this site nor the peer").await;
+    until_refused(fra, "failover --peer ams --rule other --hand-over", "no rule named other").await;
+    until_decided_by(["fra", "ams"]).await;
 }

@@ -18,15 +18,21 @@ async fn output(site: &Site, line: &str) -> String {
     String::from_utf8(command.output().await.expect("run isthmus").stdout).expect("UTF-8")
 }
 
+/// Returns the HTTP response with a site's metrics.
+pub async fn metrics(site: &Site) -> String {
+    let mut stream = UnixStream::connect(site.dir.join("admin.sock")).await.expect("connect to the admin socket");
+    let request = b"GET /metrics HTTP/1.1\r\nhost: isthmus\r\nconnection: close\r\n\r\n";
+    stream.write_all(request).await.expect("send a request");
+    let mut text = String::new();
+    stream.read_to_string(&mut text).await.expect("read the response");
+    text
+}
+
 /// Waits until a site exports this value for a series of the metric whose labels contain `label`.
-async fn until_metric(site: &Site, name: &str, label: &str, value: u64) {
+pub async fn until_metric(site: &Site, name: &str, label: &str, value: u64) {
     let (start, end) = (format!("isthmus_{name}{{"), format!("}} {value}"));
     let is_exported = async || {
-        let mut stream = UnixStream::connect(site.dir.join("admin.sock")).await.expect("connect to the admin socket");
-        let request = b"GET /metrics HTTP/1.1\r\nhost: isthmus\r\nconnection: close\r\n\r\n";
-        stream.write_all(request).await.expect("send a request");
-        let mut text = String::new();
-        stream.read_to_string(&mut text).await.expect("read the response");
+        let text = metrics(site).await;
         text.lines().any(|line| line.starts_with(&start) && line.contains(label) && line.ends_with(&end))
     };
     site.until(&format!("{name} is {value}"), is_exported).await;

@@ -178,7 +178,7 @@ impl Site {
         futures::future::join_all(children.into_iter().map(process::kill)).await;
     }
 
-    async fn status(&self) -> Option<SiteReport> {
+    pub async fn status(&self) -> Option<SiteReport> {
         socket::get(&self.dir.join("admin.sock"), "/status").await.ok()
     }
 
@@ -296,6 +296,11 @@ impl Sites {
 
     /// Replaces the options in the rule of one site.
     pub fn set_options(&self, site: &Site, options: &Json) {
+        self.set_rule(site, BUCKET, options);
+    }
+
+    /// Creates or replaces a rule of one site, which replicates the bucket to all others.
+    pub fn set_rule(&self, site: &Site, name: &str, options: &Json) {
         let peers = self.all.iter().filter(|peer| peer.name != site.name);
         let spec = json!({
             "siteRef": {"name": site.name},
@@ -304,7 +309,7 @@ impl Sites {
             "destinations": peers.map(|peer| json!({"peer": peer.name})).collect::<Vec<_>>(),
             "replicate": {"versionDeletes": "Enabled"},
         });
-        site.write_resource("ReplicationRule", BUCKET, union(spec, options));
+        site.write_resource("ReplicationRule", name, union(spec, options));
     }
 
     /// Changes the network between all sites.

@@ -1,8 +1,9 @@
 //! Synchronous replication: what the peers have when a write is acknowledged, and what happens without them.
+use super::reports::{metrics, until_metric};
 use super::s3::{BUCKET, Failure, MIB, content, download, settled, status};
 use super::sites::{Layout, ROUND_TRIP, Site, Sites};
 use super::synchronous;
-use aws_sdk_s3::types::{ObjectLockLegalHold, ObjectLockLegalHoldStatus, Tag, Tagging};
+use aws_sdk_s3::types::{Delete, ObjectIdentifier, ObjectLockLegalHold, ObjectLockLegalHoldStatus, Tag, Tagging};
 use isthmus::report::guarantee::{ASYNCHRONOUS, AVAILABLE};
 use std::time::Duration;
 use test_support::latency::LineState;
@@ -71,8 +72,14 @@ async fn fail_answers_503_after_the_timeout_and_writes_nothing_while_the_peer_is
     assert!(failure.status == 503 && failure.message.contains("nothing was written"), "{failure:?}");
     assert!(began.elapsed() >= Duration::from_secs(2), "the write did not wait for the peer");
     let delete = fra.s3.delete_object().bucket(BUCKET).key("before");
-    let (marker, purge, upload) =
-        tokio::join!(delete.clone().send(), delete.version_id(&id).send(), complete.clone().send());
+    let keys = (0..100).map(|number| ObjectIdentifier::builder().key(format!("batch/{number}")).build().unwrap());
+    let keys = Delete::builder().set_objects(Some(keys.collect())).build().unwrap();
+    let batch = Box::pin(fra.s3.delete_objects().bucket(BUCKET).delete(keys).send());
+    let (marker, purge, upload, batch) =
+        tokio::join!(delete.clone().send(), delete.version_id(&id).send(), complete.clone().send(), batch);
+    let errors = batch.unwrap().errors.unwrap();
+    assert_eq!(errors.iter().filter(|error| error.code() == Some("ServiceUnavailable")).count(), 100);
+    assert!(errors[99].message().unwrap().contains("an earlier key"), "the last key waited too: {:?}", errors[99]);
     assert_eq!([status(marker), status(purge), status(upload)], [503; 3]);
     fra.assert_has("before", &id, &body).await;
     assert_eq!(fra.keys("").await, ["before"]);
@@ -98,6 +105,7 @@ async fn continue_acknowledges_writes_without_the_peer_reports_it_and_recovers()
     ams.start();
     fra.until_reason(|it| it.synchronous, AVAILABLE).await;
     ams.assert_has("during", &during, &body).await;
+    until_metric(fra, "rule_synchronous_degraded", "", 0).await;
 
     sites.set_network(LineState::Up(SLOW_ROUND_TRIP));
     let began = Instant::now();
@@ -126,4 +134,40 @@ async fn all_needs_every_peer_and_one_needs_any() {
     fra.until_reason(|it| it.synchronous, AVAILABLE).await;
     let id = fra.write_object("one", &body).await;
     ams.assert_has("one", &id, &body).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_site_does_not_claim_that_the_peer_has_its_acknowledged_writes() {
+    let sites = Sites::write(&[Layout::OneProcess; 2], synchronous("One", "100ms", "Continue")).await;
+    let [fra, ams] = sites.pair();
+    fra.start();
+    fra.until_serving().await;
+    fra.until_reason(|it| it.synchronous, "TooFewPeers").await;
+    until_metric(fra, "rule_synchronous_degraded", "", 0).await;
+    let body = content("body", 100);
+    let id = fra.write_object("alone", &body).await;
+    until_metric(fra, "rule_synchronous_degraded", "", 1).await;
+
+    fra.kill().await;
+    fra.start();
+    fra.until_reason(|it| it.synchronous, "TooFewPeers").await;
+    assert!(!metrics(fra).await.contains("rule_synchronous_degraded{"));
+
+    ams.start();
+    until_metric(fra, "rule_synchronous_degraded", "", 0).await;
+    ams.assert_has("alone", &id, &body).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_is_confirmed_too_late_gets_503_is_reported_and_still_replicates() {
+    let sites = Sites::start(synchronous("One", "100ms", "Fail")).await;
+    let [fra, ams] = sites.pair();
+    sites.set_network(LineState::Up(SLOW_ROUND_TRIP));
+    fra.until("a stored write times out", async || {
+        let written = fra.put("late", &content("late", 10)).send().await.map_err(Failure::from);
+        written.is_err_and(|failure| failure.status == 503 && failure.message.contains("it is stored here"))
+    })
+    .await;
+    fra.until_reason(|it| it.synchronous, "WritesTimedOut").await;
+    ams.until("the write arrives", async || ams.keys("").await == ["late"]).await;
 }

@@ -51,12 +51,14 @@ struct PageSources {
     door: Door,
 }
 
-/// Returns the routes of the status page (`/`) and its style sheet.
+/// Returns the routes of the status page (`/`) and its style sheet. The local socket also gets `/lag-history`.
 pub fn routes(replicator: Arc<Replicator>, history: Arc<History>, door: Door) -> Router {
+    let local = matches!(door, Door::Local).then(|| super::history::routes(replicator.clone(), history.clone()));
     Router::new()
         .route("/", get(page))
         .route("/status.css", get(|| async { ([(CONTENT_TYPE, "text/css; charset=utf-8")], STYLE) }))
         .with_state(PageSources { replicator, history, door })
+        .merge(local.unwrap_or_default())
 }
 
 async fn page(State(sources): State<PageSources>, headers: HeaderMap) -> Response {
@@ -98,7 +100,7 @@ fn html(
         escaped(&why),
         words::utc(now)
     );
-    section(&mut out, "Needs attention", &needs_attention(report));
+    section(&mut out, "Needs attention", &needs_attention(report, waiting, now));
     section(&mut out, "Mesh", &picture::mesh(report));
     section(&mut out, "Links", &links(report, reader, history));
     section(&mut out, "Parked", &waiting.parked(report, reader));
@@ -271,7 +273,7 @@ fn store(report: &SiteReport) -> String {
 }
 
 /// Lists the problems that need manual action, each with the command that shows more.
-fn needs_attention(report: &SiteReport) -> String {
+fn needs_attention(report: &SiteReport, waiting: &Waiting, now: u64) -> String {
     let down = report.peers.iter().filter(|p| !p.is_up).take(DOWN_MAX).map(|p| {
         let since =
             p.last_seen.map_or("since before this process started".into(), |at| format!("since {}", words::utc(at)));
@@ -281,7 +283,7 @@ fn needs_attention(report: &SiteReport) -> String {
     // Of the peers each is named, with the time since when it is down.
     let others = report.reasons().into_iter().filter(|reason| reason.word != "PeerDown");
     let tasks = others.map(|r| format!("<li>{}: {} (<code>{}</code>)</li>", r.what, r.count, r.command));
-    let items: String = down.chain(tasks).collect();
+    let items: String = down.chain(tasks).chain(waiting.conflict_tasks(now)).collect();
     let documents = report
         .problems
         .iter()

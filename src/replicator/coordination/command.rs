@@ -5,6 +5,36 @@ use crate::report::guarantee::{MovedRole, RoleMove};
 use crate::store::Error;
 use storage_engine::object::coordination::{Reply, Request, RoleView};
 
+/// The states of this site and of its link to the peer that can make a move unsafe.
+#[derive(Clone, Copy, Default)]
+struct Hazards {
+    has_lost_data: bool,
+    is_disconnected: bool,
+    /// Whether some writes of this site cannot reach the peer until an operator acts.
+    cannot_send: bool,
+    /// Whether the deciding site says that its link to this site cannot send.
+    cannot_receive: bool,
+}
+
+impl Hazards {
+    /// Returns why a move would leave no site deciding, or this site deciding without its data.
+    fn obstacle(self, how: RoleMove) -> Option<&'static str> {
+        match how {
+            _ if self.has_lost_data => Some("this site has lost data; wait until it has resynced"),
+            RoleMove::HandOver if self.cannot_send => Some(
+                "the peer needs all writes first, but the link is suspended or blocked, or has parked versions or held deletes",
+            ),
+            RoleMove::HandOver | RoleMove::TakeOver if self.is_disconnected => {
+                Some("the peer is unreachable, and a handover needs all sites")
+            }
+            RoleMove::TakeOver if self.cannot_receive => {
+                Some("this site needs all writes first, but the peer's link to it is down or suspended")
+            }
+            _ => None,
+        }
+    }
+}
+
 impl Coordination {
     /// Returns the site that decides the conditional writes of a rule, if one does now.
     pub fn deciding_now(&self, rule: &str) -> Option<String> {
@@ -46,15 +76,16 @@ impl Coordination {
         Ok(moved)
     }
 
-    /// Returns why a move would leave no site deciding, or this site deciding without its data.
-    fn obstacle(&self, link: &OptionLink, how: RoleMove) -> Option<&'static str> {
+    fn hazards(&self, link: &OptionLink) -> Hazards {
+        let rule = &link.view.rule;
+        let role = self.roles().into_iter().find(|it| it.bucket == rule.bucket && it.prefix == rule.filter.prefix);
         let is_stuck = self.links.report(&link.name).is_some_and(|it| it.parked_versions + it.braked_versions > 0);
-        if self.refill.open_loss().is_some() {
-            Some("this site has lost data; wait until it has resynced")
-        } else if how == RoleMove::HandOver && (is_stuck || link.view.settings().suspend) {
-            Some("the peer needs all writes first, but the link is suspended or has parked versions or held deletes")
-        } else {
-            None
+        let is_blocked = self.links.watch(&link.name).is_some_and(|it| it.conditions.borrow().iter().any(|c| c.holds));
+        Hazards {
+            has_lost_data: self.refill.open_loss().is_some(),
+            is_disconnected: self.connection(link).is_none(),
+            cannot_send: is_stuck || is_blocked || link.view.settings().suspend,
+            cannot_receive: role.is_some_and(|role| role.is_unserved),
         }
     }
 
@@ -75,7 +106,7 @@ impl Coordination {
         if let Some(third) = role.from.as_ref().filter(|from| !ends.contains(from)) {
             return Err(Error::Conflict(format!("site {third} decides, which is neither this site nor the peer")));
         }
-        if let Some(why) = self.obstacle(link, how) {
+        if let Some(why) = self.hazards(link).obstacle(how) {
             return Err(Error::Conflict(why.into()));
         }
         let request = Request::Move { bucket, prefix, to: role.to.clone(), is_forced };
@@ -83,5 +114,22 @@ impl Coordination {
             role.excused = term.excused.into_iter().collect();
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_hazard_refuses_only_the_moves_that_it_endangers() {
+        let moves = [RoleMove::HandOver, RoleMove::TakeOver, RoleMove::Force];
+        let refused = |hazards: Hazards| moves.map(|how| hazards.obstacle(how).is_some());
+        let none = Hazards::default();
+        assert_eq!(refused(none), [false; 3]);
+        assert_eq!(refused(Hazards { has_lost_data: true, ..none }), [true; 3]);
+        assert_eq!(refused(Hazards { is_disconnected: true, ..none }), [true, true, false]);
+        assert_eq!(refused(Hazards { cannot_send: true, ..none }), [true, false, false]);
+        assert_eq!(refused(Hazards { cannot_receive: true, ..none }), [false, true, false]);
     }
 }

@@ -3,7 +3,7 @@ use super::*;
 use crate::drill::Plan;
 use crate::drill::report::Verdict;
 use crate::journal::Conflict;
-use crate::report::answer::RowReport;
+use crate::report::answer::{ConflictReport, RowReport, VersionMark};
 use crate::report::{DriveReport, OtherCertificate, PeerReport, ProblemReport, StoreReport};
 
 fn link(place: usize) -> LinkReport {
@@ -28,8 +28,14 @@ fn site(links: usize) -> SiteReport {
 
 /// The page as anybody may read it, while nothing waits for a person.
 fn shown(report: &SiteReport, history: &History) -> String {
-    let none = Waiting { parked: Some(Vec::new()), conflicts: Some(Vec::new()) };
+    let none = Waiting { parked: Some(Vec::new()), conflicts: Some(Vec::new()), inspected: Vec::new() };
     html(report, &none, Reader::Anybody, &[], history, 0)
+}
+
+/// A conflict whose two versions the store has described.
+fn inspected(is_conditional: bool) -> ConflictReport {
+    let version = VersionMark { born_millis: Some(0), is_conditional, ..VersionMark::default() };
+    ConflictReport { later: version.clone(), earlier: version, ..ConflictReport::default() }
 }
 
 /// This many parked versions and conflicts, whose keys end in `key`.
@@ -51,7 +57,11 @@ fn waiting(versions: usize, key: &str) -> Waiting {
         earlier: "earlier-id".into(),
         seen_millis: 0,
     };
-    Waiting { parked: Some((0..versions).map(row).collect()), conflicts: Some((0..versions).map(pair).collect()) }
+    Waiting {
+        parked: Some((0..versions).map(row).collect()),
+        conflicts: Some((0..versions).map(pair).collect()),
+        inspected: vec![inspected(false); versions],
+    }
 }
 
 #[test]
@@ -127,7 +137,7 @@ fn who_is_down_since_when_and_what_to_type_comes_first_and_why_to_who_may_know()
     let at = |what: &str| open.find(what).unwrap_or_else(|| panic!("no {what} in\n{open}"));
     assert!(at("DEGRADED") < at(line) && at(line) < at("Lag to peers"), "{open}");
     assert!(!open.contains("connection &lt;refused&gt;") && !open.contains("secret-key"), "{open}");
-    let none = Waiting { parked: Some(Vec::new()), conflicts: Some(Vec::new()) };
+    let none = Waiting { parked: Some(Vec::new()), conflicts: Some(Vec::new()), inspected: Vec::new() };
     let trusted = html(&report, &none, Reader::Trusted, &[], &History::default(), 0);
     assert!(trusted.contains("<td>connection &lt;refused&gt;</td>"), "{trusted}");
     assert!(trusted.contains("<td>the peer refused orders/secret-key</td>"), "{trusted}");
@@ -136,7 +146,19 @@ fn who_is_down_since_when_and_what_to_type_comes_first_and_why_to_who_may_know()
 }
 
 #[test]
-fn a_conflict_is_no_task_and_a_backlog_has_an_end_or_none_that_is_known() {
+fn a_recent_conflict_is_a_task_unless_it_is_known_to_be_ordinary() {
+    let mut waiting = waiting(4, "key");
+    waiting.inspected = vec![inspected(true), inspected(false), ConflictReport::default()];
+    let text = needs_attention(&site(1), &waiting, 0);
+    assert!(text.contains("between conditional writes in the last hour: 1 "), "{text}");
+    assert!(text.contains("of unknown kind in the last hour: 2 "), "{text}");
+    waiting.inspected.clear();
+    assert_eq!(needs_attention(&site(1), &waiting, 3_600_000), "<p>Nothing.</p>");
+    assert!(needs_attention(&site(1), &Waiting::default(), 0).contains("conflicts: unknown"));
+}
+
+#[test]
+fn an_ordinary_conflict_is_no_task_and_a_backlog_has_an_end_or_none_that_is_known() {
     let (mut report, history) = (site(1), History::default());
     report.conflicts = 49;
     let waiting = waiting(1, "key");

@@ -6,7 +6,7 @@ use super::reader::Reader;
 use crate::journal::{CONFLICTS_MAX, Conflict};
 use crate::replicator::Replicator;
 use crate::report::SiteReport;
-use crate::report::answer::RowReport;
+use crate::report::answer::{ConflictReport, RowReport};
 use crate::words;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,6 +14,10 @@ use tokio::time::timeout;
 
 /// How long the page waits for the links and the journal. Both answer at once unless something is wrong.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// How long a conflict between conditional writes needs attention. Its alert fires for as long.
+const RECENT_MILLIS: u64 = 3_600_000;
+/// The most conflicts whose versions are read from the store for one page.
+const INSPECTED_MAX: usize = 100;
 /// Most bytes of either list.
 const BYTES_MAX: usize = 12_000;
 /// The maximum number of characters of an object key or error message shown on the status page.
@@ -26,6 +30,12 @@ pub(super) struct Waiting {
     pub(super) parked: Option<Vec<RowReport>>,
     /// All recorded conflicts, the newest first.
     pub(super) conflicts: Option<Vec<Conflict>>,
+    /// The newest of the recent conflicts, with the state of their versions.
+    pub(super) inspected: Vec<ConflictReport>,
+}
+
+fn count_recent(conflicts: &[Conflict], now: u64) -> usize {
+    conflicts.iter().filter(|pair| now.saturating_sub(pair.seen_millis) < RECENT_MILLIS).count()
 }
 
 impl Waiting {
@@ -35,7 +45,26 @@ impl Waiting {
         let parked = async { if is_any { replicator.parked(ROWS_MAX).await } else { Vec::new() } };
         let conflicts = replicator.conflict_pairs(CONFLICTS_MAX);
         let (parked, conflicts) = tokio::join!(timeout(ANSWER_MAX, parked), timeout(ANSWER_MAX, conflicts));
-        Waiting { parked: parked.ok(), conflicts: conflicts.ok().and_then(Result::ok) }
+        let conflicts = conflicts.ok().and_then(Result::ok);
+        let inspected = match count_recent(conflicts.as_deref().unwrap_or_default(), replicator.now_millis()) {
+            0 => None,
+            recent => timeout(ANSWER_MAX, replicator.conflicts(recent.min(INSPECTED_MAX))).await.ok(),
+        };
+        Waiting { parked: parked.ok(), conflicts, inspected: inspected.and_then(Result::ok).unwrap_or_default() }
+    }
+
+    /// Renders list items for the recent conflicts that are not known to be harmless.
+    pub(super) fn conflict_tasks(&self, now: u64) -> Vec<String> {
+        let command = code("isthmus conflicts --limit 1000");
+        let Some(pairs) = &self.conflicts else { return vec![format!("<li>conflicts: unknown ({command})</li>")] };
+        let conditional = self.inspected.iter().filter(|pair| pair.is_conditional()).count();
+        let ordinary = self.inspected.iter().filter(|pair| pair.is_ordinary()).count();
+        let unknown = count_recent(pairs, now).saturating_sub(conditional + ordinary);
+        [("between conditional writes", conditional), ("of unknown kind", unknown)]
+            .into_iter()
+            .filter(|(_, count)| *count > 0)
+            .map(|(kind, count)| format!("<li>conflicts {kind} in the last hour: {count} ({command})</li>"))
+            .collect()
     }
 
     /// Renders the HTML table of parked versions.

@@ -221,6 +221,10 @@ pub struct SynchronousStatus {
     pub is_degraded: bool,
     /// Whether a write has recently failed because its confirmation came too late.
     pub has_timed_out: bool,
+    /// Whether an earlier process of the store may have acknowledged writes that too few destinations have. `is_degraded`
+    /// does not cover those writes.
+    #[serde(default)]
+    pub has_unconfirmed_past: bool,
 }
 
 /// Serde adapters that put the binary encoding of a value into a base64 string.

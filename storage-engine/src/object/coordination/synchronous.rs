@@ -7,6 +7,7 @@ use super::links::Mark;
 use super::message::{Receipt, SynchronousStatus};
 use super::planted::{self, Planted};
 use super::policy::{Change, Policy, Requirement, Target};
+use crate::feed::delivery::Destinations;
 use crate::object::{Error, Objects};
 use crate::version::{Version, VersionId, merge};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,9 @@ type Name = (String, String);
 pub(super) struct Waiters {
     by_key: Mutex<BTreeMap<Name, Vec<mpsc::Sender<Receipt>>>>,
     degraded: Mutex<BTreeMap<Name, Degraded>>,
+    /// The rules for which no earlier process has left unconfirmed writes. `degraded` is lost at a restart, so it tells the
+    /// whole truth only for these.
+    confirmed_past: Mutex<BTreeSet<Name>>,
     /// When a committed write of each rule last failed for lack of confirmations.
     timed_out: Mutex<BTreeMap<Name, Instant>>,
     /// The new versions whose clients are waiting or got an error. A drill does not count them as lost.
@@ -187,11 +191,23 @@ impl Objects {
         Ok(())
     }
 
+    /// Notes the rules that become synchronous with these destinations. They promised nothing for earlier writes.
+    pub(in crate::object) async fn prepare_synchronous(&self, all: &Destinations) -> Result<(), Error> {
+        for (bucket, list) in all {
+            let Some(policy) = Policy::of(bucket, list.as_slice().into()) else { continue };
+            let before = self.policy(bucket).await?.map(|policy| policy.all_requirements()).unwrap_or_default();
+            let added = policy.all_requirements().into_iter().filter(|new| before.iter().all(|it| it.rule != new.rule));
+            lock(&self.0.coordinator.waiters.confirmed_past).extend(added.map(|it| (bucket.clone(), it.rule)));
+        }
+        Ok(())
+    }
+
     /// Ends the fallback of the rules whose links have recovered, and describes each synchronous rule of a bucket.
     pub(super) fn synchronous_status(&self, policy: &Policy) -> Vec<SynchronousStatus> {
         let links = &self.0.coordinator.links;
         let mut degraded = lock(&self.0.coordinator.waiters.degraded);
         let mut timed_out = lock(&self.0.coordinator.waiters.timed_out);
+        let mut confirmed_past = lock(&self.0.coordinator.waiters.confirmed_past);
         timed_out.retain(|_, at| at.elapsed() < TIMEOUT_REPORTED);
         let mut status = |requirement: Requirement| {
             let name = (policy.bucket.clone(), requirement.rule.clone());
@@ -205,10 +221,18 @@ impl Objects {
                     tracing::info!(bucket = name.0, rule = name.1, "Replication is synchronous again.");
                 }
             }
-            let has_enough_links = requirement.is_met(|target| links.is_up(&target.id));
-            let is_degraded = degraded.get(&name).is_some_and(|state| state.last.is_some());
-            let has_timed_out = timed_out.contains_key(&name);
-            SynchronousStatus { bucket: name.0, rule: name.1, has_enough_links, is_degraded, has_timed_out }
+            // Every barrier of this process covers all writes of the earlier ones.
+            if requirement.is_met(|target| links.passed(&target.id).is_some()) {
+                confirmed_past.insert(name.clone());
+            }
+            SynchronousStatus {
+                has_enough_links: requirement.is_met(|target| links.is_up(&target.id)),
+                is_degraded: degraded.get(&name).is_some_and(|state| state.last.is_some()),
+                has_timed_out: timed_out.contains_key(&name),
+                has_unconfirmed_past: requirement.settings.continues && !confirmed_past.contains(&name),
+                bucket: name.0,
+                rule: name.1,
+            }
         };
         policy.all_requirements().into_iter().map(&mut status).collect()
     }

@@ -93,6 +93,7 @@ impl Objects {
         all.retain(|_, list| !list.is_empty());
         let _saving = self.0.feed.deliveries.saving.lock().await;
         self.prepare_roles(&all).await?;
+        self.prepare_synchronous(&all).await?;
         self.0.feed.deliveries.set_destinations(all.clone(), true);
         let stored = self.0.system.documents(PREFIX).await?;
         let entry = |(bucket, list): (&String, &Vec<Destination>)| {
