@@ -1,8 +1,8 @@
 //! The error of every admin route, by cause, and its translation to an HTTP response.
 use crate::{journal, store};
-use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use serde::Serialize;
 
 /// Why an admin request failed. Each variant holds the message for the user.
@@ -59,11 +59,15 @@ pub(crate) enum RouteGroup {
 }
 
 impl RouteGroup {
-    /// Returns the value as JSON, or the error as plain text.
+    /// Returns the value as JSON, or the error as plain text. The admin API reads the cause from the response's extensions.
     pub fn respond<T: Serialize>(self, result: Result<T, impl Into<AdminError>>) -> Response {
         match result {
             Ok(value) => Json(value).into_response(),
-            Err(error) => self.status_and_text(&error.into()).into_response(),
+            Err(error) => {
+                let error = error.into();
+                let (status, text) = self.status_and_text(&error);
+                (status, Extension(error), text).into_response()
+            }
         }
     }
 

@@ -1,6 +1,6 @@
 //! The command line: the list of all commands, with one file for each. `main.rs` parses the arguments and dispatches.
 //!
-//! Commands are thin. They send a request to the admin socket of a running process (`cli/socket.rs`) or call a library
+//! Commands are thin. They send a request to a running site (`cli/socket.rs`, `cli/remote.rs`) or call a library
 //! function, print the result and return an exit code. The commands that run a server are started in `role.rs`.
 
 /// Prints a line to standard output, and escapes the interpolated values (`words/terminal.rs`).
@@ -58,13 +58,16 @@ pub mod metrics;
 pub mod migrate;
 pub mod nodes;
 pub mod output;
+pub mod profile;
 pub mod release;
+mod remote;
 pub mod replicate;
 pub mod retry;
 pub mod site;
 pub mod socket;
 pub mod status;
 pub mod suspend;
+pub mod target;
 pub mod usage;
 pub mod verify;
 pub mod watch;
@@ -134,10 +137,8 @@ pub enum Verb {
     Demo(demo::Args),
     /// Show the health of a running site, with its peers, links and drives.
     Status {
-        /// Connect to this admin socket or site directory. The default finds a site in or directly below the current
-        /// directory.
-        #[arg(long, value_name = "PATH", default_value = ".", value_parser = socket::find)]
-        socket: PathBuf,
+        #[command(flatten)]
+        socket: target::Target,
         /// Choose the output format.
         #[arg(short, long, value_enum, default_value_t = Format::Table)]
         output: Format,
@@ -171,16 +172,19 @@ pub enum Verb {
     FailoverPlan(failover::PlanArgs),
     /// Move the site that decides conditional writes to or from a peer.
     Failover(failover::Args),
+    /// Manage the saved endpoints and keys of sites.
+    #[command(subcommand)]
+    Profile(profile::ProfileVerb),
     /// Print a shell completion script.
     Completions(completions::Args),
     /// Generate man pages.
     Man(man::Args),
-    /// Compare a bucket's versions on two sites, using both admin sockets.
+    /// Compare a bucket's versions on two sites.
     Diff {
-        /// Admin socket or directory of the first site.
+        /// Admin socket, directory or `profile:NAME` of the first site.
         #[arg(value_parser = socket::find)]
         a: PathBuf,
-        /// Admin socket or directory of the second site.
+        /// Admin socket, directory or `profile:NAME` of the second site.
         #[arg(value_parser = socket::find)]
         b: PathBuf,
         /// Compare this bucket.
@@ -193,14 +197,10 @@ pub enum Verb {
 }
 
 /// Options shared by the commands that query a running process.
-#[derive(clap::Args, Debug)]
+#[derive(Debug)]
 pub struct RequestArgs {
-    /// Connect to this admin socket or site directory. The default finds a site in or directly below the current
-    /// directory.
-    #[arg(long, value_name = "PATH", default_value = ".", value_parser = socket::find)]
+    /// The admin socket, or a site on the network as [`target`] describes it.
     pub socket: PathBuf,
-    /// Choose the output format.
-    #[arg(short, long, value_enum, default_value_t = Format::Table)]
     pub output: Format,
 }
 
@@ -254,7 +254,7 @@ pub enum StoreVerb {
         volumes: VolumeArgs,
     },
     /// Show the role and problems of each node of a store that spans several.
-    Nodes(nodes::Args),
+    Nodes(nodes::StatusArgs),
     /// Make another node the primary, and wait until it has taken over.
     MovePrimary(nodes::MoveArgs),
     /// Elect a primary again after too many nodes have permanently lost their drives.

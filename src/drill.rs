@@ -10,6 +10,7 @@ pub mod machine;
 pub mod report;
 pub mod trend;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage_engine::api::drill;
 pub use storage_engine::api::drill::{is_id, place};
@@ -44,8 +45,9 @@ pub const LIVE_DELETES_MAX: u64 = 2 * (LIVE_WRITES_MAX + 2 * LIVE_PROBES_MAX);
 const PROBE_MILLIS: u64 = 500;
 
 /// Which failure the drill simulates.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
+#[schemars(rename = "DrillType")]
 pub enum Type {
     /// Replication between the sites is interrupted, and both keep serving clients.
     #[default]
@@ -73,7 +75,7 @@ impl Type {
 }
 
 /// The direction of replication that a partition blocks, seen from the site that runs the drill.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Direction {
     #[default]
@@ -138,7 +140,7 @@ pub enum Fence {
 }
 
 /// The test workload of a drill.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Load {
     pub writes_per_second: u32,
     pub object_bytes: u32,
@@ -153,7 +155,7 @@ impl Default for Load {
 }
 
 /// The RPO and RTO that a drill must meet to pass.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Objectives {
     /// The recovery point objective: how old an unreplicated write may be when the fault is injected. With `None`, a
     /// planned drill allows no unreplicated writes, and other drills allow the reported lag plus 1 s.
@@ -169,7 +171,8 @@ impl Default for Objectives {
 }
 
 /// The parameters of a drill.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "DrillPlan")]
 pub struct Plan {
     pub id: String,
     /// The name of the Peer resource that the drill runs against.

@@ -93,7 +93,7 @@ async fn run(verb: Verb) -> u8 {
             StoreVerb::Run { config, new_store, volumes } => {
                 with_telemetry(role::store::run_with(&config, new_store, volumes.into())).await
             }
-            StoreVerb::Nodes(args) => cli::nodes::status(&args).await,
+            StoreVerb::Nodes(args) => cli::nodes::show(&args).await,
             StoreVerb::MovePrimary(args) => cli::nodes::move_primary(&args).await,
             StoreVerb::Recover(args) => cli::nodes::recover(&args).await,
             StoreVerb::Usage(args) => args.watch.run(async || cli::usage::run(&args.request).await).await,
@@ -142,6 +142,7 @@ async fn run(verb: Verb) -> u8 {
         Verb::Drill(args) => cli::drill::run(&args).await,
         Verb::FailoverPlan(args) => cli::failover::plan(&args).await,
         Verb::Failover(args) => cli::failover::run(&args).await,
+        Verb::Profile(verb) => cli::profile::run(&verb),
         Verb::Completions(args) => cli::completions::run(&args),
         Verb::Man(args) => cli::man::run(&args),
         Verb::Diff { a, b, bucket, output } => cli::diff::run(&a, &b, &bucket, output).await,

@@ -1,5 +1,6 @@
 //! The [`Store`] trait: the replicator's interface to its local store. It hides drives, quorums and S3 requests.
 pub mod bundled;
+pub mod commands;
 #[cfg(test)]
 pub(crate) mod conformance;
 pub mod external;

@@ -1,4 +1,4 @@
-//! `isthmus diff`: compares all versions of one bucket on two sites, using the admin sockets of both.
+//! `isthmus diff`: compares all versions of one bucket on two sites.
 use super::output::{self, Format};
 use super::socket;
 use crate::exit;

@@ -3,6 +3,7 @@
 //! The users come from a running store, or from a configuration file without a running process.
 use super::output::{self, Format};
 use super::socket;
+use super::target::TargetArgs;
 use crate::{config, exit};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -21,13 +22,12 @@ const NOBODY: &str = "anonymous";
 /// Arguments of `isthmus store explain-access`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Read the users from this site or store configuration instead of asking a running process.
-    #[arg(long, value_name = "FILE", conflicts_with = "socket")]
+    /// Read the users from this site or store configuration instead of asking a running process, which also knows
+    /// StoreUsers and users created with the CLI.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["socket", "profile", "endpoint", "endpoint_ca"])]
     config: Option<PathBuf>,
-    /// Ask the process at this admin socket or site directory, which also knows StoreUsers and users created with the CLI.
-    /// Default: the site in the current directory or directly below it.
-    #[arg(long, value_name = "PATH", value_parser = socket::find)]
-    socket: Option<PathBuf>,
+    #[command(flatten)]
+    target: TargetArgs,
     /// Apply this bucket policy, as printed by `aws s3api get-bucket-policy --query Policy --output text`. Default: none.
     #[arg(long, value_name = "FILE")]
     bucket_policy: Option<PathBuf>,
@@ -46,10 +46,10 @@ pub struct Args {
     facts: Vec<String>,
     /// User name, or `anonymous`.
     user: String,
-    /// Action, such as `s3:GetObject`.
+    /// Action, such as `s3:GetObject` or `admin:CreateUser`.
     action: String,
-    /// Bucket, bucket and key (`photos/cat.jpg`), or ARN.
-    resource: String,
+    /// Bucket, bucket and key (`photos/cat.jpg`), or ARN. Admin actions have no resource.
+    resource: Option<String>,
     /// Set the output format.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
@@ -75,7 +75,7 @@ struct Known {
 pub async fn run(args: &Args) -> u8 {
     let known = match &args.config {
         Some(file) => declared(file, &args.user),
-        None => match running(args.socket.clone(), &args.user).await {
+        None => match running(&args.target, &args.user).await {
             Ok(known) => known,
             Err(code) => return code,
         },
@@ -104,10 +104,7 @@ fn explain(args: &Args, known: &Known) -> Result<Explained, String> {
     if known.is_disabled {
         return Ok(Explained { allowed: false, why: format!("{} is disabled and may do nothing", args.user) });
     }
-    let [name] = action::named(&args.action)[..] else {
-        return Err(format!("invalid action {:?}: expected one S3 action, such as s3:GetObject", args.action));
-    };
-    let at = args.resource.strip_prefix(BUCKET_ARN).unwrap_or(&args.resource);
+    let (action, at) = action_and_resource(args)?;
     let bucket = at.split_once('/').map_or(at, |(bucket, _)| bucket);
     let policy = args.bucket_policy.as_ref().map(|file| policy(file, bucket)).transpose()?;
     let mut facts = facts(&args.facts)?;
@@ -116,8 +113,9 @@ fn explain(args: &Args, known: &Known) -> Result<Explained, String> {
         let own = [("aws:username", user.name.clone()), ("aws:userid", user.name.clone()), ("aws:principalarn", arn)];
         facts.extend(own.map(|(key, value)| (key.to_owned(), vec![value])));
     }
-    let action = format!("s3:{name}");
-    let request = AccessRequest { user, action: &action, resource: format!("{BUCKET_ARN}{at}"), facts: &facts };
+    let is_admin = action::ADMIN.contains(&action.as_str());
+    let resource = if is_admin { storage_engine::access::resource("", None) } else { format!("{BUCKET_ARN}{at}") };
+    let request = AccessRequest { user, action: &action, resource, facts: &facts };
     let acl = |given: &Option<String>| given.as_deref().map(acl).transpose();
     let (of_bucket, of_object) = (acl(&args.bucket_acl)?, acl(&args.object_acl)?);
     let are_counted = of_bucket.is_some() || of_object.is_some();
@@ -130,6 +128,26 @@ fn explain(args: &Args, known: &Known) -> Result<Explained, String> {
     let owner = args.bucket_owner.as_deref();
     let verdict = decide(&request, Terms { policy: policy.as_ref(), owner, lists: are_counted.then_some(lists) });
     Ok(Explained { allowed: verdict.is_allowed(), why: verdict.to_string() })
+}
+
+/// Returns the action in its canonical spelling, and the resource without its ARN prefix.
+fn action_and_resource(args: &Args) -> Result<(String, &str), String> {
+    if let Some(action) = action::ADMIN.iter().find(|name| name.eq_ignore_ascii_case(&args.action)) {
+        let of_bucket = [&args.bucket_owner, &args.bucket_acl, &args.object_acl].iter().any(|option| option.is_some());
+        if of_bucket || args.bucket_policy.is_some() || args.resource.as_deref().is_some_and(|given| given != "*") {
+            return Err(format!("{action} applies to the whole site; omit the resource and the bucket's options"));
+        }
+        return Ok(((*action).to_owned(), ""));
+    }
+    let [name] = action::named(&args.action)[..] else {
+        let action = &args.action;
+        return Err(format!(
+            "invalid action {action:?}: expected one S3 action, such as s3:GetObject, or one admin action"
+        ));
+    };
+    let resource =
+        args.resource.as_deref().ok_or_else(|| format!("s3:{name} needs a resource, such as photos/cat.jpg"))?;
+    Ok((format!("s3:{name}"), resource.strip_prefix(BUCKET_ARN).unwrap_or(resource)))
 }
 
 /// A user of a configuration.
@@ -149,8 +167,8 @@ fn declared(file: &Path, name: &str) -> Result<Known, String> {
 }
 
 /// A user of a running store. The outer error is an exit code; its reason was printed.
-async fn running(socket: Option<PathBuf>, name: &str) -> Result<Result<Known, String>, u8> {
-    let socket = match socket.map_or_else(|| socket::find("."), Ok) {
+async fn running(target: &TargetArgs, name: &str) -> Result<Result<Known, String>, u8> {
+    let socket = match target.resolve() {
         Ok(socket) => socket,
         Err(why) => return Ok(Err(why)),
     };

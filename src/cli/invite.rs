@@ -75,7 +75,8 @@ pub async fn join(args: &JoinArgs) -> u8 {
         Err(why) => return socket::Error::Refused(why.into()).report(),
     };
     let (socket, to) = (&args.request.socket, &token.to);
-    if UnixStream::connect(socket).is_err() {
+    let is_remote = super::target::is_remote(socket);
+    if !is_remote && UnixStream::connect(socket).is_err() {
         let (from, at) = (&token.from, socket.display());
         eprintln!(
             "UNKNOWN  no site is running at {at}. Start it with `isthmus site {to}`, then join {from} from another \
@@ -83,8 +84,13 @@ pub async fn join(args: &JoinArgs) -> u8 {
         );
         return exit::UNKNOWN;
     }
-    let path = socket::with_query("/join", &[("token", &args.token)]);
-    let joined: Joined = match socket::ask_within(socket, Method::POST, &path, TIMEOUT).await {
+    // Proxies log URLs, so the token crosses the network in the body.
+    let answer = if is_remote {
+        socket::send_within(socket, "/join", &serde_json::json!({ "token": args.token }), TIMEOUT).await
+    } else {
+        socket::ask_within(socket, Method::POST, &socket::with_query("/join", &[("token", &args.token)]), TIMEOUT).await
+    };
+    let joined: Joined = match answer {
         Ok(joined) => joined,
         Err(e) => return e.report(),
     };

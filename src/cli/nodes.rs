@@ -1,7 +1,11 @@
 //! `isthmus store nodes`, `move-primary` and `recover`: the commands for a store on several nodes.
 //!
-//! They connect to the node port with the store's certificate, so they need neither a primary nor a replicator.
+//! They connect to the node port with the store's certificate, so they need neither a primary nor a replicator. The state
+//! of the nodes is also available from the admin API.
 use super::output::{self, Format};
+use super::socket::{self, Method};
+use super::target::RemoteArgs;
+use crate::report::StoreReport;
 use crate::report::health::node_reasons;
 use crate::setup::node::STORE;
 use crate::{config, exit};
@@ -13,12 +17,22 @@ use storage_engine::object::cluster::{ClusterReport, NodeReport};
 /// Arguments of all commands for nodes.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Connect to the node that runs with this YAML configuration file, or in this directory.
-    #[arg(long, value_name = "FILE", default_value = "store.yaml")]
-    config: PathBuf,
+    /// Connect to the node that runs with this YAML configuration file, or in this directory. Default: store.yaml.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
     /// Choose the output format.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
+}
+
+/// Arguments of `isthmus store nodes`.
+#[derive(clap::Args, Debug)]
+#[command(group = clap::ArgGroup::new("site").args(["config", "profile", "endpoint"]))]
+pub struct StatusArgs {
+    #[command(flatten)]
+    request: Args,
+    #[command(flatten)]
+    remote: RemoteArgs,
 }
 
 /// Arguments of `isthmus store move-primary`.
@@ -47,6 +61,24 @@ pub async fn status(args: &Args) -> u8 {
     }
 }
 
+/// Prints the state of the nodes like [`status`], from the admin API if an endpoint or a profile is selected.
+pub async fn show(StatusArgs { request, remote }: &StatusArgs) -> u8 {
+    let site = if request.config.is_some() { Ok(None) } else { remote.resolve() };
+    let store = match site {
+        Ok(None) => return status(request).await,
+        Ok(Some(site)) => socket::ask::<StoreReport>(&site, Method::GET, "/store").await,
+        Err(why) => Err(socket::Error::Refused(why)),
+    };
+    match store.map(|store| store.cluster) {
+        Ok(Some(report)) => {
+            print(&report, request.output);
+            if node_reasons(&report).is_empty() { exit::OK } else { exit::DEGRADED }
+        }
+        Ok(None) => socket::Error::Refused("this store runs on one machine, so it has no nodes".into()).report(),
+        Err(error) => error.report(),
+    }
+}
+
 /// Moves the primary role. Exit code: 0 once it has moved, 1 if it has not, 2 if the node does not answer.
 pub async fn move_primary(args: &MoveArgs) -> u8 {
     send(&args.request, Command::MovePrimary { to: args.node.clone() }).await.err().unwrap_or(exit::OK)
@@ -59,14 +91,15 @@ pub async fn recover(args: &Args) -> u8 {
 
 /// Sends a command and prints its result. The error is the exit code.
 async fn send(args: &Args, command: Command) -> Result<ClusterReport, u8> {
-    let file = if args.config.is_dir() { args.config.join(STORE) } else { args.config.clone() };
+    let given = args.config.clone().unwrap_or(STORE.into());
+    let file = if given.is_dir() { given.join(STORE) } else { given.clone() };
     let settings = config::store(&file).map_err(|problems| {
         problems.iter().for_each(|problem| eprintln!("isthmus: {problem}"));
         exit::USAGE
     })?;
     let own = settings.cluster.and_then(|cluster| cluster.members.into_iter().find(|m| m.name == cluster.node));
     let Some(own) = own else {
-        eprintln!("isthmus: {} has no `cluster` section, so the store runs on one machine", args.config.display());
+        eprintln!("isthmus: {} has no `cluster` section, so the store runs on one machine", given.display());
         return Err(exit::USAGE);
     };
     let report = admin::send(&own.address, settings.api.files, command).await.map_err(|error| {

@@ -1,5 +1,6 @@
 //! The HTTP client for the admin socket of a running process, used by every command that queries one. The server is in
-//! `replicator/admin.rs`.
+//! `replicator/admin.rs`. Requests for an endpoint or a profile go through `remote.rs` instead.
+use super::target;
 use crate::exit;
 use anyhow::{Context, bail};
 use bytes::Bytes;
@@ -104,8 +105,18 @@ pub async fn ask_within<T: DeserializeOwned>(
 /// # Errors
 /// Fails if the request is rejected or times out, or if the process is unreachable.
 pub async fn send<T: DeserializeOwned>(socket: &Path, path: &str, value: &impl Serialize) -> Result<T, Error> {
+    send_within(socket, path, value, TIMEOUT).await
+}
+
+/// Sends a value as JSON, and waits up to `timeout` for the JSON response.
+pub(super) async fn send_within<T: DeserializeOwned>(
+    socket: &Path,
+    path: &str,
+    value: &impl Serialize,
+    timeout: Duration,
+) -> Result<T, Error> {
     let body = serde_json::to_vec(value).expect("its keys are texts");
-    read(socket, fetch(socket, Method::POST, path, Some(body)), TIMEOUT).await
+    read(socket, fetch(socket, Method::POST, path, Some(body)), timeout).await
 }
 
 async fn read<T: DeserializeOwned>(
@@ -145,6 +156,9 @@ async fn fetch(
     path: &str,
     json: Option<Vec<u8>>,
 ) -> anyhow::Result<(hyper::StatusCode, Bytes)> {
+    if let Some(remote) = target::remote(socket).map_err(anyhow::Error::msg)? {
+        return remote.fetch(method, path, json.unwrap_or_default()).await;
+    }
     let stream = UnixStream::connect(socket).await.map_err(|error| connect_error(socket, error))?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let request = hyper::Request::builder().method(method).uri(path);
@@ -169,7 +183,7 @@ async fn fetch(
 }
 
 fn is_of_node(socket: &Path) -> bool {
-    socket.parent().is_some_and(crate::setup::node::exists)
+    !target::is_remote(socket) && socket.parent().is_some_and(crate::setup::node::exists)
 }
 
 fn timeout_error(socket: &Path, timeout: Duration) -> anyhow::Error {

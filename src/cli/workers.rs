@@ -25,8 +25,8 @@ pub async fn run(args: &Args) -> u8 {
     let format = if args.json { Format::Json } else { args.request.output };
     let report: WorkersReport = match socket::ask(&args.request.socket, Method::GET, "/workers").await {
         Ok(report) => report,
-        // The request has no arguments, so a process only refuses it if it lacks the route.
-        Err(socket::Error::Refused(_)) => {
+        // The request has no arguments, so a socket only refuses it if it lacks the route.
+        Err(socket::Error::Refused(_)) if !super::target::is_remote(&args.request.socket) => {
             let why = "the process runs an older release that does not report its workers; upgrade it";
             if format.is_data() {
                 output::data(format, &WorkersReport { store_error: Some(why.into()), ..WorkersReport::default() });

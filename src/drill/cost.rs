@@ -4,13 +4,14 @@
 //! The number of versions that a site writes in 30 days is unknown here. The cost is therefore reported as a number of
 //! versions, next to the number that the SLO allows to be late, and not as a share of the monthly budget.
 use crate::report::lateness::{IN_TIME_MS, Judged};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One version in this many may be late: the objective is 99.9 % over 30 days (docs/operations/monitoring.md).
 const LATE_ONE_IN: u64 = 1_000;
 
 /// Counts of the versions replicated in one direction during a drill.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OneWayCost {
     /// The number of versions that reached the other site or missed the SLO's deadline. Counting starts just before the
     /// fault and ends when the sites have caught up.
@@ -20,7 +21,7 @@ pub struct OneWayCost {
 }
 
 /// A drill's impact on the replication SLO.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Cost {
     /// The counts for replication from the site that runs the drill, if known.
     pub from_here: Option<OneWayCost>,

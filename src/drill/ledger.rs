@@ -2,6 +2,7 @@
 //! the acknowledged writes that the peer did not have when the fault was injected. `replicator/drill/client.rs` adds
 //! the entries.
 use super::WRITES_MAX;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use storage_engine::version::VersionId;
@@ -29,7 +30,7 @@ pub struct Ledger {
 }
 
 /// Counts of the test client's requests, by outcome.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClientCounts {
     /// The number of acknowledged puts.
     pub puts: u64,
@@ -47,7 +48,7 @@ pub struct ClientCounts {
 }
 
 /// The acknowledged writes that would have been lost if this site had failed at the time of the fault.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AtRisk {
     /// The number of versions that were acknowledged before the fault but are missing at the peer.
     pub versions: u64,

@@ -5,10 +5,11 @@
 //! deletes the canary bucket. If the process dies first, each site cleans up when its own deadline expires.
 use super::ledger::AtRisk;
 use super::{Plan, Type};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One step of a drill. `replicator/drill/conduct.rs` performs it and reports the result as an [`Event`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
     /// Create the temporary (canary) bucket at both sites and wait for its links. A drill on real buckets selects
@@ -160,7 +161,7 @@ pub enum Order {
 }
 
 /// The timing and result of a drill step that has started.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StepRun {
     pub step: Step,
     /// When the step started, in Unix milliseconds.
@@ -172,7 +173,7 @@ pub struct StepRun {
 }
 
 /// The measurements of a drill. A field is `None` if the drill did not reach the step that measures it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Figures {
     pub fault_at: Option<u64>,
     /// The link's lag as reported just before the fault.
@@ -210,7 +211,7 @@ pub struct Figures {
 }
 
 /// How a drill moved the role of the deciding site for one rule.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RoleRehearsal {
     pub rule: String,
     /// Whether the peer takes the role by force, instead of a handover.

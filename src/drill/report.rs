@@ -6,10 +6,11 @@ use super::machine::{Figures, Machine, StepRun, Stopped};
 use super::trend::Trend;
 use super::{Direction, Plan, RPO_SLACK_MILLIS, Type, canary, place};
 use crate::words::{bytes, seconds, utc};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// How the drill ended.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     #[default]
@@ -35,7 +36,7 @@ impl Verdict {
 }
 
 /// One measurement compared with its objective.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Check {
     pub what: String,
     pub found: String,
@@ -44,7 +45,8 @@ pub struct Check {
 }
 
 /// The report of a drill, in a form that can be printed or serialized.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "DrillReport")]
 pub struct Report {
     #[serde(flatten)]
     pub plan: Plan,

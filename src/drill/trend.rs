@@ -1,6 +1,7 @@
 //! Compares a drill's results with those of earlier drills that had the same type, direction, peer and rules. The
 //! caller supplies the earlier reports.
 use super::report::{Report, Verdict};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use std::collections::BTreeSet;
 const BEFORE_MAX: usize = 5;
 
 /// The results of one earlier drill.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Past {
     pub id: String,
     /// When the drill started, in Unix milliseconds.
@@ -20,7 +21,7 @@ pub struct Past {
 }
 
 /// A drill compared with earlier ones.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Trend {
     /// The results of up to five earlier drills, newest first.
     pub before: Vec<Past>,

@@ -1,10 +1,11 @@
 //! What each peer may read and write at this site, for `isthmus status`. Pure.
 use super::consent::Consent;
 use crate::rule::{Grant, PeerDoc, RuleSet};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What one peer may do at this site.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PeerAccess {
     pub peer: String,
@@ -24,7 +25,7 @@ pub struct PeerAccess {
 }
 
 /// A peer's permission to write to a local bucket, from an `inbound` entry of its Peer resource.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Writable {
     pub bucket: String,
@@ -36,7 +37,7 @@ pub struct Writable {
 }
 
 /// A set of object keys that a peer may read at this site.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Readable {
     pub bucket: String,
@@ -44,7 +45,7 @@ pub struct Readable {
 }
 
 /// An `isthmus replicate` command that ran at this site and is waiting for the matching command at the peer.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PendingConsent {
     pub bucket: String,

@@ -9,6 +9,7 @@ use crate::rule::accept::Doc;
 use crate::rule::judge::judge;
 use crate::rule::migration::{Desired, DesiredPhase, MigrationDoc};
 use crate::rule::resource::API_VERSION;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -17,7 +18,8 @@ use std::collections::BTreeMap;
 pub const CA: &str = "ca.crt";
 
 /// A request to move buckets to another phase.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "MigrationChange")]
 pub struct Change {
     /// The URL of the old store, which may be omitted if there is only one migration.
     pub from: Option<String>,
@@ -29,7 +31,7 @@ pub struct Change {
 }
 
 /// The options of `isthmus migrate start`. They replace those of an earlier call.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct Setup {
     pub region: String,
     /// The contents of the migration's Secret: the keys, and optionally a CA bundle and an IAM export.
@@ -40,7 +42,7 @@ pub struct Setup {
 }
 
 /// The response to a [`Change`].
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Changed {
     /// The name of the Migration resource.
     pub name: String,

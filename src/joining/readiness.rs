@@ -11,6 +11,7 @@ use crate::drill::is_canary;
 use crate::rule::PeerDoc;
 use crate::store::{ProvisionAnswer, ProvisionRequest};
 use futures::{StreamExt, stream};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,7 +28,7 @@ const BUCKETS_AT_ONCE: usize = 4;
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The result of a failover readiness check: everything that a peer is missing to take over from this site.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Readiness {
     pub gaps: Vec<Gap>,
@@ -40,7 +41,7 @@ pub struct Readiness {
 }
 
 /// A bucket, setting, user or key of this site that is missing or different at the peer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Gap {
     /// The kind of item: bucket, bucket setting, user, group, policy, access key or encryption key.
     pub kind: String,

@@ -2,11 +2,12 @@
 use super::terms::Terms;
 use crate::report::LinkReport;
 use crate::rule::{Destination, PeerDoc, Rule, RuleSet};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage_engine::s3::provision::settings::BucketSettings;
 
 /// The state of a bucket's replication at one site. It is sent to the peer, so every field has a default.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Side {
     /// The bucket's settings, or `None` if the bucket does not exist.
@@ -24,7 +25,7 @@ pub struct Side {
 }
 
 /// The state of an inbound grant, which lets a peer write to a bucket.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct GrantState {
     pub version_deletes: bool,
@@ -33,7 +34,7 @@ pub struct GrantState {
 }
 
 /// The state of a replication rule and of its link to the peer.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleState {
     pub name: String,
@@ -45,7 +46,7 @@ pub struct RuleState {
 }
 
 /// The progress of a link.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkState {
     /// The link has not started.
@@ -62,7 +63,7 @@ pub enum LinkState {
 }
 
 /// The result of asking the peer for the state of a bucket's replication there.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Remote {
     Shared(Box<Side>),

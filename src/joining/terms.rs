@@ -1,10 +1,11 @@
 //! The options of an `isthmus replicate` command, from the point of view of the site that runs it. This module performs no I/O.
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 pub use storage_engine::s3::provision::settings::Copyable;
 
 /// The options with which a site replicates a bucket with a peer: directions, permanent deletes and settings to copy.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Terms {
     /// Whether this site replicates the bucket to the peer, which requires a rule.

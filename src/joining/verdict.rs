@@ -1,12 +1,13 @@
 //! Decides the result that `isthmus replicate` reports, from the replication state of both sites. It performs no I/O.
 use super::side::{LinkState, Remote, Side};
 use super::terms::{Copyable, Terms};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use storage_engine::s3::provision::settings::BucketSettings;
 
 /// The state of a bucket's replication at both sites.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReadBack {
     pub bucket: String,
     pub peer: String,
@@ -33,7 +34,7 @@ pub enum Verdict {
 }
 
 /// How a setting at the peer compares with the one at this site.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Difference {
     Missing,

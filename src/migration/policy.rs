@@ -12,7 +12,7 @@ use conditions::Conditions;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use storage_engine::access::{Owner, Policy, action};
+use storage_engine::access::{Owner, Policy};
 
 /// The actions in the bucket policies that `mc anonymous set` writes.
 const OF_MC_ANONYMOUS: [&str; 8] = [
@@ -175,10 +175,11 @@ impl Translator<'_> {
         let mut translated = Vec::new();
         let names = actions::covered(statement);
         self.warn(statement, &names);
-        if actions::covers_metrics(statement)
+        let admin_actions = actions::of_admin(statement);
+        if !admin_actions.is_empty()
             && let Some(conditions) = self.conditions(statement, false)
         {
-            translated.push(self.complete(json!({"Action": [action::READ_METRICS]}), statement, &conditions));
+            translated.push(self.complete(json!({"Action": admin_actions}), statement, &conditions));
         }
         // For a write, MinIO takes s3:ExistingObjectTag from the request.
         let reads_tags = statement.condition_keys().any(|key| key.starts_with(conditions::EXISTING_TAG));

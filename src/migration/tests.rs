@@ -141,3 +141,14 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn denied_admin_actions_are_kept_and_allowed_ones_are_not() {
+    for (effect, action, kept) in
+        [("Deny", "admin:CreateUser", "admin:CreateUser"), ("Allow", "admin:*", "admin:Prometheus")]
+    {
+        let document = json!({"Statement": [{"Effect": effect, "Action": [action]}]});
+        let translated = policy::of_user(&document, None, "policy", &mut Vec::new());
+        assert_eq!(translated["Statement"], json!([{"Effect": effect, "Action": [kept]}]));
+    }
+}

@@ -1,8 +1,9 @@
 //! Reports on the consumers of the local store's change feeds, and on the changes retained for them.
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A consumer that is registered for the feed of a bucket.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConsumerReport {
     pub bucket: String,
     pub consumer: String,
@@ -26,7 +27,7 @@ pub struct ConsumerReport {
 }
 
 /// The response to `isthmus store drop-consumer`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DroppedConsumer {
     pub dropped: ConsumerReport,
 }

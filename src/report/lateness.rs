@@ -7,6 +7,7 @@
 //! finish.
 //!
 //! Performs no I/O; `replicator/run/measure.rs` supplies the measurements.
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -16,7 +17,7 @@ pub const IN_TIME_MS: u64 = 60_000;
 const APART_MS: u64 = 1_000;
 
 /// The numbers of versions that met and missed the replication SLO.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Judged {
     /// When counting started, in Unix milliseconds. A restarted link starts a new count.
     pub since: u64,

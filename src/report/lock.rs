@@ -1,9 +1,10 @@
 //! Reports the Object Lock retention and legal hold of object versions, for `isthmus store locks`.
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage_engine::version::Version;
 
 /// One object version with its active retention and legal hold.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct LockReport {
     pub key: String,
     pub version_id: String,
@@ -19,7 +20,7 @@ pub struct LockReport {
 }
 
 /// One page of a lock listing.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LockPage {
     pub versions: Vec<LockReport>,
     /// The key after which the next page starts, or `None` if this is the last page.

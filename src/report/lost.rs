@@ -1,8 +1,9 @@
 //! Reports the versions whose data the local store has lost, for `isthmus store lost`.
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A version whose data the drives can no longer reconstruct.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LostVersionReport {
     /// The bucket's name. It is empty for the store's own data, such as a part of an open multipart upload.
     pub bucket: String,
@@ -16,7 +17,7 @@ pub struct LostVersionReport {
 }
 
 /// The lost versions of a store, or one page of them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LostReport {
     pub versions: Vec<LostVersionReport>,
     /// Why more versions may be lost than are listed.

@@ -1,5 +1,6 @@
 //! The status report of a migration from another store: the phase, progress and problem of each bucket.
 use crate::words::count;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -18,7 +19,7 @@ const TEMPORARY_REASONS: [&str; 10] = [
 ];
 
 /// How far a bucket's migration is, least advanced first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum Phase {
     /// The local store, or the replicator that runs the migration, has not reported.
     #[default]
@@ -51,7 +52,7 @@ impl fmt::Display for Phase {
 }
 
 /// Why a migration does not advance.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[error("{reason}: {message}")]
 pub struct Problem {
     /// The reason code, in CamelCase.
@@ -76,7 +77,7 @@ impl Problem {
 }
 
 /// How much of a bucket has been copied. Delete markers count as versions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Progress {
     /// Whether the whole old bucket has been listed. Until then, the pending numbers are lower bounds.
@@ -113,7 +114,7 @@ impl Progress {
 }
 
 /// The result of a successful cutover.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CutoverReport {
     /// The number of versions in the comparison of the whole bucket.
     pub compared_versions: u64,
@@ -122,7 +123,7 @@ pub struct CutoverReport {
 }
 
 /// The migration of one bucket.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BucketMigration {
     pub bucket: String,
@@ -144,7 +145,7 @@ pub struct BucketMigration {
 }
 
 /// The result of importing an old store's accounts.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AccountsReport {
     pub users: usize,
@@ -156,7 +157,7 @@ pub struct AccountsReport {
 }
 
 /// The migration of buckets from one old store.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MigrationReport {
     /// The name of the Migration resource.

@@ -4,6 +4,7 @@
 //! status page and the Site's condition.
 use super::{SiteReport, StoreReport};
 use crate::words::count;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use storage_engine::object::Redundancy;
@@ -12,7 +13,7 @@ use storage_engine::object::Redundancy;
 const NOT_COMPARED: &str = "the drives have not been compared yet";
 
 /// The redundancy of a store.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RedundancyReport {
     /// How many more drives may fail before an acknowledged version is lost. Absent if unknown, and 0 while a version is
     /// lost.

@@ -1,10 +1,11 @@
 //! How current this site's knowledge of a bucket in an external store is, and what follows for the lag of its links.
 use super::{ConditionReport, LinkReport};
 use crate::words::utc;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The state of the scans and events of one external bucket.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ScanReport {
     /// The Peer that the bucket is imported from; absent for a bucket of the site's own store.

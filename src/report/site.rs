@@ -7,6 +7,7 @@ use super::link::LinkReport;
 use super::migration::MigrationReport;
 use super::redundancy::RedundancyReport;
 use super::scan::ScanReport;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use storage_engine::object::BucketUsage;
 use storage_engine::object::cluster::ClusterReport;
 
 /// The state of a peer at one moment.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PeerReport {
     pub peer: String,
     pub site: String,
@@ -45,7 +46,7 @@ pub struct PeerReport {
 }
 
 /// A rejected resource, and the reason.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ProblemReport {
     pub document: String,
     /// Where the problem is: a file and line, or a field.
@@ -55,7 +56,7 @@ pub struct ProblemReport {
 }
 
 /// The last failover drill that this site has completed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LastDrill {
     pub id: String,
     pub peer: String,
@@ -68,7 +69,7 @@ pub struct LastDrill {
 }
 
 /// The progress of a resync from the peers after the local store lost data.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RefillReport {
     /// When the loss was noticed, in Unix milliseconds.
     pub since: u64,
@@ -79,7 +80,7 @@ pub struct RefillReport {
 }
 
 /// The full status report of a site, as seen by one process.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SiteReport {
     pub site: String,
     pub peers: Vec<PeerReport>,
@@ -137,7 +138,7 @@ pub struct SiteReport {
 }
 
 /// The state of the local store.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StoreReport {
     pub drives: Vec<DriveReport>,
     /// The number of drives that must store a write before it is acknowledged; 0 if unknown.
@@ -184,7 +185,7 @@ pub struct StoreReport {
 }
 
 /// Bytes on all drives that no version uses but that are not reclaimed yet, by cause.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeadReport {
     /// Bytes that are waiting for log compaction.
     pub log_bytes: u64,
@@ -196,7 +197,7 @@ pub struct DeadReport {
 }
 
 /// The usage and quota of a bucket.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BucketReport {
     pub bucket: String,
     /// Number of versions, excluding delete markers.
@@ -218,7 +219,7 @@ impl BucketReport {
 }
 
 /// The state of one drive.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DriveReport {
     /// The drive's index in its erasure set, starting at 0.
     pub drive: u32,
@@ -235,7 +236,7 @@ pub struct DriveReport {
 }
 
 /// The healing progress of a drive that may be missing data.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HealingReport {
     /// `compared` (being checked for missed writes), `catching up` (receiving missed writes) or `filled` (being
     /// rebuilt).
@@ -353,7 +354,7 @@ impl From<StoreHealth> for StoreReport {
 }
 
 /// The size of the journal, counted once a minute.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JournalReport {
     /// The number of rows in each journal table. `link_row` holds failed versions, and `version_map` holds the IDs of
     /// versions at external S3 targets.
@@ -363,7 +364,7 @@ pub struct JournalReport {
 }
 
 /// A certificate other than the peer listener's, such as that of the S3 listener or of the private API client.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OtherCertificate {
     /// The certificate's owner as written in messages, such as `the S3 listener's`.
     pub whose: String,
@@ -374,7 +375,7 @@ pub struct OtherCertificate {
 pub type OtherCertificates = Arc<dyn Fn() -> Vec<OtherCertificate> + Send + Sync>;
 
 /// The period in which a certificate is valid, in Unix milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Validity {
     pub issued_at: u64,
     pub expires_at: u64,

@@ -1,13 +1,14 @@
 //! The result of comparing a rule's bucket with its peers, link by link. Used by `isthmus verify` and by
 //! ReplicationJobs.
 use crate::link::reconcile::Difference;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Most differences that are named; all are counted.
 const SAMPLES_MAX: usize = 20;
 
 /// The progress or result of comparing a rule's bucket with its peers.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct VerifyReport {
     pub rule: String,
     pub repair: bool,
@@ -19,7 +20,7 @@ pub struct VerifyReport {
 }
 
 /// The progress or result of comparing a bucket with one peer.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct LinkVerify {
     pub peer: String,
     pub bucket: String,
@@ -106,7 +107,7 @@ impl Outcome {
 }
 
 /// One of the remaining differences.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Sample {
     /// One of `missing_there`, `unlike` (mismatched) and `missing_here`.
     pub kind: String,

@@ -1,9 +1,10 @@
 //! The report on the background workers of a replicator and its store.
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage_engine::worker::WorkerStatus;
 
 /// The response to `isthmus workers`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WorkersReport {
     /// The store's workers; absent if they are unknown.
     pub store: Option<Vec<WorkerStatus>>,

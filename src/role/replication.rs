@@ -4,6 +4,7 @@ use super::Failed;
 use super::Failed::{Configuration, Internal};
 use super::watching::Watching;
 use super::{bind, take_reserved};
+use crate::admin_api;
 use crate::config;
 use crate::joining::{self, Folder, Joining};
 use crate::journal::{self, Journal};
@@ -23,6 +24,7 @@ use crate::report::OtherCertificates;
 use crate::rule::SiteDoc;
 use crate::rule::refs::Refs;
 use crate::rule::watch_directory::{self, LoadedFolder, Snapshot};
+use crate::store::commands::CommandQueue;
 use crate::store::external::{ExternalStore, Purpose};
 use crate::store::{Administration, Cursor, Provisioning, Store};
 use crate::telemetry::exported_spans::SpanMetrics;
@@ -69,6 +71,7 @@ pub struct Bound {
     /// Who may sign S3 requests at the store.
     accounts: Option<Arc<dyn Administration>>,
     provisioning: Option<Arc<dyn Provisioning>>,
+    commands: Option<Arc<dyn CommandQueue>>,
     peers: TcpListener,
     public: TcpListener,
     local: UnixListener,
@@ -159,6 +162,7 @@ impl Replication {
             store_end: None,
             accounts: None,
             provisioning: None,
+            commands: None,
             peers,
             public,
             local,
@@ -189,6 +193,12 @@ impl Bound {
     /// Lets `isthmus replicate` read the settings of the store's buckets and create buckets.
     pub fn provisioning(mut self, provisioning: Arc<dyn Provisioning>) -> Self {
         self.provisioning = Some(provisioning);
+        self
+    }
+
+    /// Also runs the commands that arrive at the store's admin API.
+    pub fn taking_commands(mut self, commands: Arc<dyn CommandQueue>) -> Self {
+        self.commands = Some(commands);
         self
     }
 
@@ -225,7 +235,8 @@ impl Bound {
         ended: CancellationToken,
         neighbours: Arc<Neighbours>,
     ) {
-        let Bound { opened, other_certificates, store_end, accounts, provisioning, peers, public, local } = self;
+        let Bound { opened, other_certificates, store_end, accounts, provisioning, commands, peers, public, local } =
+            self;
         let Replication { settings, site, refs, source, identity, journal, workers } = opened;
         let counters = Arc::new(Counters::default());
         metrics.collect(crate::telemetry::peer_listener::PeerListenerMetrics(counters.clone()));
@@ -344,7 +355,8 @@ impl Bound {
             }
         };
         tasks.spawn(server.run(peers, tasks.clone(), stop.clone()));
-        tasks.spawn(serve_admin(public, local, replicator.clone(), accounts, joining, workers, door, ended));
+        let listeners = AdminListeners { public, local, commands };
+        tasks.spawn(serve_admin(listeners, replicator.clone(), accounts, joining, workers, door, ended));
         replicator.run(stop).await;
         drained.cancel();
         if let Some(watching) = watching {
@@ -396,10 +408,16 @@ fn bind_socket(path: &Path) -> anyhow::Result<UnixListener> {
     UnixListener::bind(path).with_context(|| format!("bind {}", path.display()))
 }
 
-/// Serves both admin listeners until `stop`. So the probes answer while everything else drains.
-async fn serve_admin(
+/// Where admin requests arrive.
+struct AdminListeners {
     public: TcpListener,
     local: UnixListener,
+    commands: Option<Arc<dyn CommandQueue>>,
+}
+
+/// Serves admin requests until `stop`. So the probes answer while everything else drains.
+async fn serve_admin(
+    AdminListeners { public, local, commands }: AdminListeners,
     replicator: Arc<Replicator>,
     accounts: Option<Arc<dyn Administration>>,
     joining: Arc<Joining>,
@@ -413,9 +431,12 @@ async fn serve_admin(
     let accounts = accounts.map_or_else(admin::accounts::unsupported, admin::accounts::routes);
     let verbs = admin::local(replicator.clone()).merge(accounts).merge(page(Door::Local));
     let verbs = verbs.merge(admin::workers::routes(workers.clone(), replicator.store().clone()));
-    let verbs = super::admin_listener::serve_socket(local, verbs.merge(joining::requests::routes(joining)), &stop);
+    let verbs = verbs.merge(joining::requests::routes(joining));
+    let relayed = commands.map(|queue| admin_api::execute::run(queue, verbs.clone(), SystemClock.now_millis()));
+    let relayed = stop.run_until_cancelled(futures::future::OptionFuture::from(relayed));
+    let verbs = super::admin_listener::serve_socket(local, verbs, &stop);
     tokio::select! {
         () = workers.scope(history.remember(&replicator)) => {}
-        _ = async { tokio::join!(probes, verbs) } => {}
+        _ = async { tokio::join!(probes, verbs, relayed) } => {}
     }
 }

@@ -110,7 +110,8 @@ pub(super) async fn serve_until(
         shown.into_iter().map(|holds| OtherCertificate { whose: "the private API client's".into(), holds }).collect()
     }));
     let store = Arc::new(NetworkStore::start(target, identity, &tasks, drained.clone()));
-    let replication = replication.administering(store.clone()).provisioning(store.clone());
+    let replication =
+        replication.administering(store.clone()).provisioning(store.clone()).taking_commands(store.clone());
     let neighbours = Arc::default();
     replication.run(store, Metrics::of(&site.site_id), clock, &tasks, stop, drained.clone(), neighbours).await;
     drained.cancel();

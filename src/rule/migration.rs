@@ -3,6 +3,7 @@ pub use super::resource::migration::DesiredPhase;
 use super::validate::derive_uid;
 use super::{FileRef, ForeignDoc, Rule};
 use crate::report::migration::{BucketMigration, Phase};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ impl MigrationDoc {
 }
 
 /// What a Migration asks of one bucket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Desired {
     pub phase: DesiredPhase,
     /// A number that distinguishes repeated requests for the same phase.

@@ -86,6 +86,8 @@ fn calls() -> Vec<ApiCall> {
         ApiCall::Consumers,
         ApiCall::Workers,
         ApiCall::Migrations,
+        ApiCall::NextCommand { replicator: "first".into() },
+        ApiCall::CommandReply { id: "id".into(), status: 404 },
         ApiCall::Coordinate {
             request: Box::new(storage_engine::object::coordination::Request::Decide {
                 bucket: bucket.clone(),

@@ -65,6 +65,12 @@ async fn four_commands_create_a_site_that_replicates_and_outlives_its_first_node
     }
     fs::write(dir.join("secret"), "the secret of ann").unwrap();
     said(dir, "store user add ann --policy readonly --access-key ann --secret-key-file secret --socket 1/fra", 0);
+    // At least two of these nodes forward to the primary, and none of them runs the replicator.
+    for node in [&second, &third, &fourth] {
+        for line in ["status", "store nodes", "store user show ann"] {
+            until(line, async || crate::admin_api::at_endpoint(node, line).0 == 0).await;
+        }
+    }
     let ams = peer(dir).await;
     put(&second, "out").await;
     assert_eq!(arrives(&ams.client(), "out").await, b"out");

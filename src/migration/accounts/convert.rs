@@ -87,10 +87,12 @@ impl<'a> Converter<'a> {
                 continue;
             }
             let subject = format!("policy {name}");
+            // The translation drops admin actions, so it does not show whether consoleAdmin was given fewer of them.
+            let is_narrowed = name == "consoleAdmin" && !document.to_string().contains("\"admin:*\"");
             let document = policy::of_user(document, None, &subject, &mut self.summary.findings);
             let exists = match self.local.policies.iter().find(|policy| policy.name == *name) {
                 Some(local) => local.document == document,
-                None => equals_built_in(name, &document),
+                None => !is_narrowed && equals_built_in(name, &document),
             };
             let local_name = if exists { name.clone() } else { self.policy_names.keep(name) };
             if !exists {

@@ -3,6 +3,7 @@
 //! Requests are idempotent and are retried on the next connection for a limited time. A request with a streamed body
 //! cannot be replayed, so its caller must retry. An unreachable store returns [`Error::Unavailable`], never "not
 //! found". `network/line.rs` maintains the connection.
+mod commands;
 pub mod line;
 mod pieces;
 mod readers;

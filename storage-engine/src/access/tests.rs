@@ -148,7 +148,8 @@ fn a_policy_that_cannot_be_carried_out_in_full_is_refused() {
 fn the_dialect_of_minio_is_accepted_and_parts_without_effect_get_a_warning() {
     let allow = |action: &str, resource: &str| json!({"Effect": "Allow", "Action": action, "Resource": resource});
     for (statement, reads_object, reads_metrics, warning) in [
-        (json!({"Effect": "Allow", "Action": "admin:*"}), false, true, Some("admin:*")),
+        (json!({"Effect": "Allow", "Action": "admin:*"}), false, true, None),
+        (allow("admin:ServerUpdate", "*"), false, false, Some("admin:ServerUpdate")),
         (allow("admin:Prometheus", "arn:aws:s3:::other"), false, true, None),
         (allow("kms:*", "arn:minio:kms:::key"), false, false, Some("kms:*")),
         (allow("s3:Describe*", "*"), false, false, Some("s3:Describe*")),
@@ -170,6 +171,33 @@ fn the_dialect_of_minio_is_accepted_and_parts_without_effect_get_a_warning() {
         assert_eq!(applies(action::READ_METRICS, resource("", None)), reads_metrics, "{statement}");
         let warnings = parsed.warnings().concat();
         assert!(warning.map_or(warnings.is_empty(), |word| warnings.contains(word)), "{statement}: {warnings}");
+    }
+}
+
+#[test]
+fn admin_actions_are_allowed_only_by_name_or_on_every_resource_and_denied_more_widely() {
+    for (mut statement, allows, denies) in [
+        (json!({"Action": "admin:*"}), true, true),
+        (json!({"Action": "admin:create*", "Resource": "arn:aws:s3:::b"}), true, true),
+        (json!({"Action": "admin:DeleteUser"}), false, false),
+        (json!({"Action": "s3:*", "Resource": "*"}), false, false),
+        (json!({"Action": "*", "Resource": "*"}), true, true),
+        (json!({"Action": "*", "Resource": "arn:aws:s3:::*"}), false, true),
+        (json!({"Action": "*", "Resource": "arn:aws:s3:::b/*"}), false, false),
+        (json!({"Action": "*", "NotResource": "arn:aws:s3:::b"}), false, true),
+        (json!({"Action": "*", "NotResource": "*"}), false, false),
+        (json!({"NotAction": "s3:GetObject", "Resource": "*"}), false, true),
+        (json!({"NotAction": "s3:*", "Resource": "*"}), false, true),
+        (json!({"NotAction": "admin:*", "Resource": "*"}), false, false),
+    ] {
+        for (effect, applies) in [("Allow", allows), ("Deny", denies)] {
+            statement["Effect"] = effect.into();
+            let facts = BTreeMap::new();
+            let request =
+                AccessRequest { user: None, action: "admin:CreateUser", resource: resource("", None), facts: &facts };
+            let parsed = policy(statement.clone(), Owner::Users).unwrap();
+            assert_eq!(parsed.about(&request).count() > 0, applies, "{statement}");
+        }
     }
 }
 

@@ -20,6 +20,7 @@ use crate::object::migration::{MigrationRequest, MigrationStatus};
 use crate::object::{
     Applied, BucketDocument, Completeness, ConsumerUsage, DocumentKind, LifecycleAnswer, LifecycleQuestion,
 };
+use crate::s3::admin::relay::Command;
 use crate::s3::provision::settings::{ProvisionAnswer, ProvisionRequest};
 use crate::version::{Hlc, Origin, Stamp, Version, VersionId};
 use crate::wire::Fields;
@@ -184,6 +185,15 @@ pub enum ApiCall {
     },
     /// Lists the migration states of all buckets.
     Migrations,
+    /// Long-polls for a command that arrived at the admin API. `replicator` names the calling process.
+    NextCommand {
+        replicator: String,
+    },
+    /// Delivers the HTTP status of a command. The response body follows the request.
+    CommandReply {
+        id: String,
+        status: u16,
+    },
     /// Lists the store's background workers.
     Workers,
     /// Asks whether the store is complete. `result` first applies the outcome of a check for data loss, and names the end of
@@ -267,6 +277,8 @@ pub enum ApiAnswer {
     Coordinated(Box<coordination::Reply>),
     /// The states that were asked for. A bucket without a migration has none.
     Migrations(Vec<MigrationStatus>),
+    /// A command for the replicator, or `None` if the poll timed out.
+    Command(Option<Command>),
 }
 
 /// A private API reply, including the fields that this release does not know.
@@ -317,6 +329,8 @@ impl ApiCall {
             ApiCall::Migration { .. } => "Migration",
             ApiCall::Coordinate { .. } => "Coordinate",
             ApiCall::Migrations => "Migrations",
+            ApiCall::NextCommand { .. } => "NextCommand",
+            ApiCall::CommandReply { .. } => "CommandReply",
             ApiCall::Workers => "Workers",
             ApiCall::Completeness { .. } => "Completeness",
             ApiCall::LostVersions { .. } => "LostVersions",

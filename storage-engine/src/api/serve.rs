@@ -15,6 +15,7 @@ use crate::identity::{self, Identity, ServerCertificate};
 use crate::listen::{Accepted, Acceptor, Activity, DRAIN_MAX, HANDSHAKE_MAX, OpenFileLimit, SlotLimits, Stream};
 use crate::metrics::Metrics;
 use crate::object::{Applied, Body, Error, Objects, coordination};
+use crate::s3::admin::relay::{REPLY_BYTES_MAX, Relay, Reply};
 use crate::s3::provision::Provisioner;
 use crate::worker::{Worker, Workers};
 use answer::{HttpAnswer, Payload, RequestOutcome, follow, listed, respond};
@@ -79,6 +80,8 @@ pub struct ApiServer {
     /// The accounts that CLI commands change through this API.
     accounts: Option<Arc<Accounts>>,
     provisioner: Option<Arc<Provisioner>>,
+    /// Admin commands for the replicator to run.
+    relay: Relay,
     clients: BTreeSet<String>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
@@ -107,6 +110,7 @@ impl ApiServer {
             s3: None,
             accounts: None,
             provisioner: None,
+            relay: Relay::default(),
             clients: clients.into_iter().collect(),
             metrics,
             clock,
@@ -137,6 +141,12 @@ impl ApiServer {
     /// Enables the operations that describe, create and change buckets.
     pub fn with_provisioner(mut self, provisioner: Arc<Provisioner>) -> Self {
         self.provisioner = Some(provisioner);
+        self
+    }
+
+    /// Lets replicators take the admin commands in this queue.
+    pub fn with_relay(mut self, relay: Relay) -> Self {
+        self.relay = relay;
         self
     }
 
@@ -250,6 +260,10 @@ impl ApiServer {
             Err(error) => ("Unknown", Err(error)),
         };
         let status = outcome.as_ref().map_or_else(status_of, |_| 200);
+        // These use no drive, and the S3 listener counts the admin request itself.
+        if matches!(operation, "NextCommand" | "CommandReply") {
+            return respond(status, outcome);
+        }
         if matches!(outcome, Err(Error::Unavailable(_))) && !leaving.is_cancelled() {
             match operation {
                 "Apply" | "ApplyEncrypted" | "Register" | "Commit" | "Deregister" | "JoinDocument" | "Scratch"
@@ -394,6 +408,14 @@ impl ApiServer {
                 }?;
                 return Ok((ApiAnswer::Coordinated(Box::new(reply)), data.map_or(Payload::Nothing, Payload::Bytes)));
             }
+            ApiCall::NextCommand { replicator } => {
+                let command = leaving.run_until_cancelled(self.relay.next(&replicator)).await;
+                ApiAnswer::Command(command.ok_or_else(|| Error::Unavailable("the connection is closing".into()))?)
+            }
+            ApiCall::CommandReply { id, status } => {
+                self.relay.reply(&id, Reply { status, body: read_reply(body.rest()).await?.into() });
+                ApiAnswer::Done
+            }
             ApiCall::Migrations => ApiAnswer::Migrations(objects.migrations().await?),
             ApiCall::Lifecycle { question } => ApiAnswer::Lifecycle(Box::new(objects.lifecycle(&question).await?)),
             ApiCall::Lend { number, found } => {
@@ -420,6 +442,18 @@ impl ApiServer {
             }
         })
     }
+}
+
+/// Reads the response body of an admin command.
+async fn read_reply(mut body: Body) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::new();
+    while let Some(chunk) = body.next().await {
+        bytes.extend_from_slice(&chunk.map_err(Error::Body)?);
+        if bytes.len() > REPLY_BYTES_MAX {
+            return Err(Error::Invalid(format!("the reply to a command is larger than {REPLY_BYTES_MAX} bytes")));
+        }
+    }
+    Ok(bytes)
 }
 
 fn builder() -> http2::Builder<TokioExecutor> {

@@ -1,4 +1,5 @@
 //! What is recorded about one worker, and the status that follows from it. The caller passes the time in.
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -12,7 +13,7 @@ pub(super) const STALLED_AFTER: Duration = Duration::from_secs(600);
 pub(super) const ERROR_BYTES_MAX: usize = 2048;
 
 /// What a worker is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum WorkerState {
     /// The worker has not completed a pass yet, or its last pass was postponed.
@@ -51,7 +52,7 @@ impl WorkerState {
 }
 
 /// A snapshot of one worker.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WorkerStatus {
     pub name: String,
     pub state: WorkerState,
@@ -72,7 +73,7 @@ pub struct WorkerStatus {
 }
 
 /// An error of a worker.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WorkerError {
     /// The error message. It may contain object keys and text from other services.
     pub message: String,

@@ -10,7 +10,7 @@ use hyper::{Method, Request};
 use s3s::{HttpError, HttpResponse, s3_error};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage_engine::s3::{Connection, HealthProbe, RequestRouter};
+use storage_engine::s3::{Connection, HealthProbe, RequestRouter, admin};
 use tokio::time::{Instant, timeout};
 
 /// How often a request may be forwarded. A node that has just handed over passes on the requests that still reach it.
@@ -20,7 +20,19 @@ const READ_MAX: Duration = Duration::from_secs(30);
 
 #[async_trait]
 impl RequestRouter for Front {
-    async fn answer(
+    async fn answer(&self, request: Request<Incoming>, client: Option<Connection>) -> Result<HttpResponse, HttpError> {
+        let is_admin = request.uri().path().starts_with(admin::RESERVED_PREFIX);
+        let mut response = self.route_request(request, client).await?;
+        if is_admin {
+            // This node's own errors, such as that for a missing primary, are JSON too.
+            admin::finish(&mut response);
+        }
+        Ok(response)
+    }
+}
+
+impl Front {
+    async fn route_request(
         &self,
         mut request: Request<Incoming>,
         client: Option<Connection>,
@@ -64,9 +76,7 @@ impl RequestRouter for Front {
             }
         }
     }
-}
 
-impl Front {
     async fn read(&self, request: Request<Incoming>, client: Connection) -> Result<HttpResponse, HttpError> {
         // Temporary credentials are requested by POST, and are not stored.
         let may_be_read =

@@ -182,6 +182,10 @@ impl ApiReply {
                 tag::put_json(&mut f, list);
                 32
             }
+            ApiAnswer::Command(command) => {
+                tag::put_json(&mut f, command);
+                36
+            }
             ApiAnswer::Coordinated(reply) => {
                 tag::put_json(&mut f, reply);
                 35
@@ -291,6 +295,7 @@ impl ApiReply {
             21 => ApiAnswer::Lifecycle(Box::new(tag::take_json(&mut f)?)),
             31 => ApiAnswer::Workers(tag::take_json(&mut f)?),
             32 => ApiAnswer::LostVersions(tag::take_json(&mut f)?),
+            36 => ApiAnswer::Command(tag::take_json(&mut f)?),
             35 => ApiAnswer::Coordinated(tag::take_json(&mut f)?),
             34 => ApiAnswer::Migrations(tag::take_json(&mut f)?),
             33 => ApiAnswer::Completeness(tag::take_completeness(&mut f)?),

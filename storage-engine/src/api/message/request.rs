@@ -117,6 +117,11 @@ impl ApiRequest {
             }
             ApiCall::Coordinate { request } => tag::put_json(&mut f, request),
             ApiCall::Migrations => {}
+            ApiCall::NextCommand { replicator } => f.put(tag::TEXT, replicator),
+            ApiCall::CommandReply { id, status } => {
+                f.put(tag::TEXT, id);
+                f.put(tag::STATUS, status);
+            }
             ApiCall::Provision { request } => tag::put_json(&mut f, request),
             ApiCall::Accounts { request } => tag::put_json(&mut f, request),
             ApiCall::Lifecycle { question } => tag::put_json(&mut f, question),
@@ -234,6 +239,8 @@ impl ApiRequest {
             "Migration" => ApiCall::Migration { bucket: f.need(tag::BUCKET)?, request: tag::take_json(&mut f)? },
             "Coordinate" => ApiCall::Coordinate { request: tag::take_json(&mut f)? },
             "Migrations" => ApiCall::Migrations,
+            "NextCommand" => ApiCall::NextCommand { replicator: f.need(tag::TEXT)? },
+            "CommandReply" => ApiCall::CommandReply { id: f.need(tag::TEXT)?, status: f.need(tag::STATUS)? },
             "Provision" => ApiCall::Provision { request: tag::take_json(&mut f)? },
             "Accounts" => ApiCall::Accounts { request: tag::take_json(&mut f)? },
             "Lifecycle" => ApiCall::Lifecycle { question: tag::take_json(&mut f)? },

@@ -73,6 +73,8 @@ pub const DEAD_BYTES: u32 = 84;
 pub const USAGE_ERROR: u32 = 89;
 /// The state of the store's nodes, as JSON.
 pub const CLUSTER: u32 = 111;
+/// The HTTP status of an admin command.
+pub const STATUS: u32 = 112;
 
 /// Stores a value in the text field, encoded as JSON.
 pub(super) fn put_json<T: Serialize>(f: &mut Fields, value: &T) {

@@ -4,13 +4,14 @@ use super::walk::{DueFinder, Place};
 use super::{LifecyclePass, SetRules};
 use crate::lifecycle::{Due, Fate, Lifecycle, midnight_after};
 use crate::object::{DocumentKind, Error, Objects};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Keys that are named as examples of what a rule takes.
 const EXAMPLES: usize = 3;
 
 /// What one lifecycle rule would remove or move by the next midnight.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ForecastRow {
     pub id: String,
@@ -35,7 +36,7 @@ pub struct ForecastRow {
 }
 
 /// One page of a lifecycle dry run for a bucket.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Forecast {
     /// The dry run counts everything that is due by this time, in Unix milliseconds.
@@ -47,7 +48,7 @@ pub struct Forecast {
 }
 
 /// The progress of a bucket's lifecycle processing.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LifecycleState {
     /// The current scan, or the last one if none is running.
@@ -57,7 +58,7 @@ pub struct LifecycleState {
 }
 
 /// A request for a bucket's lifecycle progress and a dry run, which can also set new rules.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LifecycleQuestion {
     pub bucket: String,
     /// Proposed rules as S3 lifecycle XML, or `None` to use the bucket's current rules.
@@ -72,7 +73,7 @@ pub struct LifecycleQuestion {
 }
 
 /// The response to a [`LifecycleQuestion`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LifecycleAnswer {
     pub state: LifecycleState,

@@ -8,11 +8,12 @@ use crate::object::system::SystemObjects;
 use crate::object::system::document::{DocumentContent, SystemDocument};
 use crate::record::BucketId;
 use crate::version::{Hlc, Stamp};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The progress and results of one lifecycle scan of a bucket.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LifecyclePass {
     #[serde(skip)]

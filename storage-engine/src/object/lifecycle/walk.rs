@@ -6,6 +6,7 @@ use crate::object::set::scan::Depth;
 use crate::object::tier::Tiers;
 use crate::record::{BucketId, Record};
 use crate::version::{Version, VersionKind};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Keys read at a time; few where a test needs several pages.
@@ -16,7 +17,8 @@ const VERSIONS: usize = 1_000;
 const DUE_OF_KEY_MAX: usize = 50_000;
 
 /// The position at which a lifecycle scan resumes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "LifecyclePosition")]
 pub struct Place {
     /// The rule prefix that is being scanned.
     pub prefix: String,

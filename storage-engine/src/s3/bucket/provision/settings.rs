@@ -1,11 +1,12 @@
 //! A bucket's settings as plain values, and the requests that read and apply them.
 //!
 //! They are sent as JSON over the private API, so every field has a default and must never be renamed.
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The settings of one bucket.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BucketSettings {
     /// The unique ID of the bucket. A bucket that is deleted and created again gets a new one.
@@ -40,7 +41,7 @@ impl BucketSettings {
 }
 
 /// The owner of a bucket.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BucketOwner {
     pub name: String,
@@ -61,7 +62,7 @@ impl BucketOwner {
 }
 
 /// The default retention of a bucket with Object Lock.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RetentionSetting {
     /// `GOVERNANCE` or `COMPLIANCE`.
@@ -72,7 +73,7 @@ pub struct RetentionSetting {
 }
 
 /// The default encryption of a bucket.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct EncryptionSetting {
     /// The name of the master key for SSE-KMS, or `None` for SSE-S3.
@@ -81,7 +82,7 @@ pub struct EncryptionSetting {
 }
 
 /// A setting that is copied to another bucket on request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Copyable {
     Policy,

@@ -1,0 +1,121 @@
+//! `isthmus profile`: saves the endpoints and keys of sites under names, for `--profile`.
+pub(super) mod file;
+
+use super::output::{self, Format};
+use super::remote::Remote;
+use super::socket::Error;
+use crate::https::signing::Keys;
+use crate::{document, exit};
+use file::Profile;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use storage_engine::account::is_valid_name;
+
+/// The subcommands of `isthmus profile`.
+#[derive(clap::Subcommand, Debug)]
+pub enum ProfileVerb {
+    /// Save a site's endpoint and keys under a name.
+    Add(AddArgs),
+    /// List the profiles, without their secret keys.
+    List {
+        /// Choose the output format.
+        #[arg(short, long, value_enum, default_value_t = Format::Table)]
+        output: Format,
+    },
+    /// Remove a profile. Its keys stay valid at the site.
+    Remove {
+        /// Name of the profile.
+        name: String,
+    },
+}
+
+/// Arguments of `isthmus profile add`.
+#[derive(clap::Args, Debug)]
+pub struct AddArgs {
+    /// Name of the profile.
+    name: String,
+    /// Connect to this S3 endpoint.
+    #[arg(long, value_name = "URL")]
+    endpoint: String,
+    /// Trust the CA certificates in this PEM file. Default: AWS_CA_BUNDLE, or the system's CAs.
+    #[arg(long, value_name = "FILE")]
+    endpoint_ca: Option<PathBuf>,
+    /// Sign with this access key. Default: the keys in ISTHMUS_ACCESS_KEY and ISTHMUS_SECRET_KEY or in AWS's variables.
+    #[arg(long, value_name = "KEY", requires = "secret_key_file")]
+    access_key: Option<String>,
+    /// Read the secret key from this file, or from standard input for `-`.
+    #[arg(long, value_name = "FILE", requires = "access_key")]
+    secret_key_file: Option<PathBuf>,
+    /// Overwrite a profile of the same name.
+    #[arg(long)]
+    replace: bool,
+}
+
+/// Runs a subcommand. Exit code: 0 on success, 64 if an argument or the profile file cannot be used.
+pub fn run(verb: &ProfileVerb) -> u8 {
+    let result = match verb {
+        ProfileVerb::Add(args) => add(args),
+        ProfileVerb::List { output } => list(*output),
+        ProfileVerb::Remove { name } => remove(name),
+    };
+    result.map_or_else(|why| Error::Refused(why).report(), |()| exit::OK)
+}
+
+fn add(args: &AddArgs) -> Result<(), String> {
+    let name = &args.name;
+    if !is_valid_name(name) {
+        return Err(format!("invalid profile name {name:?}: use letters, digits and . _ -"));
+    }
+    let keys = match args.access_key.clone().zip(args.secret_key_file.as_deref()) {
+        Some((access_key, file)) => Keys { access_key, secret_key: read_secret(file)?, session_token: None },
+        None => {
+            file::keys_of_environment().map_err(|why| format!("{why}, or pass --access-key and --secret-key-file"))?
+        }
+    };
+    let profile = Profile::new(&args.endpoint, keys, args.endpoint_ca.as_deref())?;
+    Remote::new(profile.clone())?;
+    let path = file::change(|profiles| match profiles.insert(name.clone(), profile) {
+        Some(_) if !args.replace => Err(format!("profile {name} already exists; pass --replace to overwrite it")),
+        _ => Ok(()),
+    })?;
+    say!("DONE  profile {name} saved in {}. Test it with: isthmus status --profile {name}", path.display());
+    Ok(())
+}
+
+fn read_secret(file: &Path) -> Result<String, String> {
+    let text = if file == Path::new("-") {
+        std::io::read_to_string(std::io::stdin()).map_err(|error| format!("cannot read standard input: {error}"))?
+    } else {
+        document::file::read(file)?
+    };
+    let secret = text.trim_end();
+    if secret.lines().count() != 1 {
+        return Err("--secret-key-file must hold only the secret key, on one line".into());
+    }
+    Ok(secret.into())
+}
+
+fn list(format: Format) -> Result<(), String> {
+    let profiles = file::load()?;
+    if format.is_data() {
+        let listed = profiles.iter().map(|(name, Profile { endpoint, keys, ca_file })| {
+            json!({"name": name, "endpoint": endpoint, "access_key": keys.access_key, "ca_file": ca_file})
+        });
+        output::data(format, &Vec::from_iter(listed));
+    } else if profiles.is_empty() {
+        say!("There are no profiles. Create one with: isthmus profile add NAME --endpoint URL");
+    } else {
+        let rows = profiles.iter().map(|(name, Profile { endpoint, keys, ca_file })| {
+            let ca = ca_file.as_ref().map_or("-".into(), |file| file.display().to_string());
+            vec![name.clone(), endpoint.clone(), keys.access_key.clone(), ca]
+        });
+        say!("{}", output::table(&["NAME", "ENDPOINT", "ACCESS KEY", "CA"], rows.collect()));
+    }
+    Ok(())
+}
+
+fn remove(name: &str) -> Result<(), String> {
+    file::change(|profiles| file::take(profiles, name).map(drop))?;
+    say!("DONE  profile {name} removed");
+    Ok(())
+}

@@ -1,0 +1,170 @@
+//! Reads and writes the profile file, and takes keys from the environment. No message quotes a value, which may be a secret.
+use crate::document::{self, Node};
+use crate::https::signing::Keys;
+use hyper::Uri;
+use serde::Serialize;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fs::{DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+const FIELDS: [&str; 5] = ["endpoint", "access_key", "secret_key", "session_token", "ca_file"];
+
+/// The profiles by name.
+pub type Profiles = BTreeMap<String, Profile>;
+
+/// How to reach one site.
+#[derive(Clone, Serialize)]
+pub struct Profile {
+    pub endpoint: String,
+    #[serde(flatten)]
+    pub keys: Keys,
+    pub ca_file: Option<PathBuf>,
+}
+
+impl Profile {
+    /// Creates a profile from options. The path of the CA file is made absolute.
+    pub fn new(url: &str, keys: Keys, ca_file: Option<&Path>) -> Result<Profile, String> {
+        let endpoint = parse_endpoint(url)?;
+        let bundle = variable("AWS_CA_BUNDLE").filter(|_| endpoint.starts_with("https"));
+        let ca_file = ca_file.or(bundle.as_deref().map(Path::new)).map(std::path::absolute).transpose();
+        Profile { endpoint, keys, ca_file: ca_file.map_err(|error| format!("invalid CA file: {error}"))? }.checked()
+    }
+
+    fn checked(self) -> Result<Profile, String> {
+        if self.ca_file.is_some() && !self.endpoint.starts_with("https") {
+            return Err("a CA file needs an https:// endpoint".into());
+        }
+        if self.keys.access_key.is_empty() || !self.keys.access_key.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err("the access key must consist of ASCII characters without spaces".into());
+        }
+        Ok(self)
+    }
+}
+
+/// Returns an environment variable, unless it is unset or empty.
+pub fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Returns the keys in isthmus's variables, or else in those of AWS. The two sets are never mixed.
+pub fn keys_of_environment() -> Result<Keys, String> {
+    for names in [
+        ["ISTHMUS_ACCESS_KEY", "ISTHMUS_SECRET_KEY", "ISTHMUS_SESSION_TOKEN"],
+        ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"],
+    ] {
+        match names.map(variable) {
+            [Some(access_key), Some(secret_key), session_token] => {
+                return Ok(Keys { access_key, secret_key, session_token });
+            }
+            [None, None, _] => {}
+            _ => return Err(format!("set both {} and {}", names[0], names[1])),
+        }
+    }
+    Err("the endpoint needs keys: set ISTHMUS_ACCESS_KEY and ISTHMUS_SECRET_KEY".into())
+}
+
+/// Checks the URL of an endpoint, and returns it in lower case without a trailing slash.
+pub fn parse_endpoint(typed: &str) -> Result<String, String> {
+    let url = typed.trim().trim_end_matches('/').to_ascii_lowercase();
+    let authority = url.strip_prefix("http://").or(url.strip_prefix("https://"));
+    let is_valid = authority.zip(url.parse::<Uri>().ok()).is_some_and(|(authority, uri)| {
+        let port = uri.port().map(|port| format!(":{port}")).unwrap_or_default();
+        uri.host().is_some_and(|host| !host.is_empty() && authority == format!("{host}{port}"))
+    });
+    is_valid
+        .then_some(url)
+        .ok_or("invalid endpoint: use http://host:port or https://host:port, without keys or a path".into())
+}
+
+fn path() -> Result<PathBuf, String> {
+    let directory =
+        variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(|| Some(std::env::home_dir()?.join(".config")));
+    let path =
+        variable("ISTHMUS_PROFILES_FILE").map(PathBuf::from).or(directory.map(|it| it.join("isthmus/profiles.yaml")));
+    let path = path.ok_or("there is no home directory for the profiles; set ISTHMUS_PROFILES_FILE")?;
+    // A symbolic link must survive when the file is replaced.
+    path.canonicalize().or_else(|_| std::path::absolute(&path)).map_err(|error| format!("{}: {error}", path.display()))
+}
+
+/// Reads all profiles. A missing file has none.
+pub fn load() -> Result<Profiles, String> {
+    let path = path()?;
+    match path.metadata() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Profiles::new()),
+        Ok(metadata) if metadata.is_file() && metadata.mode() & 0o004 != 0 => {
+            eprintln!("WARNING  every user can read the secret keys in {}; restrict it with chmod 600", path.display());
+        }
+        _ => {}
+    }
+    let at = |line: u64, why: &str| format!("{}:{line}: {why}", path.display());
+    let documents = document::parse(&document::file::read(&path)?);
+    let mut profiles = Profiles::new();
+    for document in
+        documents.map_err(|error| at(error.line, "invalid YAML; check the indentation, quotes and repeated names"))?
+    {
+        let Value::Object(entries) = document.to_json() else {
+            return Err(at(document.line, "expected the names of profiles, each with its fields below it"));
+        };
+        for (name, node) in entries.keys().filter_map(|name| Some((name, document.get(name)?))) {
+            let profile = parse_profile(node, &path).map_err(|why| at(node.line, &format!("profile {name}: {why}")))?;
+            if profiles.insert(name.clone(), profile).is_some() {
+                return Err(at(node.line, &format!("profile {name} appears twice")));
+            }
+        }
+    }
+    Ok(profiles)
+}
+
+fn parse_profile(node: &Node, file: &Path) -> Result<Profile, String> {
+    let fields = node.to_json();
+    if !fields.as_object().is_some_and(|fields| fields.keys().all(|name| FIELDS.contains(&name.as_str()))) {
+        return Err(format!("expected only the fields {}", FIELDS.join(", ")));
+    }
+    let optional = |name: &str| match &fields[name] {
+        Value::Null => Ok(None),
+        Value::String(text) => Ok(Some(text.clone()).filter(|text| !text.is_empty())),
+        _ => Err(format!("{name} must be text; put it in quotes")),
+    };
+    let required = |name: &str| optional(name)?.ok_or_else(|| format!("{name} is missing"));
+    let keys = Keys {
+        access_key: required("access_key")?,
+        secret_key: required("secret_key")?,
+        session_token: optional("session_token")?,
+    };
+    let ca_file = optional("ca_file")?.map(|ca| file.with_file_name(ca));
+    Profile { endpoint: parse_endpoint(&required("endpoint")?)?, keys, ca_file }.checked()
+}
+
+/// Reads one profile.
+pub fn find(name: &str) -> Result<Profile, String> {
+    take(&mut load()?, name)
+}
+
+/// Removes a profile from the map, and returns it.
+pub fn take(profiles: &mut Profiles, name: &str) -> Result<Profile, String> {
+    profiles.remove(name).ok_or_else(|| format!("profile {name:?} not found; see `isthmus profile list`"))
+}
+
+/// Replaces the file atomically with an edited one that only its owner can read. Returns its path.
+pub fn change(edit: impl FnOnce(&mut Profiles) -> Result<(), String>) -> Result<PathBuf, String> {
+    let path = path()?;
+    let failed = |error: io::Error| format!("cannot write {}: {error}", path.display());
+    if path.exists() && !path.is_file() {
+        return Err(format!("{} is not a regular file", path.display()));
+    }
+    let directory = path.parent().unwrap_or(&path);
+    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
+    // The lock keeps concurrent commands from losing each other's profiles. Some network file systems have none.
+    let lock = File::open(directory).map_err(failed)?;
+    _ = lock.lock();
+    let mut profiles = load()?;
+    edit(&mut profiles)?;
+    let text = serde_saphyr::to_string(&profiles).map_err(|error| failed(io::Error::other(error.to_string())))?;
+    let mut file = tempfile::NamedTempFile::new_in(directory).map_err(failed)?;
+    file.write_all(text.as_bytes()).and_then(|()| file.as_file().sync_all()).map_err(failed)?;
+    file.persist(&path).map_err(|error| failed(error.error))?;
+    Ok(path)
+}
