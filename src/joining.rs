@@ -21,7 +21,9 @@ mod offer;
 pub mod readiness;
 mod replicate;
 pub mod requests;
+mod rules;
 pub mod side;
+mod stored;
 pub mod terms;
 pub mod token;
 mod users;
@@ -47,6 +49,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_engine::clock::Clock;
 use storage_engine::identity::Identity;
+pub use stored::{Inventory, StoredResource};
 use token::Secret;
 use tokio::sync::watch;
 
@@ -184,6 +187,9 @@ impl Reception for Joining {
             (Ok(Question::Describe { bucket }), Some(peer)) => self.describe(&peer.peer, &bucket).await,
             (Ok(Question::Compare { salt, fingerprints }), Some(peer)) => {
                 self.compare(&peer.peer, &salt, &fingerprints).await
+            }
+            (Ok(Question::Manager { bucket, terms }), Some(peer)) => {
+                self.name_manager(&peer.peer, &bucket, &terms).await
             }
             (Ok(Question::Users), Some(peer)) => self.give_users(&peer.peer).await,
             (Ok(Question::Leave), Some(peer)) => self.let_go(&peer.peer).await,

@@ -33,6 +33,7 @@ mod replicas;
 mod replication_status;
 pub mod rng;
 mod s3;
+mod rule_routes;
 pub mod shape;
 pub mod site;
 mod tiers;

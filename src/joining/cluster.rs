@@ -2,9 +2,12 @@
 //! stored in one ConfigMap, because the replicator has no permission to write Secrets.
 use super::documents::{Documents, Mode, RuleChange};
 use super::message::Introduction;
+use super::stored::{Inventory, RULE, StoredResource, add_grant};
 use crate::document;
 use crate::rule::refs::Refs;
+use crate::rule::resource::RULE_SET_KINDS;
 use crate::rule::watch_kube::cluster::Cluster;
+use crate::rule::watch_kube::managers;
 use crate::rule::watch_kube::written::PEER_CAS;
 use crate::setup::documents;
 use async_trait::async_trait;
@@ -39,14 +42,7 @@ impl Documents for Objects {
     }
 
     async fn put_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String> {
-        let edit = |inbound: &mut Vec<Json>| {
-            if !inbound.iter().any(|entry| entry["bucket"] == bucket) {
-                inbound.push(json!({"bucket": bucket}));
-            }
-            for entry in inbound.iter_mut().filter(|entry| version_deletes && entry["bucket"] == bucket) {
-                entry["versionDeletes"] = "Enabled".into();
-            }
-        };
+        let edit = |inbound: &mut Vec<Json>| add_grant(inbound, bucket, version_deletes);
         if mode == Mode::Apply {
             self.cluster.edit_list("Peer", peer, &["spec", "replicator", "inbound"], edit).await?;
         }
@@ -80,6 +76,30 @@ impl Documents for Objects {
             }
         }
         Ok((name.clone(), format!("{KIND}/{name}")))
+    }
+
+    async fn inventory(&self) -> Result<Inventory, String> {
+        let mut kinds = self.cluster.kinds();
+        kinds.retain(|kind| RULE_SET_KINDS.contains(kind));
+        let mut resources = Vec::new();
+        for kind in kinds {
+            for (managed_by, object) in managers::list(&self.cluster, kind).await? {
+                resources.push(StoredResource {
+                    kind: kind.into(),
+                    name: object.name,
+                    namespace: Some(self.cluster.namespace.clone()),
+                    place: format!("namespace {}", self.cluster.namespace),
+                    managed_by,
+                    spec: object.spec,
+                });
+            }
+        }
+        Ok(Inventory { resources, managed_by: None })
+    }
+
+    async fn remove_rule(&self, name: &str) -> Result<String, String> {
+        self.cluster.delete(RULE, name).await?;
+        Ok(format!("{RULE}/{name}"))
     }
 
     async fn migration(&self, name: &str) -> Result<Option<Json>, String> {

@@ -1,6 +1,7 @@
 //! The trait for writing a site's Peers, grants and rules, implemented for a directory (`folder.rs`) and for a
 //! Kubernetes API server (`cluster.rs`).
 use super::message::Introduction;
+use super::stored::Inventory;
 use crate::setup::documents;
 use async_trait::async_trait;
 use serde_json::Value as Json;
@@ -70,6 +71,14 @@ pub trait Documents: Send + Sync {
     /// operator's manual changes is refused.
     async fn put_rule(&self, rule: &RuleChange<'_>, _mode: Mode) -> Result<(String, String), String> {
         Err(format!("cannot write a rule for {}: this resource writer does not implement put_rule", rule.bucket))
+    }
+    /// Reads the site's resources, and finds out who manages each.
+    async fn inventory(&self) -> Result<Inventory, String> {
+        Err("cannot list the resources: this resource writer does not implement inventory".into())
+    }
+    /// Removes a rule. The caller checks who manages it.
+    async fn remove_rule(&self, name: &str) -> Result<String, String> {
+        Err(format!("cannot remove rule {name}: this resource writer does not implement remove_rule"))
     }
     /// Checks that a Peer and its rules can be removed without affecting anything else.
     async fn check_removal(&self, peer: &str) -> Result<(), String>;

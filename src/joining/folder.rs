@@ -1,9 +1,12 @@
 //! Writes Peers, their CAs, grants and rules as files. Each file is replaced atomically, and an operator's edits are
 //! preserved.
+mod git;
 mod grant;
+mod inventory;
 
 use super::documents::{Documents, Mode, RuleChange, free_name};
 use super::message::Introduction;
+use super::stored::{Inventory, RULE};
 use crate::certificate;
 use crate::document::{self, Node, Value};
 use crate::rule::watch_directory::{list, read_text};
@@ -17,6 +20,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// Writes a site's resources as files.
+#[derive(Clone)]
 pub struct Folder {
     /// The directory of resource manifests (`rules_dir`).
     pub rules: PathBuf,
@@ -33,6 +37,18 @@ struct Place {
     /// The number of YAML documents in the file.
     among: usize,
     node: Node,
+}
+
+impl Place {
+    /// Whether the file holds nothing but the generated manifest of this rule, with any of its options.
+    fn holds_only(&self, name: &str, rule: &RuleChange<'_>) -> bool {
+        let is_generated = |(active_active, version_deletes)| {
+            let manifest = RuleChange { active_active, version_deletes, ..*rule }.manifest(name);
+            document::parse(&manifest).is_ok_and(|nodes| nodes[0].to_json() == self.node.to_json())
+        };
+        let is_alone = self.among == 1 && read_text(&self.file).is_ok_and(|text| !text.contains('#'));
+        is_alone && [(false, false), (false, true), (true, false), (true, true)].into_iter().any(is_generated)
+    }
 }
 
 #[async_trait]
@@ -55,6 +71,18 @@ impl Documents for Folder {
             self.told(write(&file, &rule.manifest(&name)))?;
         }
         Ok((name, shown(&file)))
+    }
+    async fn inventory(&self) -> Result<Inventory, String> {
+        let folder = self.clone();
+        tokio::task::spawn_blocking(move || inventory::read(&folder)).await.map_err(|e| e.to_string())?
+    }
+    async fn remove_rule(&self, name: &str) -> Result<String, String> {
+        let Place { file, line, among, .. } = self.rule(name)?;
+        if among > 1 {
+            return Err(format!("{}:{line}: the file has other resources; remove the rule by hand", file.display()));
+        }
+        self.told(std::fs::remove_file(&file).map_err(|e| format!("cannot remove {}: {e}", file.display())))?;
+        Ok(shown(&file))
     }
     async fn check_removal(&self, peer: &str) -> Result<(), String> {
         Folder::check_removal(self, peer)
@@ -201,16 +229,8 @@ impl Folder {
 
     /// The file of a rule, if it holds nothing but what this program generates, so that rewriting it loses nothing.
     fn generated_rule(&self, name: &str, rule: &RuleChange<'_>) -> Result<PathBuf, String> {
-        let is_rule =
-            |place: &Place| place.node.text("kind") == Some("ReplicationRule") && name_of(&place.node) == Some(name);
-        let place = self.places()?.into_iter().find(is_rule);
-        let place = place.ok_or_else(|| self.not_found(&format!("the rule {name}")))?;
-        let is_generated = |(active_active, version_deletes)| {
-            let manifest = RuleChange { active_active, version_deletes, ..*rule }.manifest(name);
-            document::parse(&manifest).is_ok_and(|nodes| nodes[0].to_json() == place.node.to_json())
-        };
-        let is_alone = place.among == 1 && read_text(&place.file).is_ok_and(|text| !text.contains('#'));
-        if is_alone && [(false, false), (false, true), (true, false), (true, true)].into_iter().any(is_generated) {
+        let place = self.rule(name)?;
+        if place.holds_only(name, rule) {
             return Ok(place.file);
         }
         let (file, line, setting) = (place.file.display(), place.line, rule.by_hand());
@@ -255,6 +275,12 @@ impl Folder {
         }
         let _ = ca.parent().map(std::fs::remove_dir);
         Ok(files.iter().map(|file| shown(file)).collect())
+    }
+
+    /// Finds the rule with this name.
+    fn rule(&self, name: &str) -> Result<Place, String> {
+        let is_rule = |place: &Place| place.node.text("kind") == Some(RULE) && name_of(&place.node) == Some(name);
+        self.places()?.into_iter().find(is_rule).ok_or_else(|| self.not_found(&format!("the rule {name}")))
     }
 
     /// Finds the Peer resource with this name.

@@ -181,7 +181,7 @@ impl Half<'_> {
     /// until the change is active, and returns the names of the files or objects written.
     pub async fn change_grant(&self, here: &Side, terms: &Terms, mode: Mode) -> Result<Vec<String>, Error> {
         let is_enough = |grant: &side::GrantState| grant.version_deletes || !terms.version_deletes;
-        if !terms.receive || here.grant.as_ref().is_some_and(is_enough) {
+        if !needs_grant(here, terms) {
             return Ok(Vec::new());
         }
         let Half { joining, peer, bucket } = self;
@@ -202,26 +202,13 @@ impl Half<'_> {
     /// Adds or extends the replication rule if `terms` requires it, and waits until it is active. Returns the names of
     /// the files or objects written.
     pub async fn change_rules(&self, here: &Side, terms: &Terms, mode: Mode) -> Result<Vec<String>, Error> {
-        let Half { joining, peer, bucket } = self;
-        let wanted = RuleChange {
-            existing: None,
-            site: &joining.site,
-            bucket,
-            peer: &peer.name,
-            active_active: terms.receive || here.grant.is_some(),
-            version_deletes: terms.send && terms.version_deletes,
-        };
+        let wanted = self.wanted_rule(here, terms);
         let mut written = Vec::new();
         if terms.send && here.rules.is_empty() {
             written.push(self.put_rule(&wanted, mode).await?);
         }
         for rule in &here.rules {
-            let change = RuleChange {
-                existing: Some(&rule.name),
-                active_active: wanted.active_active || rule.active_active,
-                version_deletes: wanted.version_deletes || rule.version_deletes,
-                ..wanted
-            };
+            let change = extended(rule, wanted);
             if change.version_deletes != rule.version_deletes {
                 written.push(self.put_rule(&change, mode).await?);
             } else if change.active_active != rule.active_active {
@@ -232,6 +219,18 @@ impl Half<'_> {
         Ok(written)
     }
 
+    /// Returns the rule that `terms` asks for at a site that has none.
+    pub fn wanted_rule(&self, here: &Side, terms: &Terms) -> RuleChange<'_> {
+        RuleChange {
+            existing: None,
+            site: &self.joining.site,
+            bucket: self.bucket,
+            peer: &self.peer.name,
+            active_active: terms.receive || here.grant.is_some(),
+            version_deletes: terms.send && terms.version_deletes,
+        }
+    }
+
     async fn put_rule(&self, change: &RuleChange<'_>, mode: Mode) -> Result<String, Error> {
         let (name, written) = self.joining.documents.put_rule(change, mode).await.map_err(Error::Resources)?;
         if mode == Mode::Apply {
@@ -240,5 +239,20 @@ impl Half<'_> {
             self.joining.in_force(|now| now.rules.rules.get(&name).is_some_and(is_wanted)).await?;
         }
         Ok(written)
+    }
+}
+
+/// Whether `terms` requires a new or wider grant.
+pub(super) fn needs_grant(here: &Side, terms: &Terms) -> bool {
+    terms.receive && here.grant.as_ref().is_none_or(|grant| terms.version_deletes && !grant.version_deletes)
+}
+
+/// Returns an existing rule with the options of `wanted` added to its own.
+pub(super) fn extended<'a>(rule: &'a side::RuleState, wanted: RuleChange<'a>) -> RuleChange<'a> {
+    RuleChange {
+        existing: Some(&rule.name),
+        active_active: wanted.active_active || rule.active_active,
+        version_deletes: wanted.version_deletes || rule.version_deletes,
+        ..wanted
     }
 }

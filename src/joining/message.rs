@@ -57,6 +57,8 @@ pub enum Question {
     },
     /// A peer asks for the state of a bucket's replication at this site.
     Describe { bucket: String },
+    /// A peer asks whether its `terms` would change a resource here that Git, Helm or another manager owns.
+    Manager { bucket: String, terms: Terms },
     /// A peer wants to know which of its users, groups, policies and keys differ here.
     Compare { salt: String, fingerprints: Vec<Fingerprint> },
     /// A peer asks for the users that were created here with the CLI, including their secret keys.
@@ -77,6 +79,8 @@ pub enum Answer {
     Users(ManagedAccounts),
     /// The response to `Describe`. It is `None` if the bucket does not exist or is not shared with the peer.
     Described(Option<Box<Side>>),
+    /// The response to `Manager`. `known_as` is the name of the Peer resource for the requesting site.
+    Manager { managed_by: Option<String>, known_as: String },
     /// The response to `Compare`: the position in the request of each account that differs here, and how it differs.
     Compared(Vec<(usize, Difference)>),
     /// The request needs the matching `isthmus replicate` command at the responding site. `known_as` is the name of its

@@ -57,8 +57,8 @@ impl Joining {
 }
 
 /// One run of the command.
-struct Command<'a> {
-    half: Half<'a>,
+pub(super) struct Command<'a> {
+    pub half: Half<'a>,
     terms: &'a Terms,
     /// Both sides before the command.
     here: &'a Side,
@@ -67,11 +67,11 @@ struct Command<'a> {
     pulled: BucketSettings,
     /// The settings that the local bucket will have, including the contents of those that are offered to the peer.
     offered: BucketSettings,
-    done: Replicated,
+    pub done: Replicated,
 }
 
 impl<'a> Command<'a> {
-    fn new(half: Half<'a>, terms: &'a Terms, state: &'a ReadBack) -> Result<Self, Error> {
+    pub fn new(half: Half<'a>, terms: &'a Terms, state: &'a ReadBack) -> Result<Self, Error> {
         let ReadBack { bucket, peer, here, there } = state;
         let peer_sends = |side: &&Side| side.sends(false) || side.consent.as_ref().is_some_and(|it| it.send);
         let source = there.side().filter(|_| terms.receive).filter(peer_sends).and_then(|side| side.bucket.as_ref());
@@ -104,15 +104,17 @@ impl<'a> Command<'a> {
         Ok(Command { half, terms, here, there, pulled, offered, done: Replicated::default() })
     }
 
-    async fn run(&mut self) -> Result<(), Error> {
+    /// Checks that the two buckets can be replicated with each other, if the peer has disclosed its bucket.
+    pub fn check_buckets(&self) -> Result<(), Error> {
+        let Half { joining, peer, bucket } = &self.half;
+        let Some(theirs) = self.there.side().and_then(|there| there.bucket.as_ref()) else { return Ok(()) };
+        check_compatible(bucket, [(&joining.own()?.site_id, &self.offered), (&peer.name, theirs)])
+    }
+
+    pub async fn run(&mut self) -> Result<(), Error> {
         let (terms, peer) = (self.terms, self.half.peer.name.clone());
-        let site = self.half.joining.own()?.site_id;
+        self.check_buckets()?;
         match self.there {
-            Remote::Shared(there) => {
-                if let Some(theirs) = &there.bucket {
-                    check_compatible(self.half.bucket, [(&site, &self.offered), (&peer, theirs)])?;
-                }
-            }
             Remote::Unreachable(_) if terms.send && self.here.fulfils(terms) => return Ok(()),
             Remote::Unreachable(why) if terms.send => return Err(Error::Unreachable(why.clone())),
             Remote::Older if terms.send && terms.version_deletes && !self.here.fulfils(terms) => {
@@ -159,11 +161,12 @@ impl<'a> Command<'a> {
     }
 
     /// Records this site's consent, and returns the refusal that names the command for the peer.
-    async fn wait_for_peer(&self, known_as: &str) -> Result<String, Error> {
+    pub async fn wait_for_peer(&mut self, known_as: &str) -> Result<String, Error> {
         let Half { joining, peer, bucket } = &self.half;
         let _turn = joining.turn.lock().await;
         self.half.record_consent(self.here, self.terms, VALID_MILLIS)?;
         let (peer, command) = (&peer.name, self.mirrored_command(known_as)?);
+        self.done.run_at_peer = Some(command.clone());
         let warning = match self.terms.version_deletes {
             true => " Versions that were permanently deleted earlier will then be deleted at the other site too.",
             false => "",

@@ -1,14 +1,16 @@
-//! The admin socket's routes for `invite`, `join`, `replicate` and `leave`, and their JSON responses. An error is
-//! returned as plain text with status 400.
+//! The admin socket's routes for `invite`, `join`, `replicate`, `leave` and resources, and their JSON responses.
+//! An error is returned as plain text with status 400.
 use super::error::Error;
 use super::migrate::Change;
 use super::terms::{Terms, copyable};
 use super::{Joining, access};
 use crate::admin_error::RouteGroup;
+use crate::report::resources::RuleRequest;
 use axum::extract::{DefaultBodyLimit, Query, State};
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -16,7 +18,7 @@ use std::sync::Arc;
 const MIGRATE_BYTES_MAX: usize = 64 << 20;
 
 /// The answer to `isthmus invite`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Invited {
     /// The site that may join.
     pub site: String,
@@ -28,7 +30,7 @@ pub struct Invited {
 }
 
 /// The answer to `isthmus join`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Joined {
     /// The ID of the inviting site.
     pub peer: String,
@@ -40,7 +42,7 @@ pub struct Joined {
 }
 
 /// The answer to `isthmus replicate`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Replicated {
     /// The name of the rule that sends the bucket to the peer. Empty with `--from`, where this site only receives.
     pub rule: String,
@@ -57,7 +59,7 @@ pub struct Replicated {
 }
 
 /// The answer to `isthmus leave`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LeaveReport {
     pub peer: String,
     /// The ID of this site.
@@ -92,6 +94,12 @@ struct JoiningQuery {
     copy_settings: String,
 }
 
+/// The query parameter that names a rule.
+#[derive(Debug, Deserialize)]
+struct RuleQuery {
+    name: String,
+}
+
 /// Returns the admin socket's routes for joining, leaving and setting up replication.
 pub fn routes(joining: Arc<Joining>) -> Router {
     Router::new()
@@ -100,6 +108,8 @@ pub fn routes(joining: Arc<Joining>) -> Router {
         .route("/replicate", post(replicate).get(read_back))
         .route("/peer-access", get(peer_access))
         .route("/readiness", get(readiness))
+        .route("/resources", get(resources))
+        .route("/rules", post(create_rule).delete(remove_rule))
         .route("/leave", post(leave))
         .route("/migrate", post(migrate).layer(DefaultBodyLimit::max(MIGRATE_BYTES_MAX)))
         .with_state(joining)
@@ -148,4 +158,16 @@ async fn migrate(State(joining): State<Arc<Joining>>, Json(change): Json<Change>
 
 async fn leave(State(joining): State<Arc<Joining>>, Query(query): Query<JoiningQuery>) -> Response {
     answer(joining.leave(&query.peer.unwrap_or_default()).await)
+}
+
+async fn resources(State(joining): State<Arc<Joining>>) -> Response {
+    answer(joining.resources().await)
+}
+
+async fn create_rule(State(joining): State<Arc<Joining>>, Json(request): Json<RuleRequest>) -> Response {
+    answer(joining.create_rule(&request).await)
+}
+
+async fn remove_rule(State(joining): State<Arc<Joining>>, Query(query): Query<RuleQuery>) -> Response {
+    answer(joining.remove_rule(&query.name).await)
 }

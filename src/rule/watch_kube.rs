@@ -6,6 +6,7 @@
 //!
 //! The watcher never modifies resources. `leader/status.rs` writes their status.
 pub mod cluster;
+pub mod managers;
 #[cfg(test)]
 pub mod mock;
 pub mod secrets;

@@ -93,9 +93,10 @@ fn kind(question: &Question) -> usize {
         Question::Leave => 5,
         Question::Join { .. } => 6,
         Question::Ring { .. } => 7,
+        Question::Manager { .. } => 8,
     }
 }
-const QUESTION_KINDS: usize = 8;
+const QUESTION_KINDS: usize = 9;
 
 fn hello() -> Message {
     Message::Hello(Hello { versions: (PROTOCOL_VERSION, PROTOCOL_VERSION), site: "ams".into(), ..Hello::default() })
@@ -210,6 +211,7 @@ fn bucket_questions(bucket: &str) -> Vec<Question> {
     let (texts, digests) = ([(Copyable::Tags, "a=b".into())].into(), [("tags".into(), "x".into())].into());
     let proposal = Proposal { terms, settings: BucketSettings { texts, digests, ..BucketSettings::default() } };
     let mut all = vec![Question::Describe { bucket: bucket.into() }];
+    all.push(Question::Manager { bucket: bucket.into(), terms: proposal.terms.clone() });
     for proposal in [None, Some(Proposal::default()), Some(proposal)] {
         all.push(Question::Offer { bucket: bucket.into(), object_lock: false, proposal: proposal.clone() });
         all.push(Question::SendBack { bucket: bucket.into(), proposal });
@@ -289,7 +291,13 @@ impl Caller {
     /// Asks a question that must be refused; returns the answer as text.
     async fn refused(&self, question: &Question) -> String {
         let reply = self.ask(question).await;
-        let is_refusal = matches!(reply, Reply::Refused(_) | Reply::NeedsConsent { .. } | Reply::Described(None));
+        let is_refusal = matches!(
+            reply,
+            Reply::Refused(_)
+                | Reply::NeedsConsent { .. }
+                | Reply::Described(None)
+                | Reply::Manager { managed_by: None, .. }
+        );
         assert!(is_refusal, "{question:?} was answered with {reply:?}");
         format!("{reply:?}")
     }

@@ -1,9 +1,12 @@
-//! Keeps the last hour of each link's lag and the rate at which its backlog shrinks, for the status page. The history
-//! is in memory and starts empty after a restart.
+//! Keeps the last hour of each link's lag and the rate at which its backlog shrinks, for the status page and
+//! `/lag-history`. The history is in memory and starts empty after a restart.
 use crate::replicator::Replicator;
+use crate::report::resources::LagHistory;
 use crate::report::{LinkReport, SiteReport};
+use axum::routing::get;
+use axum::{Json, Router};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use storage_engine::worker::Worker;
 
@@ -11,6 +14,12 @@ use storage_engine::worker::Worker;
 const POINT_EVERY: Duration = Duration::from_secs(30);
 /// The number of lag samples kept per link. They cover one hour and take about a kilobyte.
 pub(super) const POINTS: usize = 120;
+/// Time between the first points of a link, so that a new link has a graph within a minute.
+const EARLY_POINT_EVERY: Duration = Duration::from_secs(5);
+/// The links of other replicators are measured only up to this number, because each takes several queries.
+const OTHERS_MAX: usize = 100;
+/// How long those measurements may take. It is less than the time between two points.
+const OTHERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Points from which the speed of a backlog is taken: one minute.
 const SPEED_POINTS: usize = 3;
@@ -26,9 +35,17 @@ pub(super) type Lags = VecDeque<Option<f64>>;
 #[derive(Default)]
 struct LinkHistory {
     lags: Lags,
+    /// The first samples, which are closer together. They are reported until there are [`POINTS`] of them.
+    early_lags: Lags,
     /// Time of the measurement in Unix milliseconds, and the versions that waited. Holds the newest points at which
     /// they were known.
     backlogs: VecDeque<(u64, u64)>,
+}
+
+impl LinkHistory {
+    fn is_new(&self) -> bool {
+        self.early_lags.len() < POINTS
+    }
 }
 
 /// The recent lag samples of all links. Its size is bounded by the number of links.
@@ -36,13 +53,55 @@ struct LinkHistory {
 pub struct History(Mutex<BTreeMap<LinkKey, LinkHistory>>);
 
 impl History {
-    /// Samples every link every 30 s, until the future is dropped.
+    /// Samples every link, until the future is dropped.
     pub async fn remember(&self, replicator: &Replicator) {
         let worker = Worker::start("lag-history");
-        loop {
-            worker.sync_pass(|| self.add_points(&replicator.report()));
-            tokio::time::sleep(POINT_EVERY).await;
+        let mut ticks = tokio::time::interval(EARLY_POINT_EVERY);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        for tick in (0..POINT_EVERY.as_secs() / EARLY_POINT_EVERY.as_secs()).cycle() {
+            ticks.tick().await;
+            worker.pass(self.sample(replicator, tick == 0)).await;
         }
+    }
+
+    /// Samples the links that are new, and with `is_point_due` all of them.
+    async fn sample(&self, replicator: &Replicator, is_point_due: bool) {
+        let mut report = replicator.report();
+        let standby: Vec<&LinkReport> = report.links.iter().filter(|link| link.state == "standby").collect();
+        let is_due = standby.iter().any(|link| is_point_due || self.is_new(link));
+        if is_due && standby.len() <= OTHERS_MAX {
+            let others = tokio::time::timeout(OTHERS_TIMEOUT, replicator.others()).await.unwrap_or_default();
+            report.links.iter_mut().for_each(|link| link.complete_from(&others));
+        }
+        self.add_early_points(&report);
+        if is_point_due {
+            self.add_points(&report);
+        }
+    }
+
+    fn is_new(&self, link: &LinkReport) -> bool {
+        self.lock().get(&key(link)).is_none_or(LinkHistory::is_new)
+    }
+
+    fn add_early_points(&self, report: &SiteReport) {
+        let mut all = self.lock();
+        for link in &report.links {
+            let past = all.entry(key(link)).or_default();
+            if past.is_new() {
+                past.early_lags.push_back(link.lag_seconds);
+            }
+        }
+    }
+
+    /// Returns the history of a link. A link that has not been sampled yet has its present lag as the only point.
+    fn report(&self, link: LinkReport) -> LagHistory {
+        let (step, lags) = match self.lock().get(&key(&link)) {
+            None => (EARLY_POINT_EVERY, Lags::from([link.lag_seconds])),
+            Some(past) if past.is_new() => (EARLY_POINT_EVERY, past.early_lags.clone()),
+            Some(past) => (POINT_EVERY, past.lags.clone()),
+        };
+        let LinkReport { rule, bucket, peer, .. } = link;
+        LagHistory { rule, bucket, peer, step_seconds: step.as_secs(), lag_seconds: lags.into() }
     }
 
     /// Adds one lag sample for each link, and drops the history of links that no longer exist.
@@ -84,6 +143,14 @@ impl History {
     }
 }
 
+/// Returns the route `/lag-history`.
+pub(super) fn routes(replicator: Arc<Replicator>, history: Arc<History>) -> Router {
+    let answer = move || async move {
+        Json(replicator.report().links.into_iter().map(|link| history.report(link)).collect::<Vec<_>>())
+    };
+    Router::new().route("/lag-history", get(answer))
+}
+
 fn key(link: &LinkReport) -> LinkKey {
     (link.rule.clone(), link.bucket.clone(), link.peer.clone())
 }
@@ -101,6 +168,25 @@ mod tests {
         assert_eq!(history.of(&link).len(), POINTS);
         history.add_points(&SiteReport::default());
         assert!(history.of(&link).is_empty());
+    }
+
+    #[test]
+    fn a_new_link_is_reported_in_short_steps_and_an_old_one_in_long_steps() {
+        let history = History::default();
+        let site = |lag_seconds| SiteReport {
+            links: vec![LinkReport { lag_seconds, ..LinkReport::default() }],
+            ..SiteReport::default()
+        };
+        let reported = || {
+            let report = history.report(LinkReport::default());
+            (report.step_seconds, report.lag_seconds)
+        };
+        history.add_early_points(&site(None));
+        history.add_early_points(&site(Some(2.0)));
+        history.add_points(&site(Some(2.0)));
+        assert_eq!(reported(), (5, vec![None, Some(2.0)]));
+        (0..POINTS).for_each(|_| history.add_early_points(&site(None)));
+        assert_eq!(reported(), (30, vec![Some(2.0)]));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 use super::cluster::{Cluster, write};
 use super::sites::Sites;
 use crate::roles::{Process, free_ports, get, listens, until, write_site};
+use isthmus::report::resources::LagHistory;
 use std::fs;
 use test_support::postgres::Server;
 
@@ -30,9 +31,16 @@ async fn a_second_replicator_continues_a_link_whose_owner_dies_with_the_primary(
     let [peer, admin] = free_ports();
     let file = write_site(machine.path(), "a", "b", sites.api[0], peer, sites.peer_b).join("replicator.yaml");
     fs::write(&file, listens(peer, admin) + &journal).unwrap();
+    let socket = file.with_file_name("admin.sock");
     let standby = Process::start("replicator", file);
     let is_ready = async || get(admin, "/readyz").is_some_and(|(status, _)| status == 200);
     until("the second replicator is ready", &[&standby], is_ready).await;
+    let knows_lag = async || {
+        let links: Vec<LagHistory> = isthmus::cli::socket::get(&socket, "/lag-history").await.unwrap_or_default();
+        links.iter().any(|link| link.lag_seconds.iter().any(Option::is_some))
+    };
+    until("the second replicator records the lag of the owner's link", &[&standby], knows_lag).await;
+    assert_eq!(get(admin, "/lag-history").map(|(status, _)| status), Some(404), "only the socket has this route");
 
     cluster.move_primary(3).await;
     acked.push(write(&at_a, "in-flight").await);

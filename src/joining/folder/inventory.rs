@@ -1,0 +1,67 @@
+//! Lists the resources in a directory, and finds out who manages their files.
+use super::git::{self, WorkTrees};
+use super::{Folder, Place, name_of};
+use crate::document::Node;
+use crate::joining::documents::RuleChange;
+use crate::joining::stored::{Inventory, RULE, StoredResource};
+use crate::rule::resource::RULE_SET_KINDS;
+use crate::rule::watch_directory::read_text;
+use std::path::Path;
+
+const GIT: &str = "Git";
+
+pub(super) fn read(folder: &Folder) -> Result<Inventory, String> {
+    let mut trees = WorkTrees::default();
+    let mut resources = Vec::new();
+    for place in folder.places()? {
+        let kind = place.node.text("kind").filter(|kind| RULE_SET_KINDS.contains(kind));
+        let (Some(kind), Some(name)) = (kind, name_of(&place.node)) else { continue };
+        // The file may have been removed since it was read.
+        let Ok(file) = place.file.canonicalize() else { continue };
+        let spec = place.node.get("spec").map(Node::to_json).unwrap_or_default();
+        let manager = volume_manager(&file)
+            .or_else(|| trees.may_track(&file).then_some(GIT))
+            .or_else(|| (!is_generated(&place, kind, name, &spec)).then_some("hand"));
+        resources.push(StoredResource {
+            kind: kind.into(),
+            name: name.into(),
+            namespace: place.node.get("metadata").and_then(|it| it.text("namespace")).map(String::from),
+            place: format!("{}:{}", place.file.display(), place.line),
+            managed_by: manager.map(String::from),
+            spec,
+        });
+    }
+    let directory = folder.rules.canonicalize().map_err(|e| format!("cannot read {}: {e}", folder.rules.display()))?;
+    Ok(Inventory { resources, managed_by: volume_manager(&directory).map(String::from) })
+}
+
+/// Returns the manager that replaces a whole directory above this canonical path at each update.
+fn volume_manager(path: &Path) -> Option<&'static str> {
+    if path.ancestors().any(git::is_synced_checkout) {
+        return Some(GIT);
+    }
+    // The kubelet updates a volume by switching this link.
+    path.ancestors().any(|directory| directory.join("..data").is_symlink()).then_some("a ConfigMap")
+}
+
+/// Whether isthmus wrote a file. A rule must be unchanged, because it is rewritten or removed as a whole. A Site or Peer is
+/// recognized by a comment of its template, because operators are expected to add settings, and a new grant keeps those.
+fn is_generated(place: &Place, kind: &str, name: &str, spec: &serde_json::Value) -> bool {
+    if place.among > 1 || place.file.is_symlink() {
+        return false;
+    }
+    let has = |comment: &str| read_text(&place.file).is_ok_and(|text| text.contains(comment));
+    let is_named = |stem: &str| place.file.file_stem().is_some_and(|it| it == stem);
+    let text = |pointer| spec.pointer(pointer).and_then(|value| value.as_str()).unwrap_or_default();
+    match kind {
+        "Site" => has("# where other sites reach this one"),
+        "Peer" => has(&format!("# what {name} may write here")),
+        "Migration" => is_named(&format!("migration-{name}")) && !has("#"),
+        RULE => {
+            let [site, bucket, peer] = ["/siteRef/name", "/bucket", "/destinations/0/peer"].map(text);
+            let rule = RuleChange { existing: None, site, bucket, peer, active_active: false, version_deletes: false };
+            is_named(name) && name.starts_with(&rule.free_name(|_| false)) && place.holds_only(name, &rule)
+        }
+        _ => false,
+    }
+}

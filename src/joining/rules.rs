@@ -1,0 +1,158 @@
+//! Lists resources, and creates and removes rules, for the admin API. Unlike `isthmus replicate`, these requests never
+//! change a resource that Git, Helm or another manager owns, at this site or at the peer.
+use super::Joining;
+use super::documents::Mode;
+use super::error::Error;
+use super::half::{Half, extended, needs_grant};
+use super::message::{Answer, Question};
+use super::replicate::Command;
+use super::side::{Remote, Side};
+use super::stored::{Inventory, RULE, StoredResource, add_grant};
+use super::terms::Terms;
+use crate::report::resources::{ResourceReport, RuleOutcome, RuleRequest};
+use crate::words::printable;
+
+impl Joining {
+    async fn inventory(&self) -> Result<Inventory, Error> {
+        self.documents.inventory().await.map_err(Error::Unavailable)
+    }
+
+    /// Lists the site's resources by kind and name.
+    pub(super) async fn resources(&self) -> Result<Vec<ResourceReport>, Error> {
+        let mut resources = self.inventory().await?.resources;
+        resources.sort_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
+        // Rendering a thousand resources would block the async threads.
+        let render = move || resources.into_iter().map(StoredResource::report).collect();
+        tokio::task::spawn_blocking(render).await.map_err(Error::unavailable)
+    }
+
+    /// Sets up the replication of a bucket, unless that would change a managed resource.
+    pub(super) async fn create_rule(&self, request: &RuleRequest) -> Result<RuleOutcome, Error> {
+        let RuleRequest { bucket, peer, both, version_deletes, dry_run } = request.clone();
+        let terms = Terms { send: true, receive: both, version_deletes, ..Terms::default() };
+        let half = self.half(&peer, &bucket)?;
+        half.check_active()?;
+        half.check_not_reserved().await?;
+        let state = self.read_back(&bucket, &peer).await?;
+        let mut command = Command::new(half, &terms, &state)?;
+        command.check_buckets()?;
+        let limits = printable(&state.limits(&terms).join("; "));
+        if !limits.is_empty() {
+            return Err(Error::Conflict(format!(
+                "the existing resources replicate only a part of bucket {bucket}: {limits}; edit them to replicate all of it"
+            )));
+        }
+        let planned = plan(&command.half, &state.here, &terms).await?;
+        if planned.managed_by.is_some() {
+            return Ok(planned);
+        }
+        if let Remote::Unreachable(why) = &state.there {
+            return Ok(RuleOutcome { peer_error: Some(why.clone()), ..planned });
+        }
+        if let Some((manager, known_as)) = manager_at_peer(&command.half, &terms).await? {
+            if !dry_run {
+                command.wait_for_peer(&known_as).await?;
+            }
+            let why = format!(
+                "the grant or rule that {peer} needs for bucket {bucket} is managed by {manager} there, so the administrator \
+                 of {peer} must add it"
+            );
+            return Ok(RuleOutcome { run_at_peer: command.done.run_at_peer, peer_error: Some(why), ..planned });
+        }
+        if dry_run {
+            return Ok(planned);
+        }
+        let applied = match command.run().await {
+            Ok(()) => true,
+            Err(Error::Denied(_)) if command.done.run_at_peer.is_some() => false,
+            Err(error) => return Err(error),
+        };
+        Ok(RuleOutcome {
+            applied,
+            run_at_peer: command.done.run_at_peer,
+            peer_error: command.done.peer_error,
+            ..planned
+        })
+    }
+
+    /// Tells a peer who manages the resources that its terms would change. A peer that may change nothing learns nothing.
+    pub(super) async fn name_manager(&self, peer: &str, bucket: &str, terms: &Terms) -> Result<Answer, Error> {
+        let _turn = self.turn.lock().await;
+        let half = self.half(peer, bucket)?;
+        let here = half.read().await?;
+        let may_change = half.peer.offers || here.consent.is_some();
+        let managed_by = if may_change { plan(&half, &here, &terms.mirrored()).await?.managed_by } else { None };
+        Ok(Answer::Manager { managed_by, known_as: peer.into() })
+    }
+
+    /// Removes a rule that isthmus wrote, and waits until it is inactive. Objects, grants and the peer's rule stay.
+    pub(super) async fn remove_rule(&self, name: &str) -> Result<Vec<String>, Error> {
+        let _turn = self.turn.lock().await;
+        let mut rules = self.inventory().await?.resources;
+        rules.retain(|rule| rule.kind == RULE && rule.name == name);
+        if rules.is_empty() {
+            return Err(Error::NotFound(format!("rule {name:?} not found; run `isthmus status` to list the rules")));
+        }
+        for StoredResource { place, managed_by, .. } in &rules {
+            if let Some(manager) = managed_by {
+                return Err(Error::Conflict(format!(
+                    "rule {name} ({place}) is managed by {manager}; remove it from its source instead"
+                )));
+            }
+        }
+        let removed = self.documents.remove_rule(name).await.map_err(Error::Resources)?;
+        self.in_force(|now| !now.rules.rules.contains_key(name)).await?;
+        Ok(vec![removed])
+    }
+}
+
+/// Returns the manager of a resource that would change at the peer, and the peer's name for this site. An earlier release
+/// cannot tell, and treats the request like one from `isthmus replicate`.
+async fn manager_at_peer(half: &Half<'_>, terms: &Terms) -> Result<Option<(String, String)>, Error> {
+    let question = Question::Manager { bucket: half.bucket.into(), terms: terms.clone() };
+    match half.joining.ask_if_known(&half.peer, &question).await? {
+        Some(Answer::Manager { managed_by, known_as }) => Ok(managed_by.map(|manager| (printable(&manager), known_as))),
+        Some(_) => Err(Error::unexpected_response(&half.peer.name)),
+        None => Ok(None),
+    }
+}
+
+/// Returns the YAML of this site's resources as `terms` needs them, and the first manager among those that must change.
+async fn plan(half: &Half<'_>, here: &Side, terms: &Terms) -> Result<RuleOutcome, Error> {
+    let inventory = half.joining.inventory().await?;
+    let find = |kind: &str, name: &str| {
+        inventory.find(kind, name).filter(|resource| resource.fits_schema()).cloned().ok_or_else(|| {
+            Error::Conflict(format!("{kind} {name} has become invalid or was removed; run `isthmus status` to see why"))
+        })
+    };
+    let wanted = half.wanted_rule(here, terms);
+    let mut documents = Vec::new();
+    let mut managed_by = None;
+    if terms.send && here.rules.is_empty() {
+        let (name, _) = half.joining.documents.put_rule(&wanted, Mode::DryRun).await.map_err(Error::Resources)?;
+        documents.push(wanted.manifest(&name));
+        managed_by.clone_from(&inventory.managed_by);
+    }
+    for state in &here.rules {
+        let change = extended(state, wanted);
+        let mut rule = find(RULE, &state.name)?;
+        if change.active_active != state.active_active {
+            rule.spec["mode"] = "ActiveActive".into();
+            managed_by = managed_by.or(rule.managed_by.take());
+        }
+        if change.version_deletes != state.version_deletes {
+            rule.spec["replicate"]["versionDeletes"] = "Enabled".into();
+            managed_by = managed_by.or(rule.managed_by.take());
+        }
+        documents.push(rule.yaml());
+    }
+    if needs_grant(here, terms) {
+        let mut peer = find("Peer", &half.peer.name)?;
+        let mut inbound = peer.spec["replicator"]["inbound"].as_array().cloned().unwrap_or_default();
+        add_grant(&mut inbound, half.bucket, terms.version_deletes);
+        peer.spec["replicator"]["inbound"] = inbound.into();
+        documents.push(peer.yaml());
+        managed_by = managed_by.or(peer.managed_by);
+    }
+    Ok(RuleOutcome { yaml: documents.join("---\n"), managed_by, ..RuleOutcome::default() })
+}
