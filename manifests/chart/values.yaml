@@ -105,6 +105,43 @@ gateway:
   # A ConfigMap with the CA of the S3 certificate in ca.crt. Required unless that certificate is generated.
   caConfigMap: ""
 
+# The web console, which every store pod serves on port 9080 with the S3 certificate. Allow its clients in
+# networkPolicy.consoleNamespaces or consoleCidrs. `kubectl port-forward` needs neither.
+console:
+  enabled: false
+  # The address at which browsers reach the console, such as https://console.example.org. Default: console.ingress.host.
+  url: ""
+  # The S3 address in shared links. Default: the first of ingress.hosts, or else the Service isthmus-s3.
+  s3Url: ""
+  # How long a login lasts, up to a day.
+  sessionSeconds: 28800
+  # A Secret whose key sessionKey has at least 32 random bytes, which protect the login cookies.
+  # Default: a key is generated once, in the Secret isthmus-console.
+  existingSecret: ""
+  service:
+    type: ClusterIP
+    # With 0, Kubernetes chooses the port.
+    nodePort: 0
+    annotations: {}
+  ingress:
+    enabled: false
+    className: ""
+    # It must differ from the hosts of S3. Browsers are expected to use HTTPS, unless console.url says otherwise.
+    host: ""
+    tlsSecret: ""
+    annotations: {}
+  # Login through an OpenID Connect provider.
+  oidc:
+    # The name of the entry in store.config.web_identities that verifies the provider's tokens and assigns policies.
+    webIdentity: ""
+    clientId: ""
+    # A Secret with the key clientSecret. A public client needs none.
+    existingSecret: ""
+    # A ConfigMap with the provider's CA in ca.crt, which is mounted as /etc/isthmus-oidc-ca/ca.crt.
+    caConfigMap: ""
+    # Scopes to request besides openid, such as groups.
+    scopes: []
+
 # Your own certificates for mutual TLS, as two Secrets with tls.crt, tls.key and ca.crt. Set both or neither.
 # Default: the certificates are generated once, or issued by cert-manager.
 tls:
@@ -130,7 +167,7 @@ ha:
     operatorNamespace: cnpg-system
 
 store:
-  # Further keys for the `store` section of the configuration file, such as region, policies or tiers.
+  # Further keys for the `store` section of the configuration file, such as region, policies, tiers or disable_admin_api.
   config: {}
   # If false, a drain waits until you delete the store's pod. On a single node, an eviction interrupts S3.
   allowEviction: true
@@ -177,6 +214,9 @@ networkPolicy:
   s3Namespaces: []
   # Networks that may use S3, for a Service of type LoadBalancer or NodePort.
   s3Cidrs: []
+  # Namespaces and networks that may use the console, such as the namespace of the ingress controller.
+  consoleNamespaces: []
+  consoleCidrs: []
   # The namespace that may scrape metrics.
   monitoringNamespace: monitoring
   # NetworkPolicy peers that may push Ceph's notifications to the Service isthmus-events, such as [{ipBlock: {cidr: 10.1.0.0/24}}].

@@ -29,6 +29,9 @@ pub struct Args {
     /// Create isthmus-users, with the secret key of the user admin.
     #[arg(long)]
     admin: bool,
+    /// Create isthmus-console, with the key of the console's login cookies.
+    #[arg(long)]
+    console: bool,
     /// Create isthmus-user-NAME, with the keys of this user. Repeat for several users.
     #[arg(long, value_name = "NAME")]
     user: Vec<String>,
@@ -54,6 +57,7 @@ pub async fn run(args: Args) -> u8 {
         s3_certificate: args.s3_certificate,
         s3_hosts: args.s3_host,
         admin: args.admin,
+        console: args.console,
         users: args.user,
     };
     match api::create(&wanted, args.kubeconfig, args.namespace).await {

@@ -18,6 +18,7 @@ const REPLICATOR_TLS: &str = "isthmus-tls";
 const STORE_TLS: &str = "isthmus-store-tls";
 const S3_TLS: &str = "isthmus-s3-tls";
 const ADMIN: &str = "isthmus-users";
+const CONSOLE: &str = "isthmus-console";
 /// The names that clients use through `kubectl port-forward`.
 const LOOPBACK: [&str; 2] = ["localhost", "127.0.0.1"];
 
@@ -41,6 +42,8 @@ pub struct Wanted {
     pub s3_hosts: Vec<String>,
     /// Whether the first user needs a secret key.
     pub admin: bool,
+    /// Whether the console needs a key for its login cookies.
+    pub console: bool,
     /// The other users who need a secret key.
     pub users: Vec<String>,
 }
@@ -53,6 +56,7 @@ impl Wanted {
             self.site_certificates.then_some(STORE_TLS),
             self.s3_certificate.then_some(S3_TLS),
             self.admin.then_some(ADMIN),
+            self.console.then_some(CONSOLE),
         ];
         fixed.into_iter().flatten().map(String::from).chain(self.users.iter().map(|user| user_secret(user))).collect()
     }
@@ -67,8 +71,9 @@ impl Wanted {
             missing.extend(self.missing_s3_certificate(namespace, existing)?);
         }
         let admin = self.admin.then(|| (ADMIN.to_owned(), USER, Data::new()));
+        let console = self.console.then(|| (CONSOLE.to_owned(), "sessionKey", Data::new()));
         let users = self.users.iter().map(|user| (user_secret(user), "secretAccessKey", data([("accessKeyId", user)])));
-        for (name, key, mut secret) in admin.into_iter().chain(users) {
+        for (name, key, mut secret) in admin.into_iter().chain(console).chain(users) {
             if let Some(found) = existing.get(&name) {
                 ensure!(found.contains_key(key), "Secret {name} has no key {key}; add the key, or delete the Secret");
             } else {

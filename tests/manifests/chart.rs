@@ -1,4 +1,5 @@
 //! Tests the Helm chart with `helm template`. Prints SKIPPED if Helm is not installed.
+mod console;
 mod parity;
 mod values;
 
@@ -22,6 +23,8 @@ peers: {host: fra.example.org}
 join: {token: isthmus1-abc}
 ingress: {enabled: true, hosts: [s3.example.org]}
 gateway: {enabled: true, parentRefs: [{name: public}], caConfigMap: s3-ca}
+console: {enabled: true, ingress: {enabled: true, host: console.example.org}}
+networkPolicy: {consoleNamespaces: [ingress-nginx]}
 certManager: {enabled: true}
 ha: {enabled: true, cloudNativePG: {enabled: true}}
 monitoring: {enabled: true}
@@ -75,8 +78,10 @@ fn rendering_generates_no_keys_and_the_hook_creates_those_that_pods_mount() {
     if !has_helm() {
         return;
     }
-    let values =
-        ["{users: [{name: app, policies: [readonly]}], peers: {host: '::1'}, s3: {tls: {extraNames: [a.org]}}}"];
+    let values = [
+        "{users: [{name: app, policies: [readonly]}], peers: {host: '::1'}, s3: {tls: {extraNames: [a.org]}}}",
+        "console: {enabled: true}",
+    ];
     let objects = render("storage", &values);
     assert!(objects == render("storage", &values), "two renderings differ");
     assert!(objects.iter().all(|object| object["kind"] != "Secret"));

@@ -49,6 +49,10 @@ store:
       token_file: /var/run/secrets/kubernetes.io/serviceaccount/token
       subjects: {{ toJson .Values.webIdentity.subjects }}
   {{- end }}
+  {{- if include "isthmus.hasConsole" . }}
+  console:
+    {{- include "isthmus.consoleConfig" . | nindent 4 }}
+  {{- end }}
 api:
   listen: "[::]:9001"
   tls_dir: /etc/isthmus-tls

@@ -32,6 +32,11 @@ annotations:
   {{- $args = append $args "--admin" }}
   {{- $secrets = append $secrets "isthmus-users" }}
 {{- end }}
+{{- /* All pods need the same session key. A TLS key would not do, because cert-manager replaces it between their starts. */}}
+{{- if and (include "isthmus.hasConsole" .) (not (.Values.console).existingSecret) }}
+  {{- $args = append $args "--console" }}
+  {{- $secrets = append $secrets "isthmus-console" }}
+{{- end }}
 {{- range .Values.users }}
   {{- if not .existingSecret }}
     {{- $args = append $args (printf "--user=%s" .name) }}

@@ -5,25 +5,32 @@ nginx.ingress.kubernetes.io/proxy-body-size: "0"
 nginx.ingress.kubernetes.io/proxy-request-buffering: "off"
 {{- end }}
 
-{{- $ingress := .Values.ingress }}
-{{- if $ingress.enabled }}
+{{- /* The Ingress for the Service isthmus-NAME. Takes (list $ NAME VALUES HOSTS). */}}
+{{- define "isthmus.ingress" -}}
+{{- $name := index . 1 }}
+{{- $ingress := index . 2 }}
+{{- $hosts := last . -}}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
-  {{- include "isthmus.metadata" (list . "isthmus-s3") | nindent 2 }}
-  annotations: {{ mergeOverwrite (include "isthmus.ingressAnnotations" . | fromYaml) ($ingress.annotations | default dict) | toJson }}
+  {{- include "isthmus.metadata" (list (first .) (print "isthmus-" $name)) | nindent 2 }}
+  annotations: {{ mergeOverwrite (include "isthmus.ingressAnnotations" (first .) | fromYaml) ($ingress.annotations | default dict) | toJson }}
 spec:
   {{- with $ingress.className }}
   ingressClassName: {{ quote . }}
   {{- end }}
   {{- with $ingress.tlsSecret }}
-  tls: [{secretName: {{ quote . }}, hosts: {{ toJson $ingress.hosts }}}]
+  tls: [{secretName: {{ quote . }}, hosts: {{ toJson $hosts }}}]
   {{- end }}
   rules:
-    {{- range $ingress.hosts }}
+    {{- range $hosts }}
     - host: {{ quote . }}
       http:
         paths:
-          - {path: /, pathType: Prefix, backend: {service: {name: isthmus-s3, port: {name: s3}}}}
+          - {path: /, pathType: Prefix, backend: {service: {name: isthmus-{{ $name }}, port: {name: {{ $name }}}}}}
     {{- end }}
+{{- end }}
+
+{{- if .Values.ingress.enabled }}
+{{ include "isthmus.ingress" (list . "s3" .Values.ingress .Values.ingress.hosts) }}
 {{- end }}

@@ -36,12 +36,29 @@ spec:
       ports: [{port: 9002}]
     - from: [{{ include "isthmus.namespace" $policy.monitoringNamespace }}]
       ports: [{port: 9090}]
+    {{- /* A rule without sources would admit everybody. */}}
+    {{- if and (include "isthmus.hasConsole" .) (or $policy.consoleNamespaces $policy.consoleCidrs) }}
+    - from:
+        {{- range $policy.consoleNamespaces }}
+        - {{ include "isthmus.namespace" . }}
+        {{- end }}
+        {{- range $policy.consoleCidrs }}
+        - ipBlock: {cidr: {{ quote . }}}
+        {{- end }}
+      ports: [{port: 9080}]
+    {{- end }}
   egress:
     - to: [{podSelector: {{ $store }}}]
       ports: [{port: 9002}]
     {{- if .Values.webIdentity.subjects }}
     # The API server publishes the keys that sign service account tokens.
     - ports: [{port: 443}, {port: 6443}, {port: 8443}]
+    {{- end }}
+    {{- if include "isthmus.hasConsole" . }}
+    {{- with (include "isthmus.consoleIdentity" . | fromJson).issuer }}
+    # The console completes each login at the OpenID Connect provider.
+    - ports: [{port: {{ regexFind ":[0-9]+$" (urlParse .).host | trimPrefix ":" | default 443 }}}]
+    {{- end }}
     {{- end }}
     {{- include "isthmus.items" $policy.storeExtraEgress | indent 4 }}
 {{- end }}

@@ -1,5 +1,6 @@
 {{- /* manifests/components/nodes explains the fields for several nodes. */}}
 {{- if not .Values.externalStore }}
+{{- $hasConsole := include "isthmus.hasConsole" . }}
 {{- $hasNodes := not (empty (include "isthmus.hasNodes" .)) -}}
 apiVersion: v1
 kind: ConfigMap
@@ -36,6 +37,9 @@ spec:
             {{- if $hasNodes }}
             - {name: nodes, containerPort: 9002}
             {{- end }}
+            {{- if $hasConsole }}
+            - {name: console, containerPort: 9080}
+            {{- end }}
           livenessProbe: {httpGet: {path: /livez, port: admin}, initialDelaySeconds: 600, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
           {{- if $hasNodes }}
           readinessProbe: {httpGet: {path: /readyz, port: admin}, initialDelaySeconds: 10, periodSeconds: 1, timeoutSeconds: 3, failureThreshold: 5}
@@ -59,6 +63,12 @@ spec:
             {{- if .Values.users }}
             - {name: user-keys, mountPath: /etc/isthmus-user-keys, readOnly: true}
             {{- end }}
+            {{- if $hasConsole }}
+            - {name: console, mountPath: /etc/isthmus-console, readOnly: true}
+            {{- if .Values.console.oidc.caConfigMap }}
+            - {name: oidc-ca, mountPath: /etc/isthmus-oidc-ca, readOnly: true}
+            {{- end }}
+            {{- end }}
             {{- include "isthmus.items" .Values.store.extraVolumeMounts | indent 12 }}
       volumes:
         - {name: config, configMap: {name: isthmus-store-config}}
@@ -81,6 +91,23 @@ spec:
                   name: {{ .existingSecret | default (printf "isthmus-user-%s" .name) | quote }}
                   items: [{key: {{ .existingSecretKey | default "secretAccessKey" | quote }}, path: {{ quote .name }}}]
               {{- end }}
+        {{- end }}
+        {{- if $hasConsole }}
+        - name: console
+          projected:
+            defaultMode: 288
+            sources:
+              - secret:
+                  name: {{ .Values.console.existingSecret | default "isthmus-console" | quote }}
+                  items: [{key: sessionKey, path: sessionKey}]
+              {{- with .Values.console.oidc.existingSecret }}
+              - secret:
+                  name: {{ quote . }}
+                  items: [{key: clientSecret, path: clientSecret}]
+              {{- end }}
+        {{- with .Values.console.oidc.caConfigMap }}
+        - {name: oidc-ca, configMap: {name: {{ quote . }}}}
+        {{- end }}
         {{- end }}
         {{- include "isthmus.items" .Values.store.extraVolumes | indent 8 }}
   volumeClaimTemplates:

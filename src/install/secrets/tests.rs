@@ -10,6 +10,7 @@ fn wanted() -> Wanted {
         s3_certificate: true,
         s3_hosts: vec!["*.s3.example.org".into(), "10.0.0.4".into()],
         admin: true,
+        console: true,
         users: vec!["airflow".into()],
     }
 }

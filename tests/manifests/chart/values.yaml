@@ -28,6 +28,7 @@ effects:
       s3.tls.enabled: [false, no s3-tls]
       s3.tls.existingSecret: [mine, 'secretName: "mine"']
       s3.tls.extraNames: [[s3.example.org], --s3-host=s3.example.org]
+      console.enabled: [true, "containerPort: 9080"]
       certManager.enabled: [true, "kind: Certificate"]
       store.config: [{scrub_days: 0}, '"scrub_days": 0']
       store.allowEviction: [false, "maxUnavailable: 0"]
@@ -109,6 +110,40 @@ effects:
       monitoring.dashboards: [false, no grafana_dashboard]
       monitoring.interval: [1m, "interval: 1m"]
       monitoring.labels: [{release: mine}, no kube-prometheus-stack]
+  - given:
+      console:
+        enabled: true
+        url: https://c.example.org
+        service: {type: NodePort}
+        ingress: {enabled: true, host: console.example.org}
+        oidc: {webIdentity: sso, clientId: a}
+      networkPolicy: {consoleNamespaces: [proxy]}
+      store:
+        config:
+          web_identities:
+            - {name: sso, issuer: "https://sso", audiences: [a, b]}
+            - {name: other, issuer: "https://other:5556/dex", audiences: [a]}
+    set:
+      console.url: ["", '"url": "https://console.example.org"']
+      console.s3Url: ["https://s3.example.org", '"s3_url": "https://s3.example.org"']
+      console.sessionSeconds: [3600, '"session_seconds": 3600']
+      console.existingSecret: [mine, no --console]
+      console.service.type: [LoadBalancer, "type: LoadBalancer"]
+      console.service.nodePort: [30980, "nodePort: 30980"]
+      console.service.annotations: [{a: b}, 'annotations: {"a":"b"}']
+      console.ingress.enabled: [false, "no kind: Ingress"]
+      console.ingress.className: [nginx, 'ingressClassName: "nginx"']
+      console.ingress.host: [mine.example.org, 'host: "mine.example.org"']
+      console.ingress.tlsSecret: [mine, 'secretName: "mine", hosts: ["console.example.org"]']
+      console.ingress.annotations: [{a: b}, '"a":"b","nginx']
+      console.oidc.webIdentity: [other, "port: 5556"]
+      console.oidc.clientId: [b, '"client_id": "b"']
+      console.oidc.existingSecret: [mine, client_secret_file]
+      console.oidc.caConfigMap: [mine, 'configMap: {name: "mine"}']
+      console.oidc.scopes: [[openid, groups], '"scopes"']
+      networkPolicy.consoleNamespaces: [[mine], 'metadata.name: "mine"']
+      networkPolicy.consoleCidrs: [[10.0.0.0/8], 'cidr: "10.0.0.0/8"']
+      store.config: [{disable_admin_api: true}, '"disable_admin_api": true']
   - given: {nodes: 8, drives: {count: 2}}
     set:
       store.config: [{parity: 6}, '"parity": 6']
@@ -165,3 +200,19 @@ refusals:
   - ["store: {config: {scrub_day: 3}}", scrub_day]
   - ["store: {config: {drives: [/a]}}", drives]
   - ["store: {podLabels: {app.kubernetes.io/name: mine}}", app.kubernetes.io/name]
+  - ["store: {config: {console: {}}}", console]
+  - ["{externalStore: {endpoint: 'http://rgw'}, console: {enabled: true}}", console configures the bundled store]
+  - ["console: {ingress: {enabled: true, host: a.org}}", require console.enabled]
+  - ["console: {enabled: true, url: 'https://a.org/console'}", url]
+  - ["console: {enabled: true, service: {nodePort: 30980}}", requires console.service.type]
+  - ["console: {enabled: true, service: {type: LoadBalancer}}", networkPolicy.consoleCidrs]
+  - ["console: {enabled: true, ingress: {enabled: true}}", requires console.ingress.host]
+  - ["{console: {enabled: true, ingress: {enabled: true, host: a.org}}, ingress: {enabled: true, hosts: [a.org]}}", must differ]
+  - ["console: {enabled: true, oidc: {clientId: a}}", requires both]
+  - ["console: {enabled: true, oidc: {webIdentity: sso, clientId: a}}", no entry named]
+  - - "{console: {enabled: true, oidc: {webIdentity: sso, clientId: a}}, store: {config: {web_identities: [{name: sso}]}}}"
+    - one of the audiences
+  - - "{console: {enabled: true, oidc: {webIdentity: s, clientId: a}}, store: {config: {web_identities: [{name: s, audiences: [a]}]}}}"
+    - requires console.url
+  - ["console: {enabled: true, url: 'https://a.org', s3Url: 'https://a.org'}", must differ]
+  - ["console: {enabled: true, sessionSeconds: 86401}", sessionSeconds]
