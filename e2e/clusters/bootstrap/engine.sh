@@ -76,7 +76,7 @@ start() {
     echo "Starting the private engine in $STATE. The first start installs packages and takes several minutes."
     "$CLUSTERS/bootstrap/packages.sh"
     "$CLUSTERS/bootstrap/images.sh"
-    ln -sf "$STATE"/debian/usr/bin/{docker,kind} "$STATE"/conda/bin/{kubectl,helm} "$STATE/bin/"
+    ln -sf "$STATE"/debian/usr/bin/{docker,kind} "$STATE"/conda/bin/{kubectl,helm,mc} "$STATE/bin/"
     launch
   fi
   run docker image inspect "$(node_image)" >/dev/null 2>&1 ||

@@ -9,7 +9,7 @@ DEBIAN_PACKAGES=(
   iptables nftables iproute2 conntrack busybox-static catatonit procps mount mawk curl
   python3-minimal libpython3-stdlib postgresql-17 prometheus
 )
-CONDA_PACKAGES=(kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 kubernetes-helm coredns minio-server)
+CONDA_PACKAGES=(kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 kubernetes-helm coredns minio-server minio-client)
 
 install_debian() {
   local mirror path options=()
@@ -29,7 +29,7 @@ install_debian() {
 }
 
 [ -d "$STATE/debian" ] || install_debian
-if [ ! -x "$STATE/conda/bin/minio" ]; then
+if [ ! -x "$STATE/conda/bin/mc" ]; then
   command -v micromamba >/dev/null || die "micromamba is not installed; the private engine needs it to install Kubernetes"
   micromamba create -q -y -p "$STATE/conda" -c conda-forge "${CONDA_PACKAGES[@]}"
 fi

@@ -88,6 +88,10 @@ class Bucket:
         return version(key, self._client.put_object(Bucket=self._name, Key=key, Body=content)["VersionId"])
 
     @translated_errors()
+    def put_if_absent(self, key: str, content: bytes) -> None:
+        self._client.put_object(Bucket=self._name, Key=key, Body=content, IfNoneMatch="*")
+
+    @translated_errors()
     def delete(self, key: str) -> Version | None:
         """Returns the new delete marker. MinIO creates none for a key that does not exist."""
         version_id = self._client.delete_object(Bucket=self._name, Key=key).get("VersionId")

@@ -2,13 +2,29 @@
 
 from harness.runner import Scenario
 
-from . import access, conversion, disruptions, external, journal, lifecycle, metrics, nodes, outages, volumes
+from . import (
+    access,
+    admin,
+    conversion,
+    disruptions,
+    external,
+    guarantees,
+    journal,
+    lifecycle,
+    metrics,
+    nodes,
+    outages,
+    volumes,
+)
 
 ALL = [
     Scenario(lifecycle.install, installs=True),
     Scenario(access.network_policies),
     Scenario(access.store_user),
     Scenario(access.service_account),
+    Scenario(admin.console),
+    Scenario(admin.admin_api),
+    Scenario(guarantees.guarantees),
     Scenario(lifecycle.helm_upgrade),
     Scenario(disruptions.store_startup),
     Scenario(disruptions.pod_deletion),
@@ -30,6 +46,7 @@ ALL = [
     Scenario(external.external_store, installs=True),
     Scenario(lifecycle.upgrade, installs=True),
     Scenario(nodes.nodes_install, four_nodes=True, installs=True),
+    Scenario(admin.nodes_console, four_nodes=True, allows_ha=True),
     Scenario(nodes.nodes_primary_loss, four_nodes=True, allows_ha=True),
     Scenario(nodes.nodes_drain, four_nodes=True, allows_ha=True),
     Scenario(nodes.nodes_rollout, four_nodes=True, allows_ha=True),
