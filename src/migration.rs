@@ -14,7 +14,7 @@ mod xml;
 
 pub use error::Error;
 pub use finding::{Finding, Severity};
-pub use old_store::{check_bucket, list_buckets};
+pub use old_store::{check_bucket, is_minio, list_buckets};
 
 #[cfg(test)]
 mod tests;

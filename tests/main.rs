@@ -1,5 +1,6 @@
 //! The integration tests of the root package. They form one binary, so that they are linked once and tests that wait
 //! overlap. Select a suite by its module: `cargo test --workspace --test system local::`.
+mod admin_api;
 mod buckets;
 mod check;
 mod cli;
@@ -11,6 +12,7 @@ mod hostile;
 mod kube;
 mod local;
 mod manifests;
+mod mc;
 mod monitoring;
 mod own_site;
 mod owner;

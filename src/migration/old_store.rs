@@ -102,5 +102,7 @@ async fn identify(rest: &Rest) -> Result<bool, s3::Error> {
         return Ok(false);
     }
     let parsed = serde_json::from_slice::<serde_json::Value>(&bytes);
-    parsed.map(|_| true).map_err(|_| s3::Error::Unreadable(format!("{QUOTA_PATH} returned neither XML nor JSON")))
+    let error = parsed.map_err(|_| s3::Error::Unreadable(format!("{QUOTA_PATH} returned neither XML nor JSON")))?;
+    // Another isthmus store answers in JSON too. It names itself, or uses the error format of its own admin API.
+    Ok(error["Server"] != "isthmus" && error.get("code").is_none())
 }

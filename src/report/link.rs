@@ -3,8 +3,10 @@ use super::answer::Suspended;
 use super::cause::DestinationCause;
 use super::labels::LinkLabels;
 use super::lateness::{IN_TIME_MS, Judged};
+use super::traffic::Traffic;
 use crate::link::LinkFigures;
 use crate::link::planted::{self, Planted};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_engine::feed::Backlog;
@@ -23,7 +25,7 @@ pub const MEASUREMENT_VALID_MS: u64 = 10_000;
 ///
 /// If the lag is known, the peer has acknowledged every change in the rule's scope that was committed before
 /// `oldest_pending` or, if that is absent, before `measured_at`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct LinkReport {
     pub rule: String,
     pub bucket: String,
@@ -79,6 +81,9 @@ pub struct LinkReport {
     /// link. Absent if this process does not own the link.
     #[serde(default)]
     pub judged: Option<Judged>,
+    /// What the link has sent since this process took it over; absent if this process does not own the link.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub traffic: Option<Traffic>,
     /// Result of the continuous comparison with the peer; absent if this process does not own the link.
     #[serde(default)]
     pub proof: Option<ProofReport>,
@@ -110,7 +115,7 @@ pub struct LinkReport {
 }
 
 /// A problem with a link that needs manual action.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConditionReport {
     /// The reason code: BucketNotFound, VersioningDisabled, ObjectLockMismatch, RefusedByPeer, DocumentsRefused,
     /// BucketRecreated or PeerLostData. External S3 targets also use the codes in `store/s3/error.rs`.
@@ -122,7 +127,7 @@ pub struct ConditionReport {
 }
 
 /// Progress of the continuous comparison of a link with its peer.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ProofReport {
     /// When the last successful verification pass began, in Unix milliseconds. That pass found every version at the peer.
     pub verified_at: Option<u64>,

@@ -18,7 +18,7 @@ pub(crate) use condition::CLAIM;
 pub use condition::{EXISTING_TAG, KNOWN as CONDITION_KEYS, REQUESTED_TAG, is_known as is_condition_key};
 pub use policy::{BUCKET_ARN, Effect, Owner, Policy, USER_ARN};
 pub(crate) use users::Definition;
-pub use users::{Declared, DeclaredUser, NamedPolicy, User, Users, canned_policies};
+pub use users::{Declared, DeclaredUser, NamedPolicy, User, Users, canned_actions, canned_policies};
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -2,11 +2,13 @@
 //!
 //! [`Accounts`] holds one snapshot, the `roster`, which every request reads. It combines two kinds of account. Configured
 //! accounts come from the configuration file, which `fresh` reloads. Managed accounts (`managed`) are changed at run time by
-//! the CLI, StoreUser resources and peers (`commands`, `follow`). An invalid change leaves the snapshot as it was.
+//! the CLI, StoreUser resources and peers (`commands`, `follow`). An invalid change leaves the snapshot as it was. A
+//! `transaction` makes several changes at once, and can give a configured user more keys (`added_keys`).
 //!
 //! `assume` issues temporary credentials (`session`), also for web identities (`issuer`, `jwt`). `history` and `recreated`
 //! keep a new user from inheriting the buckets and grants of a deleted user of the same name. `principal` finds the user on
 //! whose behalf long-running work runs. Authorization is in `access`.
+mod added_keys;
 mod assume;
 mod bearer;
 mod commands;
@@ -22,6 +24,7 @@ mod principal;
 mod recreated;
 mod roster;
 mod session;
+mod transaction;
 
 pub use assume::{AssumeError, SessionKeys, SignerError};
 pub use commands::{AccountAnswer, AccountRequest, GivenKey, Holder, NewKey, is_valid_name};
@@ -34,6 +37,7 @@ pub use managed::{
 pub(crate) use principal::{Credentials, Principal};
 pub(crate) use recreated::RecreatedUsers;
 pub use roster::{Declaration, Roster};
+pub use transaction::{KeyChange, Transaction};
 
 use crate::config::{self, SECRET_BYTES_MIN, Settings};
 use crate::entropy;
@@ -151,7 +155,8 @@ impl Accounts {
         let _ = self.place.set(place);
     }
 
-    fn place(&self) -> &str {
+    /// Returns the name of the configuration file, for messages.
+    pub fn place(&self) -> &str {
         self.place.get().map_or("the configuration", String::as_str)
     }
 
@@ -241,6 +246,7 @@ impl Accounts {
             let kept = Kept::read(&self.objects).await?;
             let before = self.parts().with_configuration(kept.made.clone());
             let (mut made, done) = change(&before).map_err(Error::Invalid)?;
+            made.drop_unused_generated_policies();
             made.record_changes(&before, self.moment());
             let made = self.parts().with_configuration(made);
             let replaced = kept.replace(&self.objects, made).await;
@@ -266,12 +272,7 @@ impl Accounts {
             return Err(why);
         }
         let mut made = before.clone();
-        let dice = commands::Dice {
-            access_key: entropy::access_key("ISTK"),
-            secret_key: entropy::secret_key(),
-            user_id: entropy::id().as_simple().to_string(),
-        };
-        let key = made.change(request.clone(), dice, self.objects.now_millis())?;
+        let key = made.change(request.clone(), dice(), self.objects.now_millis())?;
         if let Some(key) = &key {
             config::check_access_key(&key.access_key)?;
         }
@@ -339,6 +340,14 @@ impl Parts {
     fn with_configuration(&self, mut made: ManagedAccounts) -> ManagedAccounts {
         made.record_configuration(&self.declared, self.declared_at);
         made
+    }
+}
+
+fn dice() -> commands::Dice {
+    commands::Dice {
+        access_key: entropy::access_key("ISTK"),
+        secret_key: entropy::secret_key(),
+        user_id: entropy::id().as_simple().to_string(),
     }
 }
 

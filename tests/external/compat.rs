@@ -2,9 +2,11 @@
 mod events;
 mod extensions;
 mod mc;
+mod mc_admin;
 mod monitoring;
 
 use crate::external::rig::{Endpoint, Site};
+use crate::mc::Mc;
 use hyper::Method;
 use isthmus::store::s3::rest::{Request, Rest};
 use std::fs;
@@ -44,6 +46,12 @@ impl Store {
         fs::write(site.dir.join("keys"), "private:dGhlIGtleSB0aGF0IG9ubHkgYSBjbGllbnQgaGFzLi4=\n").unwrap();
         site.start().await;
         Store { admin: Rest::new(&site.s3().settings()).await.unwrap(), site, _root: root }
+    }
+
+    /// Returns `mc` with the administrator's keys, if it is installed.
+    fn mc(&self) -> Option<Mc> {
+        let keys = self.site.s3();
+        Mc::new(&self.site.dir, &keys.url, &format!("{}:{}", keys.access_key, keys.secret_key))
     }
 
     async fn user(&self, name: &str) -> Rest {

@@ -1,6 +1,7 @@
 //! Tests the configuration, probes, metrics and commands of a store on four nodes.
 mod cluster;
 mod conversion;
+mod mc_admin;
 mod replicators;
 mod sites;
 mod takeover;

@@ -88,13 +88,14 @@ impl RunningLink<'_> {
         }
     }
 
-    fn count_failure(&self, failure: &Failure) {
+    fn count_failure(&mut self, failure: &Failure) {
         let reason = match failure {
             Failure::Retryable(why) | Failure::Refused(why) | Failure::Denied(why) => why.reason,
             Failure::ClockAhead { .. } => Reason::ClockAhead,
             Failure::PeerGone => return,
         };
         self.metrics.failed(&self.labels, reason);
+        self.measures.traffic.failed(self.clock.now_millis());
     }
 
     fn checkpoint_recorded(&mut self, seq: u64, result: Result<(), journal::Error>) -> Result<Event, Ended> {

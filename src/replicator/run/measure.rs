@@ -6,6 +6,7 @@ use crate::link::planted::{self, Planted};
 use crate::replicator::send::push::Route;
 use crate::report::LinkReport;
 use crate::report::lateness::Lateness;
+use crate::report::traffic::TrafficMeter;
 use crate::store::{self, Backlog, Cursor, Interest};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,7 @@ pub(super) struct Measures {
     /// Versions done since the link started, and how many of those that arrived were late.
     done: u64,
     lateness: Lateness,
+    pub traffic: TrafficMeter,
     /// Nothing waits, and a read of the feed is open.
     is_idle: bool,
     /// Measurements left until the pass over existing versions is counted again.
@@ -44,7 +46,8 @@ impl Measures {
     /// Creates a schedule whose first measurement is due immediately.
     pub fn new() -> Self {
         let (done, lateness) = (0, Lateness::default());
-        Measures { next_at: Instant::now(), done, lateness, is_idle: false, until_counted: 0, counted: None }
+        let traffic = TrafficMeter::default();
+        Measures { next_at: Instant::now(), done, lateness, traffic, is_idle: false, until_counted: 0, counted: None }
     }
 
     /// Schedules the next backlog measurement sooner if the link was idle, because idle links are measured rarely. Call it
@@ -155,6 +158,7 @@ impl RunningLink<'_> {
             self.route.losses.compared.send_replace(*losses);
         }
         let recreated_bucket = recreated::condition(&self.view.rule, self.link.remade(), figures.copies_since);
+        let in_flight = figures.in_flight;
         let mut report = LinkReport::new(&self.labels, at, figures, behind, existing);
         report.rule_generation = Some(self.view.rule.generation);
         report.conditions.extend(recreated_bucket);
@@ -169,6 +173,8 @@ impl RunningLink<'_> {
             self.metrics.late(&self.labels, lateness.measured(at, *done, pending));
         }
         report.judged = self.measures.lateness.judged();
+        let backlog = report.backlog_versions.zip(report.backlog_bytes);
+        report.traffic = Some(self.measures.traffic.measured(at, in_flight, backlog));
         report
     }
 

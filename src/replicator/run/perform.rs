@@ -122,6 +122,7 @@ impl RunningLink<'_> {
     fn count_done(&mut self, outcome: Outcome, pending_since: u64, bytes: u64) {
         let waited_ms = self.clock.now_millis().saturating_sub(pending_since);
         self.measures.acked(waited_ms);
+        self.measures.traffic.acked(bytes);
         let Brought { op, trace } = std::mem::take(&mut self.brought);
         let seconds = waited_ms as f64 / 1000.0;
         self.metrics.done(&self.labels, (op.unwrap_or(Op::Put), outcome), seconds, bytes, trace);

@@ -62,7 +62,8 @@ pub fn describe(nodes: &Nodes, members: &[Member]) -> ClusterReport {
         };
         let release = nodes.state(node).map(|state| state.release.clone());
         let slots = nodes.layout.slots_of(node).map(|slot| slot as u32).collect();
-        NodeReport { name, address, role, release, slots, problems }
+        let started_millis = nodes.state(node).map(|state| state.started_millis);
+        NodeReport { name, address, role, release, started_millis, slots, problems }
     };
     let mut problems = Vec::from_iter(nodes.primary().is_none().then(|| why_no_primary(nodes)));
     if nodes.latest_group().is_some_and(|group| group.map.stage == Stage::Converting) {

@@ -3,12 +3,13 @@
 use super::list::AccountList;
 use super::managed::{ManagedAccounts, ManagedGroup, ManagedKey, ManagedPolicy, ManagedUser, Secret};
 use crate::config::SECRET_BYTES_MIN;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A request to list or change the store's users, groups, policies and access keys.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AccountRequest {
     /// Lists all users, groups and policies, without secret keys.
@@ -104,7 +105,7 @@ pub enum AccountRequest {
 }
 
 /// The user or group that policies are attached to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Holder {
     User(String),
@@ -112,7 +113,7 @@ pub enum Holder {
 }
 
 /// An access key to create. A missing key ID or secret key is generated randomly.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct GivenKey {
     pub access_key: Option<String>,
@@ -122,7 +123,7 @@ pub struct GivenKey {
 }
 
 /// The response to an [`AccountRequest`].
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AccountAnswer {
     /// The access key that was created, if any. Its secret key is shown only this once.
@@ -134,7 +135,7 @@ pub struct AccountAnswer {
 }
 
 /// A newly created access key, with its secret key.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NewKey {
     pub user: String,
@@ -147,6 +148,34 @@ pub struct Dice {
     pub access_key: String,
     pub secret_key: String,
     pub user_id: String,
+}
+
+impl GivenKey {
+    /// Validates the secret and the expiry time, and fills in what is missing. Returns the key as stored and as shown.
+    pub(super) fn complete(self, user: &str, dice: Dice, now_millis: u64) -> Result<(ManagedKey, NewKey), String> {
+        let access_key = self.access_key.unwrap_or(dice.access_key);
+        let secret_key = self.secret_key.unwrap_or(Secret(dice.secret_key));
+        check_key(Some(&secret_key), self.ends_millis, now_millis)?;
+        let key = ManagedKey {
+            access_key: access_key.clone(),
+            secret_key: secret_key.clone(),
+            made_millis: now_millis,
+            ends_millis: self.ends_millis,
+            ..ManagedKey::default()
+        };
+        Ok((key, NewKey { user: user.to_owned(), access_key, secret_key }))
+    }
+}
+
+/// Validates a new secret key and a new expiry time.
+pub(super) fn check_key(secret_key: Option<&Secret>, ends_millis: Option<u64>, now_millis: u64) -> Result<(), String> {
+    if secret_key.is_some_and(|secret| secret.0.len() < SECRET_BYTES_MIN) {
+        return Err(format!("a secret key must have at least {SECRET_BYTES_MIN} bytes"));
+    }
+    if ends_millis.is_some_and(|ends| ends <= now_millis) {
+        return Err("the key's expiry time is in the past; choose a later one".into());
+    }
+    Ok(())
 }
 
 impl ManagedAccounts {
@@ -204,6 +233,11 @@ impl ManagedAccounts {
                 is_name("policy", &policy)?;
                 if let Some(held) = self.policies.get(&policy) {
                     is_own("policy", &policy, &held.from)?;
+                    if held.is_generated {
+                        return Err(format!(
+                            "policy {policy:?} belongs to a key or a disabled group; change that instead"
+                        ));
+                    }
                 }
                 if self.policies.contains_key(&policy) && !replace {
                     return Err(format!("policy {policy:?} already exists; pass --replace to overwrite it"));
@@ -243,6 +277,7 @@ impl ManagedAccounts {
             AccountRequest::RemoveKey { access_key } => {
                 self.key(&access_key)?;
                 self.users.values_mut().for_each(|user| user.keys.retain(|key| key.access_key != access_key));
+                self.remove_added_key(&access_key);
             }
             AccountRequest::DisableKey { access_key, disabled } => self.key(&access_key)?.set_disabled(disabled),
         }
@@ -280,31 +315,17 @@ impl ManagedAccounts {
     }
 
     fn add_key(&mut self, user: String, given: GivenKey, dice: Dice, now_millis: u64) -> Result<NewKey, String> {
-        let access_key = given.access_key.unwrap_or(dice.access_key);
-        let secret_key = given.secret_key.unwrap_or(Secret(dice.secret_key));
-        if secret_key.0.len() < SECRET_BYTES_MIN {
-            return Err(format!("a secret key must have at least {SECRET_BYTES_MIN} bytes"));
-        }
-        if given.ends_millis.is_some_and(|ends| ends <= now_millis) {
-            return Err("the key's expiry time is in the past; choose a later one".into());
-        }
-        let key = ManagedKey {
-            access_key: access_key.clone(),
-            secret_key: secret_key.clone(),
-            made_millis: now_millis,
-            ends_millis: given.ends_millis,
-            ..ManagedKey::default()
-        };
+        let (key, shown) = given.complete(&user, dice, now_millis)?;
         self.user(&user)?.keys.push(key);
-        Ok(NewKey { user, access_key, secret_key })
+        Ok(shown)
     }
 
-    /// Whether any managed user has this access key.
+    /// Whether this access key was created at run time.
     pub fn has_key(&self, access_key: &str) -> bool {
-        self.users.values().flat_map(|user| &user.keys).any(|key| key.access_key == access_key)
+        self.keys().any(|key| key.access_key == access_key)
     }
 
-    fn user(&mut self, name: &str) -> Result<&mut ManagedUser, String> {
+    pub(super) fn user(&mut self, name: &str) -> Result<&mut ManagedUser, String> {
         let unknown = none("user", name, self.users.keys());
         let user = self.users.get_mut(name).ok_or(unknown)?;
         is_own("user", name, &user.from).map(|()| user)
@@ -316,7 +337,11 @@ impl ManagedAccounts {
         is_own("group", name, &group.from).map(|()| group)
     }
 
-    fn key(&mut self, access_key: &str) -> Result<&mut ManagedKey, String> {
+    pub(super) fn key(&mut self, access_key: &str) -> Result<&mut ManagedKey, String> {
+        let mut added = self.added_keys.values_mut().flat_map(|added| &mut added.keys);
+        if let Some(key) = added.find(|key| key.access_key == access_key) {
+            return Ok(key);
+        }
         for (name, user) in &mut self.users {
             if let Some(key) = user.keys.iter_mut().find(|key| key.access_key == access_key) {
                 return is_own("user", name, &user.from).map(|()| key);

@@ -118,7 +118,7 @@ impl ManagedAccounts {
     pub(super) fn record_configuration(&mut self, declared: &Declaration, since: Moment) {
         let has_only_administrators =
             declared.users.iter().all(|user| user.policies.is_none() && user.groups.is_empty());
-        if has_only_administrators && self.users.is_empty() && self.history.is_empty() {
+        if has_only_administrators && self.users.is_empty() && self.added_keys.is_empty() && self.history.is_empty() {
             return;
         }
         let before = self.identities();
@@ -133,6 +133,7 @@ impl ManagedAccounts {
         self.history.configured = users.collect();
         let after = self.identities();
         self.history.record(&before, &after, since);
+        self.drop_orphaned_keys(declared);
     }
 
     /// Updates the history of user names with the users that were added, replaced or removed since the state `before`.

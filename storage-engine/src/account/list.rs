@@ -1,15 +1,17 @@
 //! Lists users, groups and policies without their secrets. Pure.
-use super::managed::{ManagedAccounts, ManagedUser};
+use super::managed::{ManagedAccounts, ManagedKey, ManagedUser};
 use super::roster::Declaration;
+use super::transaction::DISABLING_PREFIX;
 use crate::access::{self, Declared, DeclaredUser, Users};
 use crate::config::User;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// All users, groups and policies of a store, by name.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AccountList {
     pub users: Vec<ListedUser>,
@@ -18,7 +20,7 @@ pub struct AccountList {
 }
 
 /// A user and its access keys, as shown in an account listing.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ListedUser {
     pub name: String,
@@ -35,7 +37,7 @@ pub struct ListedUser {
 }
 
 /// An access key as shown in an account listing, without its secret key.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ListedKey {
     pub access_key: String,
@@ -45,10 +47,19 @@ pub struct ListedKey {
     /// The policy that limits the key to a part of its user's permissions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
+    /// A label for people. It need not be unique.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// What the key is for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub description: Option<String>,
+    /// Whether the key was added to a configured user at run time. Unlike that user, it can be changed and removed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_added: bool,
 }
 
 /// A group and its policies, as shown in an account listing.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ListedGroup {
     pub name: String,
@@ -58,16 +69,25 @@ pub struct ListedGroup {
 }
 
 /// A policy as shown in an account listing.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ListedPolicy {
     pub name: String,
     /// Where the policy is defined, or `None` if it was created with the CLI.
     pub declared_in: Option<String>,
     pub document: Value,
+    /// Whether the store created the policy to restrict a key or to disable a group. It is removed with its last use.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_generated: bool,
 }
 
 impl AccountList {
+    /// Returns the generated policy that denies everything to a group's members, or `None` if the group is enabled.
+    pub fn disabling_policy<'a>(&self, group: &'a ListedGroup) -> Option<&'a String> {
+        let is_generated = |name: &str| self.policies.iter().any(|policy| policy.name == name && policy.is_generated);
+        group.policies.iter().find(|name| name.starts_with(DISABLING_PREFIX) && is_generated(name))
+    }
+
     /// Resolves a user's policies so that requests can be evaluated against them. Returns `None` if there is no such user. A
     /// configured user takes precedence over a managed user of the same name.
     ///
@@ -112,9 +132,9 @@ pub fn list(declared: &Declaration, made: &ManagedAccounts, place: &str) -> Acco
             .map(|key| ListedKey {
                 access_key: key.access_key.clone(),
                 ends_millis: key.expires_millis,
-                disabled: false,
-                policy: None,
+                ..ListedKey::default()
             })
+            .chain(made.keys_added_to(&user.name).iter().map(|key| ListedKey { is_added: true, ..listed_key(key) }))
             .collect(),
     };
     let made_user = |(name, user): (&String, &ManagedUser)| ListedUser {
@@ -125,16 +145,7 @@ pub fn list(declared: &Declaration, made: &ManagedAccounts, place: &str) -> Acco
         policies: user.policies.clone(),
         groups: user.groups.clone(),
         may_bypass: false,
-        keys: user
-            .keys
-            .iter()
-            .map(|key| ListedKey {
-                access_key: key.access_key.clone(),
-                ends_millis: key.ends_millis,
-                disabled: key.is_disabled(),
-                policy: key.restriction.as_ref().map(|restriction| restriction.policy.clone()),
-            })
-            .collect(),
+        keys: user.keys.iter().map(listed_key).collect(),
     };
     let group = |name: &str, declared_in, policies: &[String]| ListedGroup {
         name: name.to_owned(),
@@ -145,6 +156,7 @@ pub fn list(declared: &Declaration, made: &ManagedAccounts, place: &str) -> Acco
         name: name.to_owned(),
         declared_in,
         document: document.clone(),
+        is_generated: made.policies.get(name).is_some_and(|policy| policy.is_generated),
     };
     let groups = declared.groups.iter().map(|declared| group(&declared.name, place(), &declared.policies));
     let policies = declared.policies.iter().map(|declared| policy(&declared.name, place(), &declared.document));
@@ -156,5 +168,17 @@ pub fn list(declared: &Declaration, made: &ManagedAccounts, place: &str) -> Acco
         policies: policies
             .chain(made.policies.iter().map(|(name, made)| policy(name, made.from.clone(), &made.document)))
             .collect(),
+    }
+}
+
+fn listed_key(key: &ManagedKey) -> ListedKey {
+    ListedKey {
+        access_key: key.access_key.clone(),
+        ends_millis: key.ends_millis,
+        disabled: key.is_disabled(),
+        policy: key.restriction.as_ref().map(|restriction| restriction.policy.clone()),
+        name: key.name.clone(),
+        description: key.description.clone(),
+        is_added: false,
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! The object contains every secret key, because verifying a signature requires it. It is encrypted if the store has
 //! master keys.
+use super::added_keys::AddedKeys;
 use super::follow::Followed;
 use super::history::History;
 use crate::entropy;
@@ -10,6 +11,7 @@ use crate::object::system::document::{DocumentContent, is_race};
 use crate::object::system::secret::{fields_of, text_of};
 use crate::object::{Error, Objects};
 use crate::version::Order;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -21,7 +23,7 @@ const KEY: &str = "accounts";
 pub const ACCOUNTS_BYTES_MAX: usize = 384 << 10;
 
 /// A secret string that is hidden from logs.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Secret(pub String);
 
@@ -32,24 +34,31 @@ impl fmt::Debug for Secret {
 }
 
 /// The users, groups and policies created at run time, by name. Fields written by newer releases are preserved.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ManagedAccounts {
     pub users: BTreeMap<String, ManagedUser>,
     pub groups: BTreeMap<String, ManagedGroup>,
     pub policies: BTreeMap<String, ManagedPolicy>,
+    /// The keys that were added to configured users, by user name. They are not exported, because the name may mean
+    /// another user elsewhere. A release that does not know this field rejects the keys.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(skip)]
+    pub added_keys: BTreeMap<String, AddedKeys>,
     /// A random ID, generated when the accounts are first changed. A new ID tells a peer that this store lost its accounts,
     /// and did not delete them on purpose.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// The peers whose accounts are replicated to this store, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(skip)]
     pub followed: BTreeMap<String, Followed>,
     /// The secret from which all temporary credentials are derived. It is generated for the first session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_secret: Option<Secret>,
     /// The history of removed and reused user names. Each store keeps its own history, so it is not exported.
     #[serde(skip_serializing_if = "History::is_empty")]
+    #[schemars(skip)]
     pub history: History,
     /// Fields written by a newer release, preserved unchanged.
     #[serde(flatten)]
@@ -57,7 +66,7 @@ pub struct ManagedAccounts {
 }
 
 /// A user created at run time. Without policies or groups, it has no permissions.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ManagedUser {
     pub policies: Vec<String>,
@@ -76,7 +85,7 @@ pub struct ManagedUser {
 }
 
 /// An access key of a managed user.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ManagedKey {
     pub access_key: String,
@@ -89,13 +98,19 @@ pub struct ManagedKey {
     pub disabled: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restriction: Option<KeyRestriction>,
+    /// A label for people. It need not be unique.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// What the key is for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub description: Option<String>,
     /// Fields written by a newer release, preserved unchanged.
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }
 
 /// Limits an access key to a part of its user's permissions, like the policy of a MinIO service account.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct KeyRestriction {
     /// The name of the policy that must also allow each request.
@@ -120,7 +135,7 @@ impl ManagedKey {
 }
 
 /// A group of users that was created at run time.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ManagedGroup {
     pub policies: Vec<String>,
@@ -133,10 +148,13 @@ pub struct ManagedGroup {
 }
 
 /// A policy that was created at run time.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ManagedPolicy {
     pub document: Value,
+    /// Whether the store created the policy to restrict a key or to disable a group. It is removed with its last use.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_generated: bool,
     /// The source that manages this policy: resources, a peer or an import. `None` if it was created here with the CLI.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,

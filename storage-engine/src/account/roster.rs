@@ -3,7 +3,7 @@
 //! If both kinds have an account of the same name, the configured one wins. A managed user (one created at run time) is left
 //! out if one of its policies or groups is missing, because the missing policy may have held a Deny.
 use super::commands::{AccountRequest, Holder};
-use super::managed::{KeyRestriction, ManagedAccounts, ManagedUser, Secret};
+use super::managed::{KeyRestriction, ManagedAccounts, ManagedKey, ManagedUser, Secret};
 use super::recreated::RecreatedUsers;
 use super::session::{Mint, PREFIX};
 use crate::access::{Owner, Policy, Users, canned_policies};
@@ -126,11 +126,7 @@ impl Roster {
             found.restrict_key(access_key, policy);
         }
         let enabled = users.iter().filter(|user| !user.disabled).flat_map(|user| &user.keys);
-        let managed = made
-            .users
-            .values()
-            .flat_map(|user| &user.keys)
-            .filter(|key| !declared.secrets.contains_key(&key.access_key));
+        let managed = made.keys().filter(|key| !declared.secrets.contains_key(&key.access_key));
         let created: BTreeMap<&str, u64> = managed.map(|key| (key.access_key.as_str(), key.made_millis)).collect();
         let key = |key: &AccessKey| {
             let secret = secrets.get(&key.access_key)?.clone();
@@ -230,6 +226,12 @@ impl Fitting {
                 self.groups.push(Group { name: name.clone(), policies: group.policies.clone() });
             }
         }
+        for (name, added) in &made.added_keys {
+            if let Some(index) = self.users.iter().position(|user| user.name == *name) {
+                let keys = self.add_keys(name, &added.keys, &policies);
+                self.users[index].keys.extend(keys);
+            }
+        }
         let names: BTreeSet<String> = self.users.iter().map(|user| user.name.clone()).collect();
         for (name, user) in &made.users {
             let absent = user.groups.iter().find(|group| !groups.contains(*group));
@@ -245,9 +247,10 @@ impl Fitting {
         }
     }
 
-    fn add_user(&mut self, name: &str, user: &ManagedUser, policies: &BTreeSet<String>) {
+    /// Records the secrets and restrictions of the usable keys of the user `name`, and returns those keys.
+    fn add_keys(&mut self, name: &str, managed: &[ManagedKey], policies: &BTreeSet<String>) -> Vec<AccessKey> {
         let mut keys = Vec::new();
-        for key in user.keys.iter().filter(|key| !key.is_disabled()) {
+        for key in managed.iter().filter(|key| !key.is_disabled()) {
             let access_key = &key.access_key;
             if self.secrets.contains_key(access_key) {
                 self.misfits.push(format!(
@@ -270,6 +273,11 @@ impl Fitting {
                 expires_millis: key.ends_millis,
             });
         }
+        keys
+    }
+
+    fn add_user(&mut self, name: &str, user: &ManagedUser, policies: &BTreeSet<String>) {
+        let keys = self.add_keys(name, &user.keys, policies);
         self.users.push(User {
             name: name.to_owned(),
             keys,

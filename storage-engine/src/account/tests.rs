@@ -197,3 +197,44 @@ async fn where_the_store_has_master_keys_the_secrets_are_sealed() {
     let without = Accounts::new(set.start(), Declaration::default()).read_made().await;
     assert!(matches!(&without, Err(Error::Unavailable(why)) if why.contains("encryption_keys_file")), "{without:?}");
 }
+
+#[tokio::test]
+async fn an_added_key_follows_its_configured_user_and_never_passes_to_another() {
+    let accounts = accounts(&Set::new().start()).await;
+    let key = accounts.transact(|steps| steps.add_key("ann", GivenKey::default())).await.unwrap();
+    let export = accounts.carry_out(AccountRequest::Export).await.unwrap();
+    assert!(!serde_json::to_string(&export).unwrap().contains(&key.access_key));
+    let ann = accounts.parts().declared.clone();
+    let other = Declaration { secrets: BTreeMap::from([("ann".into(), "another secret".into())]), ..ann.clone() };
+    let nobody = Declaration::default();
+    for (step, declared, works) in [
+        ("rotated", &other, true),
+        ("removed", &nobody, false),
+        ("returned", &other, true),
+        ("removed again", &nobody, false),
+        ("name reused", &ann, false),
+    ] {
+        accounts.declare(declared.clone()).unwrap();
+        assert_eq!(accounts.now().secret(&key.access_key, 0).is_some(), works, "{step}");
+        accounts.read_made().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_failed_transaction_changes_nothing_and_a_generated_policy_goes_with_its_key() {
+    let accounts = accounts(&Set::new().start()).await;
+    let add = async |policy: Value| {
+        let change = KeyChange { policy: Some(Some(policy)), ..KeyChange::default() };
+        let steps = |steps: &mut Transaction<'_>| {
+            let key = steps.add_key("ann", GivenKey::default())?.access_key;
+            steps.change_key(&key, change.clone()).map(|()| key)
+        };
+        accounts.transact(steps).await
+    };
+    let before = accounts.carry_out(AccountRequest::List).await.unwrap();
+    add(json!("not a policy")).await.unwrap_err();
+    let access_key = add(document("s3:GetObject")).await.unwrap();
+    assert!(accounts.now().users.by_key(&access_key).unwrap().session.is_some());
+    accounts.carry_out(AccountRequest::RemoveKey { access_key }).await.unwrap();
+    assert_eq!(accounts.carry_out(AccountRequest::List).await.unwrap(), before);
+}

@@ -26,6 +26,7 @@ fn configured(settings: &Settings) -> Vec<config::BucketSettings> {
 impl StoreNode {
     /// Creates or updates the configured buckets. Returns those that have to wait, because drives are offline or full.
     pub(super) async fn make_buckets(&self, settings: &Settings) -> Result<Vec<config::BucketSettings>, StartError> {
+        self.declare_quotas(settings);
         let mut deferred = Vec::new();
         for bucket in configured(settings) {
             match self.make_bucket(&bucket).await {
@@ -97,10 +98,7 @@ impl StoreNode {
     async fn make_bucket(&self, bucket: &config::BucketSettings) -> Result<(), object::Error> {
         self.ensure_bucket(bucket).await?;
         let quota = Quota { bytes: bucket.quota_bytes, objects: bucket.quota_objects };
-        match self.objects.bucket(&bucket.name).await?.quota == quota {
-            true => Ok(()),
-            false => self.objects.set_quota(&bucket.name, quota).await,
-        }
+        self.objects.configure_quota(&bucket.name, quota).await.map(drop)
     }
 
     async fn ensure_bucket(&self, bucket: &config::BucketSettings) -> Result<(), object::Error> {
@@ -149,17 +147,18 @@ impl StoreNode {
         }
     }
 
+    fn declare_quotas(&self, settings: &Settings) {
+        let limited = settings.buckets.iter().filter(|bucket| bucket.quota_bytes.or(bucket.quota_objects).is_some());
+        self.objects.declare_quotas(limited.map(|bucket| bucket.name.clone()).collect());
+    }
+
     async fn set_quotas(&self, settings: &Settings) {
+        self.declare_quotas(settings);
         for bucket in &settings.buckets {
             let quota = Quota { bytes: bucket.quota_bytes, objects: bucket.quota_objects };
-            let changed = match self.objects.bucket(&bucket.name).await {
-                Ok(held) if held.quota == quota => continue,
-                Ok(_) => self.objects.set_quota(&bucket.name, quota).await,
-                Err(object::Error::NoSuchBucket(_)) => continue,
-                Err(error) => Err(error),
-            };
-            match changed {
-                Ok(()) => tracing::info!(bucket = bucket.name, ?quota, "Bucket quota changed."),
+            match self.objects.configure_quota(&bucket.name, quota).await {
+                Ok(false) | Err(object::Error::NoSuchBucket(_)) => {}
+                Ok(true) => tracing::info!(bucket = bucket.name, ?quota, "Bucket quota changed."),
                 Err(error) => worker::fail(
                     "Failed to change the bucket quota; will retry.",
                     format_args!("bucket {}: {error}", bucket.name),
@@ -191,6 +190,14 @@ mod tests {
         settings.buckets = vec![bucket("first", None)];
         node.set_quotas(&settings).await;
         assert_eq!(quota("first").await, None);
+
+        // A managed quota stays until the configuration declares one.
+        node.objects.manage_quota("first", |held| Quota { bytes: Some(9), ..held }).await.unwrap();
+        for (declared, expected) in [(None, Some(9)), (Some(9), Some(9)), (None, None)] {
+            settings.buckets = vec![bucket("first", declared)];
+            node.set_quotas(&settings).await;
+            assert_eq!((quota("first").await, node.objects.is_quota_declared("first")), (expected, declared.is_some()));
+        }
         node.close().await;
     }
 

@@ -92,6 +92,7 @@ impl Objects {
             versioning,
             lock: None,
             quota: Quota::default(),
+            is_quota_managed: false,
             encryption: None,
             owner: None,
             is_only_here: true,
@@ -395,6 +396,7 @@ const MIGRATION: &str = "migration";
 const ONLY_HERE: &str = "only_here";
 const OWNER: &str = "owner";
 const PACKED_THROUGH: &str = "packed_through";
+const QUOTA_MANAGED: &str = "quota_managed";
 const USES_TIERS: &str = "uses_tiers";
 
 fn document_key(name: &str) -> String {
@@ -417,6 +419,9 @@ fn to_content(bucket: &Bucket, is_marked: bool) -> DocumentContent {
     }
     if bucket.is_only_here {
         fields.insert(ONLY_HERE.to_owned(), String::new());
+    }
+    if bucket.is_quota_managed {
+        fields.insert(QUOTA_MANAGED.to_owned(), String::new());
     }
     if bucket.uses_tiers {
         fields.insert(USES_TIERS.to_owned(), String::new());
@@ -459,6 +464,7 @@ fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
         owner: fields.get(OWNER).cloned(),
         created_millis: field(CREATED)?.parse().map_err(|_| broken(CREATED))?,
         is_only_here: fields.contains_key(ONLY_HERE),
+        is_quota_managed: fields.contains_key(QUOTA_MANAGED),
         uses_tiers: fields.contains_key(USES_TIERS),
         packed_through: fields
             .get(PACKED_THROUGH)

@@ -1,4 +1,5 @@
 //! What the object layer knows about the nodes of a store that spans several.
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The nodes of a store, as this node sees them now.
@@ -10,7 +11,7 @@ pub trait ClusterView: Send + Sync + 'static {
 }
 
 /// The state of a store's nodes, as one of them sees it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ClusterReport {
     /// The node that made this report.
@@ -25,7 +26,7 @@ pub struct ClusterReport {
 }
 
 /// The state of one node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NodeReport {
     pub name: String,
@@ -33,6 +34,8 @@ pub struct NodeReport {
     pub role: NodeRole,
     /// The node's release, or `None` if it cannot be reached.
     pub release: Option<String>,
+    /// When the node started, in Unix milliseconds, or `None` if it cannot be reached.
+    pub started_millis: Option<u64>,
     /// The slots of the node's drives.
     pub slots: Vec<u32>,
     /// Why the node is down or refused, or what an operator must fix there.
@@ -40,7 +43,7 @@ pub struct NodeReport {
 }
 
 /// What a node does in its store.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeRole {
     /// It coordinates all requests.

@@ -43,6 +43,7 @@ pub(crate) struct Store {
     pub(super) writer: VersionWriter,
     pub(super) encryptor: Encryptor,
     pub(super) quotas: Quotas,
+    started: tokio::time::Instant,
     pub(super) packs: Packs,
     pub(crate) tiers: Arc<Tiers>,
     /// The cache of lifecycle rules, for the expiration dates that clients see.
@@ -93,6 +94,7 @@ impl Objects {
         Objects(Arc::new(Store {
             writer: VersionWriter::new(set.clone(), feed.clone(), origin.clone()),
             encryptor: Encryptor::new(set.clone(), system.clone()),
+            started: tokio::time::Instant::now(),
             quotas: Quotas::new(set.clone(), system.clone()),
             packs: Packs::new(set.clone(), system.clone(), buckets.clone()),
             tiers: Arc::new(Tiers::new(set.clone(), system.clone(), buckets.clone())),
@@ -141,6 +143,11 @@ impl Objects {
     /// Returns this machine's wall-clock time in Unix milliseconds.
     pub fn now_millis(&self) -> u64 {
         self.0.clock.now_millis()
+    }
+
+    /// Returns the time since the store started or, on several nodes, since the last takeover.
+    pub fn uptime(&self) -> std::time::Duration {
+        self.0.started.elapsed()
     }
 
     /// Returns why the system clock is currently distrusted, or `None` if it is trusted.

@@ -26,7 +26,7 @@ async fn unsupported_extensions_are_refused_by_name_and_change_nothing() {
         ("DELETE /box", "minio-inventory"),
         ("PUT /box", "qos"),
         ("PUT /box", "replication-reset"),
-        ("GET /box", "replication-metrics"),
+        ("GET /box", "replication-check"),
     ] {
         assert_response(call(&format!("{start}?{name}=true"), "").await, 501, name);
     }

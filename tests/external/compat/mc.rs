@@ -1,30 +1,12 @@
 //! MinIO's command-line client against the bundled store, and the lifecycle rules that it exports.
 use super::{Store, assert_response};
-use crate::external::rig::{TIMEOUT, isthmus};
+use crate::external::rig::isthmus;
 use std::fs;
-use std::path::Path;
-use tokio::process::Command;
-use tokio::time::timeout;
-
-const MC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/everyday/bin/mc");
-
-/// Runs `mc` with the store as the alias `s`, and returns its exit code and output.
-async fn mc(store: &Store, args: &str) -> (u16, String) {
-    let keys = store.site.s3();
-    let mut command = Command::new(MC);
-    command.args(["--config-dir", "mc", "--quiet"]).args(args.split(' ')).current_dir(&store.site.dir);
-    command.env("MC_HOST_s", keys.url.replace("://", &format!("://{}:{}@", keys.access_key, keys.secret_key)));
-    let output = timeout(TIMEOUT, command.kill_on_drop(true).output()).await.expect(args).unwrap();
-    (u16::from(!output.status.success()), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
-}
 
 #[tokio::test]
 async fn everyday_commands_work_and_the_others_say_why_not() {
-    if !Path::new(MC).exists() {
-        eprintln!("SKIPPED: mc: it is not installed; run .ci/run");
-        return;
-    }
     let store = Store::start(&[]).await;
+    let Some(mc) = store.mc() else { return };
     fs::write(store.site.dir.join("file"), "data").unwrap();
     for (args, code, text) in [
         ("ready s", 0, "is ready"),
@@ -34,9 +16,9 @@ async fn everyday_commands_work_and_the_others_say_why_not() {
         ("mb --with-versioning s/minio", 0, ""),
         ("mirror -a s/box s/minio", 0, "tagged"),
         ("stat s/minio/dir/tagged", 0, "Mc-Attrs"),
-        ("admin user add s someone a-long-secret", 1, "isthmus store user"),
+        ("admin user add s someone a-long-secret", 0, "Added user"),
         ("rb --force s/minio", 0, "Removed"),
-        ("quota set s/box --size 1GiB", 1, "admin API is not supported"),
+        ("quota set s/box --size 1GiB", 0, "1.0 GiB"),
         ("version enable s/box --excluded-prefixes tmp/", 1, "ExcludedPrefixes"),
         ("rm --force --purge s/box/plain", 1, "x-minio-force-delete"),
         ("watch --events get s/box", 0, "s3:ObjectAccessed"),
@@ -46,13 +28,12 @@ async fn everyday_commands_work_and_the_others_say_why_not() {
         ("ilm rule add s/box --expire-days 9", 0, ""),
         ("ilm rule export --json s/box", 0, "\"updatedAt\":\"2"),
     ] {
-        println!("mc {args}");
-        assert_response(mc(&store, args).await, code, text);
+        assert_response(mc.run(args).await, code, text);
     }
     for args in ["find s/box --tags kind=log", "find s/box --metadata team=red"] {
-        assert_eq!(mc(&store, args).await.1.trim(), "s/box/dir/tagged", "{args}");
+        assert_eq!(mc.run(args).await.1.trim(), "s/box/dir/tagged", "{args}");
     }
-    let (_, job) = mc(&store, "admin prometheus generate s").await;
+    let (_, job) = mc.run("admin prometheus generate s").await;
     let token = job.split_whitespace().find(|word| word.starts_with("eyJ")).expect(&job);
     let scrape = format!("GET /minio/v2/metrics/cluster\nauthorization: Bearer {token}");
     assert_response(store.unsigned(&scrape).await, 200, "minio_cluster_bucket_total{server=\"fra\"} 1\n");

@@ -81,7 +81,7 @@ async fn metrics_need_a_valid_token_of_a_permitted_user() {
 #[tokio::test]
 async fn a_bucket_named_minio_keeps_all_its_keys() {
     let store = Store::start(&[]).await;
-    assert_response(send(request(&store.admin, "GET /minio/admin/v3/info", "")).await, 501, "isthmus status");
+    assert_response(send(request(&store.admin, "GET /minio/admin/v3/info", "")).await, 200, "onlineDisks");
     store.ok("PUT /minio", "").await;
     for key in ["health/live", "v2/metrics/cluster", "admin/v3/info"] {
         store.ok(&format!("PUT /minio/{key}"), key).await;

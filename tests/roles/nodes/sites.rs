@@ -18,6 +18,7 @@ pub struct Sites {
     pub api: [u16; 4],
     /// The port of the peer listener of `b`.
     pub peer_b: u16,
+    pub s3_b: u16,
     admin_a: u16,
     pub root: tempfile::TempDir,
 }
@@ -41,7 +42,7 @@ impl Sites {
         let encryption = "  encryption_keys_file: keys\n  customer_keys_over_http: true\n";
         fs::write(b.join("site.yaml"), store + encryption + &listens(peer_b, admin_b)).unwrap();
         let b = Process::start("site", b.join("site.yaml"));
-        Sites { b, at_b: client(s3_b, None).await, a, api, peer_b, admin_a, root }
+        Sites { b, at_b: client(s3_b, None).await, a, api, peer_b, s3_b, admin_a, root }
     }
 
     pub fn start_replicator(&self) -> Process {

@@ -121,6 +121,7 @@ mod tests {
                 versioning: Versioning::Enabled,
                 lock: None,
                 quota: Quota::default(),
+                is_quota_managed: false,
                 encryption: None,
                 owner: None,
                 created_millis: 0,

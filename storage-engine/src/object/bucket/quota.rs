@@ -10,7 +10,7 @@ use crate::drive::Count;
 use crate::object::{Bucket, Error, Objects};
 use admission::Ledger;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -149,12 +149,54 @@ impl Objects {
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn set_quota(&self, bucket: &str, quota: Quota) -> Result<(), Error> {
+        self.write_quota(bucket, |bucket| bucket.quota = quota).await
+    }
+
+    /// Changes the quota of a bucket for an administrator. It stays until the configuration declares another one.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
+    pub async fn manage_quota(&self, bucket: &str, change: impl Fn(Quota) -> Quota + Sync) -> Result<(), Error> {
+        let write = |bucket: &mut Bucket| {
+            bucket.quota = change(bucket.quota);
+            bucket.is_quota_managed = bucket.quota != Quota::default();
+        };
+        self.write_quota(bucket, write).await
+    }
+
+    /// Applies a bucket's quota from the configuration, and returns whether it changed. A configuration without limits
+    /// leaves a managed quota alone.
+    pub(crate) async fn configure_quota(&self, bucket: &str, quota: Quota) -> Result<bool, Error> {
+        let differs =
+            |held: &Bucket| if held.is_quota_managed { quota != Quota::default() } else { held.quota != quota };
+        if !differs(&self.bucket(bucket).await?) {
+            return Ok(false);
+        }
+        let write = |bucket: &mut Bucket| {
+            if differs(bucket) {
+                (bucket.quota, bucket.is_quota_managed) = (quota, false);
+            }
+        };
+        self.write_quota(bucket, write).await.map(|()| true)
+    }
+
+    /// Records the names of the buckets that have a quota in the configuration.
+    pub(crate) fn declare_quotas(&self, buckets: Vec<String>) {
+        *self.0.quotas.declared.lock().unwrap_or_else(PoisonError::into_inner) = buckets;
+    }
+
+    /// Whether the configuration declares a quota for the bucket, and would therefore undo any other.
+    pub fn is_quota_declared(&self, bucket: &str) -> bool {
+        self.0.quotas.declared.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|name| name == bucket)
+    }
+
+    async fn write_quota(&self, bucket: &str, write: impl Fn(&mut Bucket) + Sync) -> Result<(), Error> {
         let before = self.0.buckets.bucket_by_name(bucket).await?;
         if before.quota == Quota::default() {
             self.0.quotas.forget(before.id);
         }
         let set = |bucket: &mut Bucket| {
-            bucket.quota = quota;
+            write(bucket);
             Ok(())
         };
         self.0.buckets.change_bucket(bucket, set).await

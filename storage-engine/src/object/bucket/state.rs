@@ -25,6 +25,8 @@ pub struct Bucket {
     /// The Object Lock configuration, if it is enabled. Versioning is then enabled too.
     pub lock: Option<BucketLock>,
     pub quota: Quota,
+    /// Whether the quota was set through the admin API, so that a configuration without a quota does not remove it.
+    pub is_quota_managed: bool,
     /// The default encryption for new versions.
     pub encryption: Option<DefaultEncryption>,
     /// The user who created the bucket, or `None` if that was not recorded.

@@ -4,6 +4,7 @@
 //! Source: Amazon S3 API Reference, `GetBucketReplication`.
 use crate::object::{Destination, ObjectFilter, OpenedVersion};
 use crate::s3::handler::S3Handler;
+use hyper::header::USER_AGENT;
 use s3s::{S3Error, S3Request, S3Response, S3Result, dto, s3_error};
 
 /// The value of `x-amz-replication-status`.
@@ -20,9 +21,14 @@ pub async fn get(
     let Some(destinations) = handler.objects.destinations(&bucket.name).await.map_err(|e| handler.unread(e))? else {
         return Err(s3_error!(ReplicationConfigurationNotFoundError, "The replication configuration was not found."));
     };
+    let is_minio_client = request
+        .headers
+        .get(USER_AGENT)
+        .and_then(|value| value.to_str().ok())
+        .is_some_and(|agent| agent.contains("minio-go/"));
+    let rules = destinations.iter().map(|destination| shown(destination, is_minio_client)).collect();
     // The element `Role` is required, but no IAM role is involved.
-    let configuration =
-        dto::ReplicationConfiguration { role: String::new(), rules: destinations.iter().map(shown).collect() };
+    let configuration = dto::ReplicationConfiguration { role: String::new(), rules };
     Ok(S3Response::new(dto::GetBucketReplicationOutput { replication_configuration: Some(configuration) }))
 }
 
@@ -48,7 +54,13 @@ async fn refusal(handler: &S3Handler, bucket: &str, advice: &str) -> S3Error {
     }
 }
 
-fn shown(destination: &Destination) -> dto::ReplicationRule {
+/// Returns the ARN by which MinIO's clients match a rule with its target. Unlike S3's, it tells peers apart.
+pub fn minio_arn(destination: &Destination) -> String {
+    format!("arn:minio:replication::{}:{}", destination.name, destination.bucket)
+}
+
+fn shown(destination: &Destination, is_minio_client: bool) -> dto::ReplicationRule {
+    let arn = if is_minio_client { minio_arn(destination) } else { format!("arn:aws:s3:::{}", destination.bucket) };
     let switch = |is_on: bool| if is_on { "Enabled" } else { "Disabled" }.to_owned();
     dto::ReplicationRule {
         id: Some(destination.name.clone()),
@@ -61,7 +73,7 @@ fn shown(destination: &Destination) -> dto::ReplicationRule {
         existing_object_replication: Some(dto::ExistingObjectReplication {
             status: switch(destination.sends_existing).into(),
         }),
-        destination: dto::Destination { bucket: format!("arn:aws:s3:::{}", destination.bucket), ..Default::default() },
+        destination: dto::Destination { bucket: arn, ..Default::default() },
         prefix: None,
         source_selection_criteria: None,
     }

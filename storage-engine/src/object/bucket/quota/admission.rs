@@ -29,6 +29,8 @@ pub(in crate::object) struct Quotas {
     system: Arc<SystemObjects>,
     /// The accounting state of each bucket that has a quota.
     ledgers: Mutex<BTreeMap<BucketId, Arc<Ledger>>>,
+    /// The names of the buckets that have a quota in the configuration.
+    pub(super) declared: Mutex<Vec<String>>,
 }
 
 /// The quota accounting state of one bucket, which supplements the usage that the drives have counted.
@@ -78,7 +80,7 @@ pub(in crate::object) enum QuotaPermit {
 
 impl Quotas {
     pub(in crate::object) fn new(set: Arc<ErasureSet>, system: Arc<SystemObjects>) -> Self {
-        Quotas { set, system, ledgers: Mutex::default() }
+        Quotas { set, system, ledgers: Mutex::default(), declared: Mutex::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<BucketId, Arc<Ledger>>> {

@@ -1,0 +1,99 @@
+//! `mc admin user`. A user in MinIO's sense is a user here whose name is also one of its access keys.
+use super::error::MinioError;
+use super::request::{Answer, Request, empty, is_disabled, plain, status};
+use super::{escalation, lookup};
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use hyper::StatusCode;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use storage_engine::account::{AccountRequest, GivenKey, KeyChange, ListedUser, Secret};
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct NewUser {
+    secret_key: Secret,
+    status: String,
+    policy: String,
+}
+
+/// Creates a user, or replaces the secret key and the status of an existing one.
+pub async fn add(request: &Request) -> Answer {
+    let name = request.target("accessKey")?;
+    let new: NewUser = request.decrypted().await?;
+    if !new.policy.is_empty() {
+        return Err(MinioError::invalid("a new user cannot have a policy; use `mc admin policy attach` afterwards"));
+    }
+    let disabled = is_disabled(&new.status)?;
+    let change = request.change(|steps, accounts| {
+        let user = name.to_owned();
+        let secret_key = Some(new.secret_key.clone());
+        let key = GivenKey { access_key: Some(user.clone()), secret_key: secret_key.clone(), ends_millis: None };
+        let set_status = AccountRequest::DisableUser { user: user.clone(), disabled };
+        let Some(held) = accounts.users.iter().find(|user| user.name == name) else {
+            if accounts.users.iter().flat_map(|user| &user.keys).any(|key| key.access_key == name) {
+                return Err(MinioError::invalid(format!("the access key {name} is already in use; choose another")));
+            }
+            steps.apply(AccountRequest::AddUser { user, policies: Vec::new(), groups: Vec::new(), key })?;
+            return Ok(steps.apply(set_status).map(drop)?);
+        };
+        steps.apply(set_status)?;
+        // Repeating the command gains nothing, so a caller who could not replace the secret may do it too.
+        let roster = request.call.accounts.now();
+        let secret = roster.secret_of_key(name, u64::MAX);
+        if secret.is_some_and(|secret| verify_slices_are_equal(secret.as_bytes(), new.secret_key.0.as_bytes()).is_ok())
+        {
+            return Ok(());
+        }
+        escalation::check_key(&request.call, held, None)?;
+        if held.keys.iter().any(|key| key.access_key == name) {
+            let usable =
+                KeyChange { secret_key, disabled: Some(false), ends_millis: Some(None), ..KeyChange::default() };
+            steps.change_key(name, usable)?;
+        } else {
+            steps.add_key(name, key)?;
+        }
+        Ok(())
+    });
+    change.await?;
+    empty(StatusCode::OK)
+}
+
+/// Lists the users. Configured administrators are left out, as MinIO leaves out its root user.
+pub async fn list(request: &Request) -> Answer {
+    let accounts = request.accounts().await?;
+    // A configured user is listed first, and takes precedence over a managed one of the same name.
+    let users = accounts.users.iter().rev().filter(|user| !user.unrestricted);
+    let users = users.map(|user| (user.name.clone(), describe(user))).collect();
+    request.encrypted(Value::Object(users)).await
+}
+
+pub async fn info(request: &Request) -> Answer {
+    let name = request.target("accessKey")?;
+    plain(describe(lookup::user(&request.accounts().await?, name)?))
+}
+
+fn describe(user: &ListedUser) -> Value {
+    json!({"status": status(user.disabled), "policyName": user.policies.join(","), "memberOf": user.groups})
+}
+
+pub async fn set_status(request: &Request) -> Answer {
+    let disabled = request.disables()?;
+    let name = request.required("accessKey")?;
+    request.name_target(&format!("{name}: {}", status(disabled)));
+    change_other(request, name, |user| AccountRequest::DisableUser { user, disabled }).await
+}
+
+pub async fn remove(request: &Request) -> Answer {
+    change_other(request, request.target("accessKey")?, |user| AccountRequest::RemoveUser { user }).await
+}
+
+/// Changes any user but the caller, who would be locked out.
+async fn change_other(request: &Request, name: &str, change: impl Fn(String) -> AccountRequest) -> Answer {
+    if name == request.call.caller.user.name {
+        return Err(MinioError::invalid(
+            "users cannot remove, disable or enable themselves; ask another administrator",
+        ));
+    }
+    request.change(|steps, accounts| Ok(steps.apply(change(lookup::user(accounts, name)?.name.clone()))?)).await?;
+    empty(StatusCode::OK)
+}

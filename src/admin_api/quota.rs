@@ -1,0 +1,57 @@
+//! Reads and changes bucket quotas at run time. The routes authorize the caller.
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use storage_engine::object::{Error, Quota};
+use storage_engine::s3::admin::AdminCall;
+
+/// The quota of a bucket. An absent limit means no limit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct BucketQuota {
+    /// The maximum total size of all versions and open uploads.
+    pub bytes: Option<u64>,
+    /// The maximum number of versions, not counting delete markers.
+    pub objects: Option<u64>,
+    /// Where the quota is declared, if it can only be changed there. It is ignored in requests.
+    pub declared_in: Option<String>,
+}
+
+/// Returns the quota of a bucket.
+///
+/// # Errors
+/// [`Error::NoSuchBucket`], [`Error::Unavailable`].
+pub async fn get(call: &AdminCall, bucket: &str) -> Result<BucketQuota, Error> {
+    let held = call.objects.bucket(bucket).await?;
+    let declared_in = if call.objects.is_quota_declared(bucket) {
+        Some(call.accounts.place().to_owned())
+    } else {
+        held.is_migrating().then(|| "the store that the bucket is migrating from".to_owned())
+    };
+    Ok(BucketQuota { bytes: held.quota.bytes, objects: held.quota.objects, declared_in })
+}
+
+/// Replaces both limits of a bucket, and returns the new quota.
+///
+/// # Errors
+/// As [`get`], and [`Error::Invalid`] if a different quota is declared elsewhere.
+pub async fn set(call: &AdminCall, bucket: &str, quota: BucketQuota) -> Result<BucketQuota, Error> {
+    update(call, bucket, |_| Quota { bytes: quota.bytes, objects: quota.objects }).await?;
+    get(call, bucket).await
+}
+
+/// Changes a quota atomically. Asking for the declared quota succeeds, so that a setup script may repeat it.
+pub(super) async fn update(
+    call: &AdminCall,
+    bucket: &str,
+    change: impl Fn(Quota) -> Quota + Sync,
+) -> Result<(), Error> {
+    let BucketQuota { bytes, objects, declared_in } = get(call, bucket).await?;
+    let held = Quota { bytes, objects };
+    match declared_in {
+        None => call.objects.manage_quota(bucket, change).await,
+        Some(_) if change(held) == held => Ok(()),
+        Some(place) => {
+            Err(Error::Invalid(format!("the quota of bucket {bucket} is declared in {place}; change it there")))
+        }
+    }
+}
