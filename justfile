@@ -24,7 +24,7 @@ offer:
 
 # Regenerate the reference pages, docs/metrics.md and crds/ from the code.
 docs:
-    UPDATE_DOCS=1 cargo test --workspace --locked --test system released::manual::reference:: -- --nocapture
+    UPDATE_DOCS=1 cargo test --workspace --locked --test system -- --nocapture released::manual::reference:: the_openapi_document_is_current
 
 # The figures on this machine, beside the minio, garage and rclone on the path: `just bench --only put4k --ceph /srv/ceph`.
 bench *ARGS:
@@ -128,3 +128,8 @@ guarantees-latency writes="200":
 # Run four store nodes through failures in network namespaces (root): `just nodes`, `just nodes split`. See e2e/nodes/README.md.
 nodes *ARGS:
     bash e2e/nodes/run.sh {{ARGS}}
+
+# Test the web console in Chromium, and save a screenshot of every page in target/screenshots. The first run installs Playwright (npm).
+console:
+    mkdir -p target/console && cp tests/console/package.json target/console/ && npm install --prefix target/console --silent
+    SCREENSHOTS="$PWD/target/screenshots" bin/check --only console

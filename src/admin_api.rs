@@ -5,6 +5,7 @@
 //! MinIO's admin clients.
 mod accounts;
 mod error;
+mod escalation;
 pub mod execute;
 mod input;
 mod minio;
@@ -22,6 +23,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Response, StatusCode};
+use storage_engine::s3::admin::relay::RelayError;
 use storage_engine::s3::admin::{AdminBody, AdminCall, AdminService, RESERVED_PREFIX};
 
 /// The start of every path of this version of the API.
@@ -64,10 +66,23 @@ impl AdminService for AdminApi {
 /// The route's error, or the replicator cannot be reached.
 pub async fn relayed(call: &AdminCall, method: Method, path_and_query: &str, body: Bytes) -> Result<Bytes, ApiError> {
     let body = String::from_utf8(body.into()).map_err(|_| ApiError::invalid("the request body is not UTF-8"))?;
-    let reply = call.relay.send(method.to_string(), path_and_query.to_owned(), body).await?;
+    let reply = match call.relay.send(method.to_string(), path_and_query.to_owned(), body).await {
+        Err(RelayError::NoReplicator) => return Err(why_no_replicator(call).await),
+        reply => reply?,
+    };
     if reply.status == StatusCode::OK {
         return Ok(reply.body);
     }
     let unknown = |_| ApiError::new(ErrorCode::InternalError, String::from_utf8_lossy(&reply.body));
     Err(serde_json::from_slice(&reply.body).unwrap_or_else(unknown))
+}
+
+/// A replicator can take commands only from a primary, so a store without one must not blame the replicator.
+async fn why_no_replicator(call: &AdminCall) -> ApiError {
+    if call.objects.health().await.cluster.is_some_and(|cluster| cluster.primary.is_none()) {
+        let message = "the store has no primary node, so it accepts no writes and cannot reach the replicator; \
+            `isthmus store nodes` shows which nodes are down";
+        return ApiError::new(ErrorCode::ReplicatorUnavailable, message);
+    }
+    RelayError::NoReplicator.into()
 }

@@ -7,6 +7,7 @@
 pub mod client;
 pub mod credentials;
 mod proxy;
+pub mod signing;
 pub mod transport;
 
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};

@@ -10,11 +10,13 @@
 #[macro_use]
 pub mod words;
 
+mod admin_api;
 mod admin_error;
 mod broker;
 pub mod certificate;
 pub mod cli;
 pub mod config;
+mod console;
 pub mod dashboard;
 pub mod document;
 pub mod drill;

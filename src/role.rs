@@ -2,6 +2,7 @@
 //! the file of bound ports. Each role has one file, with one function that covers startup, running and shutdown.
 mod admin_listener;
 mod audit_webhook;
+mod console;
 mod event_receivers;
 pub mod external;
 mod issuer_keys;
@@ -15,6 +16,7 @@ mod tiers;
 mod vault;
 mod watching;
 
+use crate::admin_api::AdminApi;
 use crate::config::Problem;
 use crate::exit;
 use anyhow::Context;
@@ -59,8 +61,9 @@ fn print_problems(problems: &[Problem]) -> u8 {
     exit::USAGE
 }
 
-/// Gives a store its clients for the outside services that its settings name: issuers, Vault, tiers, receivers.
+/// Gives a store its admin API, and clients for the outside services that its settings name: issuers, Vault, tiers, receivers.
 async fn attach_services(node: &mut StoreNode, settings: &Settings) -> anyhow::Result<()> {
+    node.serve_admin(std::sync::Arc::new(AdminApi { is_disabled: settings.disable_admin_api }));
     node.accounts().read_urls_by(issuer_keys::reader());
     vault::attach(node, settings).await?;
     tiers::attach(node, settings).await?;

@@ -84,6 +84,12 @@ pub struct NewSite {
 impl NewSite {
     /// The text of `site.yaml`.
     pub fn configuration(&self) -> String {
+        self.configuration_with(None)
+    }
+
+    /// The text of `site.yaml`, with a console at this address.
+    pub fn configuration_with(&self, console: Option<SocketAddr>) -> String {
+        let console = console.map(|listen| format!("  console: {{listen: \"{listen}\"}}\n")).unwrap_or_default();
         let buckets: String =
             self.buckets.iter().map(|b| format!("    - {{name: {}, versioning: true}}\n", json!(b))).collect();
         let buckets = if buckets.is_empty() { " []\n".into() } else { format!("\n{buckets}") };
@@ -94,7 +100,7 @@ store:
   drives: {drives}   # the number of drives is fixed; each can be moved to its own disk
   s3_listen: \"{s3}\"
   # s3_tls_dir: s3-tls   # S3 over TLS; clients need s3-tls/ca.crt
-  users:
+{console}  users:
     - {{access_key: {user}, secret_key_file: secret-key}}
   buckets:{buckets}rules_dir: rules   # Site, Peer and ReplicationRule resources; changes apply immediately
 refs_dir: refs     # certificates and credentials that resources refer to
@@ -115,8 +121,16 @@ admin_listen: \"{admin}\"   # status page, probes and metrics
     /// # Errors
     /// A file cannot be written.
     pub fn write(&self) -> anyhow::Result<()> {
+        self.write_with(None)
+    }
+
+    /// Writes the site's directory, with a console at this address.
+    ///
+    /// # Errors
+    /// A file cannot be written.
+    pub fn write_with(&self, console: Option<SocketAddr>) -> anyhow::Result<()> {
         let at = |path: &str| self.dir.join(path);
-        write(&at(UNFINISHED), &self.configuration(), 0o644)?;
+        write(&at(UNFINISHED), &self.configuration_with(console), 0o644)?;
         write(&at("secret-key"), &self.secret_key, 0o600)?;
         write(&at(".gitignore"), GITIGNORE, 0o644)?;
 

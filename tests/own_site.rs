@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 use tokio::process::Child;
 
 mod nodes;
-mod pair;
+pub mod pair;
 mod policies;
 mod private_files;
 mod replicate;
+mod rule_routes;
 mod ungranted;
 
 /// Longest wait for something that must happen, on a busy machine.
@@ -27,8 +28,8 @@ fn isthmus(dir: &Path, args: &[&str]) -> Output {
 }
 
 /// A site that was started by its folder, and what it said about itself.
-struct Started {
-    process: Child,
+pub struct Started {
+    pub process: Child,
     /// What stands behind `S3`, `access key`, `secret key` and `status page`.
     said: BTreeMap<String, String>,
     log: PathBuf,
@@ -36,7 +37,7 @@ struct Started {
 
 impl Started {
     /// Types `isthmus site ARGS` in `dir` and reads what it prints.
-    async fn by(dir: &Path, args: &[&str]) -> Started {
+    pub async fn by(dir: &Path, args: &[&str]) -> Started {
         let log = dir.join("log");
         fs::write(&log, "").expect("begin a log");
         let process = process::spawn(dir, &[&["site"], args].concat());
@@ -53,11 +54,11 @@ impl Started {
         }
     }
 
-    fn said(&self, name: &str) -> &str {
+    pub fn said(&self, name: &str) -> &str {
         self.said.get(name).unwrap_or_else(|| panic!("no {name} in {}", fs::read_to_string(&self.log).unwrap()))
     }
 
-    fn client(&self) -> aws_sdk_s3::Client {
+    pub fn client(&self) -> aws_sdk_s3::Client {
         self.client_with(self.said("access key"), self.said("secret key"))
     }
 
@@ -316,7 +317,7 @@ async fn users_travel_where_both_sites_say_so(dir: &Path, ams: &Started) {
     until("ann is shut out at ams", async || !reads().await).await;
 }
 
-async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
+pub async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
     let since = Instant::now();
     while !is_so().await {
         assert!(since.elapsed() < DEADLINE, "not in time: {what}");

@@ -138,7 +138,7 @@ pub fn action_to_list(caller: &Caller) -> &'static str {
     [LIST_USERS, LIST_GROUPS, LIST_POLICIES].into_iter().find(|action| caller.may(action)).unwrap_or(LIST_USERS)
 }
 
-async fn whole_list(call: &AdminCall) -> Result<AccountList, ApiError> {
+pub async fn whole_list(call: &AdminCall) -> Result<AccountList, ApiError> {
     Ok(call.accounts.carry_out(AccountRequest::List).await?.accounts.unwrap_or_default())
 }
 

@@ -6,7 +6,6 @@
 mod buckets;
 mod encryption;
 mod error;
-mod escalation;
 mod groups;
 mod keys;
 mod lookup;

@@ -4,7 +4,7 @@ use super::quota::{self, BucketQuota};
 use super::redact::INSPECT_OBJECTS;
 use super::route::{Handler, Intent, Route};
 use super::routes::ROUTES;
-use super::{ApiError, ErrorCode, PREFIX, accounts, openapi, relayed};
+use super::{ApiError, ErrorCode, PREFIX, accounts, escalation, openapi, relayed};
 use crate::joining::migrate::Change;
 use crate::joining::token::Token;
 use crate::report::StoreReport;
@@ -15,7 +15,7 @@ use serde::Serialize;
 use storage_engine::account::AccountRequest;
 use storage_engine::config::redact_url;
 use storage_engine::object::LifecycleQuestion;
-use storage_engine::s3::admin::{AccessQuestion, AdminBody, AdminCall, Caller};
+use storage_engine::s3::admin::{AccessQuestion, AdminBody, AdminCall, Decision};
 
 /// The largest request body, as on the admin socket.
 const BODY_BYTES_MAX: usize = 2 << 20;
@@ -59,7 +59,7 @@ pub async fn answer(call: &AdminCall, body: AdminBody) -> Result<Bytes, ApiError
             return Err(error);
         }
     };
-    authorize(caller, &plan).await?;
+    authorize(call, &plan).await?;
     let response = run(call, route, plan.work).await?;
     match route.hide_keys {
         Some(hide_keys) if !caller.may(INSPECT_OBJECTS) => hide_keys(&response),
@@ -153,24 +153,32 @@ fn may_import_accounts(change: &Change) -> bool {
     }
 }
 
-async fn authorize(caller: &Caller, Plan { intent, s3_access, .. }: &Plan) -> Result<(), ApiError> {
+async fn authorize(call: &AdminCall, plan: &Plan) -> Result<(), ApiError> {
+    let (caller, intent) = (&call.caller, &plan.intent);
     caller.name_operation(intent.operation);
     if !intent.target.is_empty() {
         caller.name_target(intent.target.chars().take(TARGET_CHARS_MAX).collect());
     }
-    // Only a caller with the admin actions may learn whether the bucket exists.
-    if let Some(question) = s3_access.as_ref().filter(|_| intent.actions.iter().all(|action| caller.may(action))) {
-        let decision = caller.check_own(question).await?;
-        if !decision.allowed {
-            let AccessQuestion { action, resource, .. } = question;
-            let why =
-                format!("Access denied: {} may not do {action} on {resource}: {}.", caller.user.name, decision.why);
-            // An empty list records a denial in the audit log.
-            _ = caller.require(&[]);
-            return Err(ApiError::denied(why));
-        }
+    // Only a caller with the admin actions may learn whether the bucket or the user exists.
+    if intent.actions.iter().all(|action| caller.may(action))
+        && let Some(why) = further_denial(call, plan).await?
+    {
+        // An empty list records a denial in the audit log.
+        _ = caller.require(&[]);
+        return Err(ApiError::denied(why));
     }
     caller.require(&intent.actions).map_err(ApiError::denied)
+}
+
+/// Returns why a request is denied although the caller has its admin actions, if it is.
+async fn further_denial(call: &AdminCall, plan: &Plan) -> Result<Option<String>, ApiError> {
+    if let Work::ChangeAccounts(request) = &plan.work {
+        return Ok(escalation::check_request(call, request, &accounts::whole_list(call).await?).err());
+    }
+    let Some(question @ AccessQuestion { action, resource, .. }) = &plan.s3_access else { return Ok(None) };
+    let Decision { allowed, why } = call.caller.check_own(question).await?;
+    Ok((!allowed)
+        .then(|| format!("Access denied: {} may not do {action} on {resource}: {why}.", call.caller.user.name)))
 }
 
 async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiError> {

@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 const S3_PORT: u16 = 9000;
 const PEER_PORT: u16 = 8443;
 const ADMIN_PORT: u16 = 9090;
+const CONSOLE_PORT: u16 = 9080;
 /// How many ports are tried, from the one that was asked for.
 const PORTS_TRIED: u16 = 100;
 /// The first user, where the environment names none.
@@ -97,7 +98,7 @@ impl Prepared {
         match &self.dir {
             Some(dir) if self.is_external() => external::say(dir, addresses),
             Some(dir) => lines::say(dir, &self.config, addresses),
-            None => {}
+            None => lines::say_console(addresses),
         }
         self.next_steps.iter().for_each(|line| say!("{line}"));
     }
@@ -173,17 +174,18 @@ fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> Result<Vec<Tcp
     let listeners = ports(args, typed)?;
     let bound = |index: usize| listeners[index].local_addr().map_err(|e| e.to_string());
     let (s3_listen, peer_listen, admin_listen) = (bound(0)?, bound(1)?, bound(2)?);
+    let console = Some(bound(3)?);
     let host = advertised_host(args, s3_listen, typed)?;
     let (access_key, secret_key) = credentials()?;
     let buckets = args.bucket.clone();
     let dir = dir.to_path_buf();
     let new =
         NewSite { dir, name, drives, s3_listen, peer_listen, admin_listen, host, access_key, secret_key, buckets };
-    let problems = config::site_text(config, &new.configuration()).err().unwrap_or_default();
+    let problems = config::site_text(config, &new.configuration_with(console)).err().unwrap_or_default();
     if !problems.is_empty() {
         return Err(problems.iter().map(in_words_of_options).collect::<Vec<_>>().join("; "));
     }
-    new.write().map_err(|e| format!("{e:#}"))?;
+    new.write_with(console).map_err(|e| format!("{e:#}"))?;
     Ok(listeners.into())
 }
 
@@ -315,9 +317,9 @@ fn given_drives(args: &Args) -> Result<Vec<PathBuf>, String> {
     Ok(all)
 }
 
-/// Binds a new site's S3, peer and admin listeners. The S3 port must be free, because clients are configured with it.
+/// Binds a new site's S3, peer, admin and console listeners. The S3 port must be free, because clients are configured with it.
 /// The other listeners take the next free port.
-fn ports(args: &Args, typed: &Typed) -> Result<[TcpListener; 3], String> {
+fn ports(args: &Args, typed: &Typed) -> Result<[TcpListener; 4], String> {
     let s3 = match &args.listen {
         Some(text) => config::address::listen(text, S3_PORT).map_err(|e| format!("--listen: {e}"))?,
         None => SocketAddr::from(([0, 0, 0, 0], S3_PORT)),
@@ -344,7 +346,7 @@ fn ports(args: &Args, typed: &Typed) -> Result<[TcpListener; 3], String> {
             format!("no free port at or just above {port} on {ip}; stop a program that uses one of these ports")
         })
     };
-    Ok([held, other(s3.ip(), PEER_PORT)?, other(local, ADMIN_PORT)?])
+    Ok([held, other(s3.ip(), PEER_PORT)?, other(local, ADMIN_PORT)?, other(s3.ip(), CONSOLE_PORT)?])
 }
 
 /// A host name or IP address, without the port and scheme that people may add.

@@ -17,6 +17,15 @@ pub fn listen(text: &str, port: u16) -> Result<SocketAddr, String> {
     found.ok_or_else(|| format!("invalid listen address `{text}`: expected a form such as :9000 or 127.0.0.1:9000"))
 }
 
+/// An address as this machine reaches it.
+pub(crate) fn near(address: SocketAddr) -> SocketAddr {
+    match (address.ip().is_unspecified(), address.is_ipv6()) {
+        (false, _) => address,
+        (true, false) => ([127, 0, 0, 1], address.port()).into(),
+        (true, true) => ([0, 0, 0, 0, 0, 0, 0, 1], address.port()).into(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -84,11 +84,13 @@ impl super::File for File {
             ports_file: self.ports_file,
         };
         let replicator = file.settings(base, problems);
-        problems.distinct(&[
+        let mut listeners = vec![
             ("store.s3_listen", store.s3_listen),
             ("peer_listen", replicator.peer_listen),
             ("admin_listen", replicator.admin_listen),
-        ]);
+        ];
+        listeners.extend(store.console.as_ref().map(|console| ("store.console.listen", console.listen)));
+        problems.distinct(&listeners);
         Settings { store, replicator }
     }
 

@@ -1,5 +1,6 @@
 //! The configuration file of a standalone store. A site's configuration file uses the same `store` section.
 mod cluster;
+mod console;
 mod services;
 
 use super::{Problems, admin_listen};
@@ -131,6 +132,11 @@ pub struct StoreFile {
     /// it if their consumers were written for MinIO. Default: false.
     #[serde(default)]
     minio_event_format: bool,
+    /// Refuses the admin API and `mc admin` at the S3 port. The console then shows only buckets and objects. Default: false.
+    #[serde(default)]
+    disable_admin_api: bool,
+    /// The web console. Changes need a restart. Default: no console.
+    console: Option<console::ConsoleFile>,
     /// Domains for virtual-hosted-style requests, such as `s3.example.org` for `photos.s3.example.org`. Path-style
     /// requests always work. Default: none.
     #[serde(default)]
@@ -361,6 +367,7 @@ impl super::File for File {
             ("admin_listen", settings.admin_listen),
         ];
         listeners.extend(settings.cluster.as_ref().map(|cluster| ("cluster.listen", cluster.listen)));
+        listeners.extend(settings.store.console.as_ref().map(|console| ("store.console.listen", console.listen)));
         problems.distinct(&listeners);
         settings
     }
@@ -390,7 +397,7 @@ impl StoreFile {
         let object_ownership = self.object_ownership;
         let at = |path: PathBuf| base.join(path);
         let users = users.into_iter().enumerate().map(|(index, user)| user.resolve(index, base, problems)).collect();
-        let web_identities = self
+        let web_identities: Vec<_> = self
             .web_identities
             .into_iter()
             .enumerate()
@@ -431,6 +438,8 @@ impl StoreFile {
             cors_allowed_origins: self.cors_allowed_origins,
             minio_public_metrics: self.minio_public_metrics,
             minio_event_format: self.minio_event_format,
+            disable_admin_api: self.disable_admin_api,
+            console: self.console.map(|console| console.resolve(&web_identities, base, problems)),
             s3_domains,
             trusted_proxies: self.trusted_proxies,
             region,
@@ -557,7 +566,14 @@ pub fn missing_files(settings: &engine::Settings) -> Vec<(&'static str, String)>
         let how = "create it with a line `name:key`, using a key from `openssl rand -base64 32`, and back it up";
         ("store.encryption_keys_file", format!("file {} does not exist; {how}", file.display()))
     });
-    absent.map(problem).chain(of_listener).chain(keys).chain(services::missing_files(settings)).collect()
+    let of_console = settings.console.iter().flat_map(console::missing_files);
+    absent
+        .map(problem)
+        .chain(of_listener)
+        .chain(keys)
+        .chain(of_console)
+        .chain(services::missing_files(settings))
+        .collect()
 }
 
 fn api_listen() -> String {

@@ -104,6 +104,21 @@ impl AddressClient {
         self.ask(request, document.to_string().into(), bytes_max).await
     }
 
+    /// Posts a URL-encoded form and returns the response body. `authorization` replaces the URL's user information.
+    ///
+    /// # Errors
+    /// As [`post_json`](Self::post_json).
+    pub async fn post_form(
+        mut self,
+        form: String,
+        authorization: Option<HeaderValue>,
+        bytes_max: usize,
+    ) -> anyhow::Result<Bytes> {
+        self.basic = authorization;
+        let request = Request::post(&self.url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        self.ask(request.header(ACCEPT, "application/json"), form.into(), bytes_max).await
+    }
+
     /// Sends a GET request for a JSON document and returns the response body.
     ///
     /// # Errors

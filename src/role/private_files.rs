@@ -60,6 +60,8 @@ impl PrivateFiles {
         secrets.extend(store.keys().map(|key| key.secret_key_file.clone()));
         secrets.extend(store.encryption_keys_file.clone());
         secrets.extend(store.s3_tls_dir.iter().map(|dir| dir.join("tls.key")));
+        secrets.extend(store.console.iter().filter_map(|console| console.session_key_file.clone()));
+        secrets.extend(store.console.iter().filter_map(|console| console.oidc.as_ref()?.client_secret_file.clone()));
         secrets.extend(store.tiers.iter().filter_map(|tier| tier.secret_key_file.clone()));
         let webhooks = store.encryption_vault.iter().chain(&store.audit_webhook);
         secrets.extend(webhooks.filter_map(|webhook| webhook.token_file.clone()));

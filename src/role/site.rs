@@ -69,9 +69,10 @@ async fn serve(
     }
     node.bind().await.map_err(|e| Configuration(e.into()))?;
     let site = replication.site.site_id.clone();
+    let console = super::console::start(&node, &settings.store, &site, &mut reserved).await.map_err(Configuration)?;
     let replication = replication.bind_reserved(reserved).await.map_err(Configuration)?;
     private_files.restrict();
-    let mut addresses = replication.addresses();
+    let mut addresses = super::console::with_address(replication.addresses(), console.as_ref());
     addresses["s3"] = serde_json::json!(node.s3_addr());
     tracing::info!(site, %addresses, "Listening.");
     write_ports(ports_file.as_deref(), &addresses).map_err(Internal)?;
@@ -84,6 +85,7 @@ async fn serve(
     let (tasks, store_stop) = (TaskTracker::new(), CancellationToken::new());
     let replication = replication.also_showing(store_certificates(&node)).store_ended_at(node.objects().end());
     let replication = replication.administering(node.accounts()).provisioning(node.provisioner());
+    let replication = replication.taking_commands(Arc::new(node.relay()));
     let bundled = Arc::new(BundledStore(node.objects()));
     let neighbours = Arc::new(Neighbours::default());
     bundled.0.set_neighbour(neighbours.clone());

@@ -48,6 +48,7 @@ async fn serve(
     let announce = |replicator: &Json| {
         listening(&json!({
             "site": site, "node": name, "s3": bound["s3"], "probes": bound["admin"], "admin": replicator["admin"],
+            "console_url": bound["console_url"],
         }));
     };
     let Some(settings) = replicator else {

@@ -64,6 +64,9 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool, option
     let admin = bind(settings.admin_listen, "admin").await.map_err(Configuration)?;
     let addresses =
         serde_json::json!({ "s3": node.s3_addr(), "api": node.api_addr(), "admin": admin.local_addr().ok() });
+    let console = super::console::start(&node, &settings.store, &settings.origin, &mut Vec::new()).await;
+    let console = console.map_err(Configuration)?;
+    let addresses = super::console::with_address(addresses, console.as_ref());
     tracing::info!(origin = settings.origin, %addresses, "Listening.");
     write_ports(settings.ports_file.as_deref(), &addresses).map_err(Internal)?;
 

@@ -50,6 +50,8 @@ pub struct NewNode<'a> {
     /// The paths of the drives, absolute or relative to `dir`.
     pub drives: Vec<String>,
     pub s3_listen: SocketAddr,
+    /// The console's address on this node, if the site has a console.
+    pub console_listen: Option<SocketAddr>,
     pub admin_listen: SocketAddr,
     /// The host name or IP address at which clients and other sites reach this machine.
     pub host: String,
@@ -72,6 +74,9 @@ impl NewNode<'_> {
         let mut store = settings.clone();
         store.insert("drives".into(), json!(self.drives));
         store.insert("s3_listen".into(), json!(self.s3_listen));
+        if let Some(Json::Object(console)) = store.get_mut("console") {
+            console.insert("listen".into(), json!(self.console_listen));
+        }
         let file = json!({
             "origin": site,
             "store": store,

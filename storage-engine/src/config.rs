@@ -1,9 +1,11 @@
 //! The settings of a store node. They are plain values, validated before any port is bound or drive is opened.
+mod console;
 mod problem;
 mod redact;
 mod services;
 mod url;
 
+pub use console::{ConsoleOidc, ConsoleSettings};
 pub use problem::Problem;
 pub use redact::{REDACTED, redact_url};
 pub use services::{Broker, EventReceiverSettings, ReceiverKind, SaslMechanism, TierSettings, Webhook};
@@ -61,6 +63,12 @@ pub struct Settings {
     /// Whether MinIO's metrics URLs need no token.
     #[serde(default)]
     pub minio_public_metrics: bool,
+    /// Whether the S3 endpoint refuses all admin requests.
+    #[serde(default)]
+    pub disable_admin_api: bool,
+    /// The web console, if there is one.
+    #[serde(default)]
+    pub console: Option<ConsoleSettings>,
     /// Whether listeners and `arn:minio:` targets get MinIO's event names, source and version instead of S3's.
     #[serde(default)]
     pub minio_event_format: bool,
@@ -322,6 +330,8 @@ impl Settings {
             customer_keys_over_http: false,
             cors_allowed_origins: Vec::new(),
             minio_public_metrics: false,
+            disable_admin_api: false,
+            console: None,
             minio_event_format: false,
             s3_domains: Vec::new(),
             trusted_proxies: Vec::new(),

@@ -260,6 +260,7 @@ impl StoreNode {
         let server = api::ApiServer::new(objects, identity, settings.clients.clone(), metrics, self.clock.clone())
             .with_s3_certificate(self.certificate.clone())
             .with_accounts(self.accounts.clone())
+            .with_relay(self.relay())
             .with_provisioner(self.provisioner());
         self.api = Some(Api { server: Arc::new(server), listen: settings.listen, listener: None });
         Ok(())
@@ -290,6 +291,19 @@ impl StoreNode {
         let names = (settings.region.as_str(), first_user);
         self.event_connections = connections.clone();
         self.event_senders = Some(EventSenders::new(objects, book, &settings.event_receivers, connections, names));
+    }
+
+    /// Sets the service that answers admin requests at the S3 endpoint. Only the first call has an effect.
+    pub fn serve_admin(&self, service: Arc<dyn s3::admin::AdminService>) {
+        _ = self.gate.admin.service.set(service);
+    }
+    /// Returns the queue of admin commands, for a replicator in the same process.
+    pub fn relay(&self) -> s3::admin::relay::Relay {
+        self.gate.admin.relay.clone()
+    }
+    /// Returns the means to connect to the S3 listener from within this process.
+    pub fn local_connector(&self) -> s3::LocalConnector {
+        self.gate.local.clone()
     }
 
     /// The object layer, for a replicator in the same process.
@@ -401,6 +415,7 @@ impl StoreNode {
         let end_listening = async {
             stop.cancelled().await;
             self.events.ends.cancel();
+            self.relay().close();
         };
         let events = async { tokio::join!(send_events, end_listening) };
         let keep_keys = self.keep_master_keys("master-keys", stop);

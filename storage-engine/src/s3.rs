@@ -3,7 +3,7 @@
 //! `server` accepts connections and passes each request to its gate, the entry point. The `s3s` library verifies the
 //! signature, `request` brings the request into its standard form, and `security` authorizes it. `s3s` then calls the
 //! operation, which is in `bucket` or `object`. `forward` takes its place while a bucket is being migrated, and `minio` has
-//! MinIO's extensions.
+//! MinIO's extensions. `admin` authenticates the requests of the admin API.
 //!
 //! An operation translates between S3 and the object layer, and evaluates what concerns only the request: ranges, read
 //! conditions and header limits. This module decides nothing about versions and never accesses a drive.
@@ -17,6 +17,7 @@ mod request;
 mod security;
 mod server;
 
+pub mod admin;
 pub mod direct;
 
 #[doc(hidden)]
@@ -35,7 +36,7 @@ pub use security::audit::{
 pub(crate) use server::budget::BudgetShares;
 pub use server::gate::RequestGate;
 pub use server::listener::S3Listener;
-pub use server::listener::{RequestRouter, RoutedConnections};
+pub use server::listener::{LocalConnector, RequestRouter, RoutedConnections};
 pub use server::pace::forwarded_body;
 
 use crate::account::Accounts;
@@ -91,6 +92,7 @@ pub fn gate(
     };
     let audit_bucket = settings.audit_bucket.as_ref().map(|bucket| bucket.name.clone());
     let provisioner = Arc::new(provision::Provisioner { handler: handler.clone(), audit_bucket });
+    let admin = Arc::new(admin::AdminGate::new(authorizer.clone(), provisioner.clone()));
     let mut second = builder(handler.clone(), &domains);
     second.set_auth(auth::Secrets::new(None, objects.clone()));
     second.set_access(Authorizer { is_second: true, ..authorizer.clone() });
@@ -113,6 +115,8 @@ pub fn gate(
     let proxies = proxy::TrustedProxies::new(&settings.trusted_proxies);
     RequestGate {
         codec: builder.build(),
+        admin,
+        local: LocalConnector::default(),
         forms,
         minio,
         cors_origins: settings.cors_allowed_origins.as_slice().into(),

@@ -170,6 +170,13 @@ async fn denials_conditions_sessions_and_key_policies_limit_an_administrator() {
     let (_, list) = limited.call("GET /accounts").await;
     assert_eq!([&list["policies"], &list["users"][0]["keys"]], [&json!([]); 2], "{list}");
 
+    // The right to create keys yields no key with more permissions than the one in use.
+    site.set_policy("probe", allow(&["admin:CreateServiceAccount"])).await;
+    for (client, owner, status) in [(&limited, "boss", 403), (&probe, "boss", 403), (&probe, "probe", 200)] {
+        let request = format!("POST /accounts {}", json!({"add_key": {"user": owner, "key": {}}}));
+        assert_eq!(client.call(&request).await.0, status, "{owner}");
+    }
+
     site.set_policy("probe", allow(&["admin:DeleteUser"])).await;
     let (status, error) = probe.call(r#"POST /accounts {"remove_user":{"user":"none"}}"#).await;
     assert!(status == 404 && !error.to_string().contains("boss"), "{error}");

@@ -64,7 +64,9 @@ fn every_selection_of_the_quick_check_matches_tests() {
             Some((binary, module)) => names.iter().any(|(known, names)| {
                 *known == binary && names.iter().any(|name| name.starts_with(&format!("{module}::")))
             }),
-            None => ["model", "drive", "engine", "consensus", "cluster", "unit", "tidy"].contains(&selection),
+            None => {
+                ["model", "drive", "engine", "consensus", "cluster", "unit", "console", "tidy"].contains(&selection)
+            }
         };
         assert!(exists, "bin/check selects `{selection}`, which matches no test");
     }

@@ -1,7 +1,8 @@
 //! `mc admin accesskey` and `mc admin user svcacct`. A service account is a further access key of its user.
 use super::error::MinioError;
+use super::lookup;
 use super::request::{Answer, Request, empty, is_disabled, timestamp};
-use super::{escalation, lookup};
+use crate::admin_api::escalation;
 use hyper::StatusCode;
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -68,7 +69,7 @@ pub async fn add(request: &Request) -> Answer {
     let key = GivenKey { access_key: given(&fields.access_key), secret_key: change.secret_key.clone(), ends_millis };
     let added = request.change(|steps, accounts| {
         let owner = lookup::user(accounts, &name)?;
-        escalation::check_key(&request.call, owner, ends_millis)?;
+        escalation::check_key(&request.call, owner, ends_millis).map_err(MinioError::denied)?;
         if accounts.users.iter().any(|user| Some(&user.name) == key.access_key.as_ref()) {
             return Err(MinioError::invalid("the access key is the name of a user; choose another"));
         }
@@ -90,7 +91,8 @@ pub async fn update(request: &Request) -> Answer {
     let updated = request.change(|steps, accounts| {
         let (owner, key) = lookup::service_key(accounts, access_key)?;
         if !only_disables {
-            escalation::check_key(&request.call, owner, change.ends_millis.unwrap_or(key.ends_millis))?;
+            escalation::check_key(&request.call, owner, change.ends_millis.unwrap_or(key.ends_millis))
+                .map_err(MinioError::denied)?;
         }
         if let Some(place) = owner.declared_in.as_ref().filter(|_| !key.is_added) {
             return Err(MinioError::invalid(format!(

@@ -1,7 +1,8 @@
 //! `mc admin policy`.
 use super::error::MinioError;
+use super::lookup;
 use super::request::{Answer, Request, empty, plain};
-use super::{escalation, lookup};
+use crate::admin_api::escalation;
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -12,7 +13,7 @@ use storage_engine::account::{AccountList, AccountRequest, Holder, ListedGroup, 
 /// Creates or replaces a policy.
 pub async fn add(request: &Request) -> Answer {
     let name = request.target("name")?;
-    escalation::check_policy(&request.call, name)?;
+    escalation::check_policy(&request.call, name).map_err(MinioError::denied)?;
     let add = AccountRequest::AddPolicy { policy: name.to_owned(), document: request.json()?, replace: true };
     request.call.accounts.carry_out(add).await?;
     empty(StatusCode::OK)

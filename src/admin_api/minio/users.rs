@@ -1,7 +1,8 @@
 //! `mc admin user`. A user in MinIO's sense is a user here whose name is also one of its access keys.
 use super::error::MinioError;
+use super::lookup;
 use super::request::{Answer, Request, empty, is_disabled, plain, status};
-use super::{escalation, lookup};
+use crate::admin_api::escalation;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use hyper::StatusCode;
 use serde::Deserialize;
@@ -44,7 +45,7 @@ pub async fn add(request: &Request) -> Answer {
         {
             return Ok(());
         }
-        escalation::check_key(&request.call, held, None)?;
+        escalation::check_key(&request.call, held, None).map_err(MinioError::denied)?;
         if held.keys.iter().any(|key| key.access_key == name) {
             let usable =
                 KeyChange { secret_key, disabled: Some(false), ends_millis: Some(None), ..KeyChange::default() };

@@ -1,6 +1,7 @@
 //! Builds commands that users can paste: client examples for a running site, and corrected versions of a rejected
 //! command.
 use crate::config;
+pub(super) use crate::config::address::near;
 use crate::setup::address;
 use crate::setup::node::token;
 use serde_json::Value as Json;
@@ -128,6 +129,10 @@ pub fn say(dir: &Path, file: &Path, addresses: &Json) {
         (Some(_), None) => "store.yaml",
     };
     say!("  files        {}: {files}", dir.display());
+    if store.console.is_none() {
+        say!("\nconsole        off; to turn it on, add `console: {{}}` to the store section of {}", file.display());
+    }
+    say_console(addresses);
     if let Some((access_key, secret_key)) = &secret {
         let ca = store.s3_tls_dir.as_ref().map(|dir| dir.join("ca.crt")).filter(|ca| ca.is_file());
         let access = Access { endpoint: &endpoint, access_key, secret_key: secret_key.trim(), ca: ca.as_deref() };
@@ -137,12 +142,10 @@ pub fn say(dir: &Path, file: &Path, addresses: &Json) {
     say!("");
 }
 
-/// An address as this machine reaches it.
-pub(super) fn near(address: SocketAddr) -> SocketAddr {
-    match (address.ip().is_unspecified(), address.is_ipv6()) {
-        (false, _) => address,
-        (true, false) => ([127, 0, 0, 1], address.port()).into(),
-        (true, true) => ([0, 0, 0, 0, 0, 0, 0, 1], address.port()).into(),
+/// Prints the URL of the console, if there is one.
+pub(super) fn say_console(addresses: &Json) {
+    if let Some(url) = addresses["console_url"].as_str() {
+        say!("\nconsole        {url}");
     }
 }
 

@@ -3,7 +3,7 @@ use super::{AdminState, StartMarker, registry, serve_until_stopped};
 use crate::config;
 use crate::role::Failed::{self, Configuration, Internal};
 use crate::role::private_files::PrivateFiles;
-use crate::role::{attach_services, bind, take_reserved, write_ports};
+use crate::role::{attach_services, bind, console, take_reserved, write_ports};
 use crate::shutdown;
 use crate::telemetry::store::StoreMetrics;
 use anyhow::Context;
@@ -56,6 +56,12 @@ pub(in crate::role) async fn start(
     }
     store.bind().await.map_err(|e| Configuration(e.into()))?;
 
+    if let Some(console) = settings.store.console.as_mut().filter(|console| console.session_key_file.is_none()) {
+        // The nodes that `isthmus site` sets up all have this key.
+        console.session_key_file = Some(settings.api.files.key.with_file_name("ca.key")).filter(|file| file.is_file());
+    }
+    let console = console::start(&store, &settings.store, &settings.origin, reserved).await.map_err(Configuration)?;
+
     let (s3, api) = (store.s3_addr(), store.api_addr());
     let metrics = StoreMetrics::of(&store);
     let standby = Standby::new(store, settings.store, options);
@@ -66,6 +72,7 @@ pub(in crate::role) async fn start(
     };
     let addresses =
         serde_json::json!({ "s3": s3, "api": api, "cluster": node.addr(), "admin": admin.local_addr().ok() });
+    let addresses = console::with_address(addresses, console.as_ref());
     tracing::info!(origin = settings.origin, node = cluster.node, %addresses, "Listening.");
     write_ports(settings.ports_file.as_deref(), &addresses).map_err(Internal)?;
 
@@ -86,7 +93,7 @@ pub(in crate::role) async fn start(
     let handle = node.handle();
     let running = node.run(stop);
     let serving = async move {
-        let _after_joining = after_joining;
+        let _tasks = (after_joining, console);
         serve_until_stopped(admin, state, tokio::spawn(async { running.await.context("the node has failed") })).await
     };
     Ok((addresses, handle, serving.boxed()))

@@ -6,6 +6,48 @@
 pub const BYPASS: &str = "s3:BypassGovernanceRetention";
 /// The action that permits reading the metrics at MinIO's URLs. As in MinIO, it needs no resource.
 pub const READ_METRICS: &str = "admin:Prometheus";
+/// The actions of the admin API. They have no resource, and keep MinIO's names where it has the same operation.
+pub const ADMIN: &[&str] = &[
+    "admin:AddUserToGroup",
+    "admin:AttachUserOrGroupPolicy",
+    "admin:CheckAccess",
+    "admin:ConfigureReplication",
+    "admin:ControlReplication",
+    "admin:CreatePolicy",
+    "admin:CreateServiceAccount",
+    "admin:CreateUser",
+    "admin:DataUsageInfo",
+    "admin:DeletePolicy",
+    "admin:DeleteUser",
+    "admin:DisableGroup",
+    "admin:DisableUser",
+    "admin:DropConsumer",
+    "admin:EnableGroup",
+    "admin:EnableUser",
+    "admin:ExportIAM",
+    "admin:Failover",
+    "admin:GetBucketQuota",
+    "admin:GetBucketTarget",
+    "admin:GetGroup",
+    "admin:GetPolicy",
+    "admin:GetUser",
+    "admin:Heal",
+    "admin:ImportIAM",
+    "admin:InspectObjects",
+    "admin:ListGroups",
+    "admin:ListServiceAccounts",
+    "admin:ListUserPolicies",
+    "admin:ListUsers",
+    "admin:Migrate",
+    "admin:Prometheus",
+    "admin:ReleaseDeletes",
+    "admin:RemoveServiceAccount",
+    "admin:RemoveUserFromGroup",
+    "admin:RunDrill",
+    "admin:ServerInfo",
+    "admin:SetBucketQuota",
+    "admin:UpdateServiceAccount",
+];
 /// The actions that read, replace and delete a bucket policy. Administrators always have them, so they cannot be locked out.
 pub const OF_POLICIES: [&str; 3] = ["s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"];
 

@@ -58,6 +58,8 @@ pub struct Statement {
     other_actions: Vec<String>,
     /// Whether `Action` is `*`, which also covers the actions of other services.
     has_every_action: bool,
+    /// The values of `NotAction`.
+    excepted_actions: Option<Vec<String>>,
     resources: Except<Vec<Pattern>>,
     conditions: Vec<Condition>,
 }
@@ -111,6 +113,12 @@ impl Policy {
     /// Returns the statements that match this request.
     pub fn about<'p>(&'p self, request: &AccessRequest<'_>) -> impl Iterator<Item = &'p Statement> {
         self.statements.iter().filter(move |statement| statement.is_about(request))
+    }
+
+    /// Whether a statement allows an S3 action for any resource and under any condition.
+    pub fn allows_somewhere(&self, action: &str) -> bool {
+        let name = action.trim_start_matches("s3:");
+        self.statements.iter().any(|statement| statement.effect == Effect::Allow && statement.actions.contains(name))
     }
 
     /// Whether any statement has a condition on the existing tags of an object.
@@ -207,6 +215,8 @@ impl Statement {
             }
             actions.extend(meant);
         }
+        let excepted_actions =
+            words(named).filter(|_| is_negated).map(|all| all.into_iter().map(String::from).collect());
         if is_negated {
             actions = action::named("*").into_iter().filter(|name| !actions.contains(name)).collect();
         }
@@ -228,6 +238,7 @@ impl Statement {
             listed_actions,
             other_actions,
             has_every_action,
+            excepted_actions,
             resources,
             conditions,
         })
@@ -256,8 +267,19 @@ impl Statement {
         let has_target = match request.action.strip_prefix("s3:") {
             Some(name) => self.actions.contains(name) && has_resource(),
             None => {
-                self.other_actions.iter().any(|text| action::matches(text, request.action))
-                    || self.has_every_action && has_resource()
+                let is_in = |texts: &[String]| texts.iter().any(|text| action::matches(text, request.action));
+                let is_implied = match self.effect {
+                    // Allowing everything on all buckets, or on all but some, must not make an administrator.
+                    Effect::Allow if request.action != action::READ_METRICS => {
+                        let is_everything = |pattern: &Pattern| pattern.matches("*", &Nothing);
+                        self.has_every_action && self.resources.named.iter().any(is_everything)
+                    }
+                    Effect::Deny if request.action != action::READ_METRICS => {
+                        self.has_every_action || self.excepted_actions.as_deref().is_some_and(|texts| !is_in(texts))
+                    }
+                    _ => self.has_every_action,
+                };
+                is_in(&self.other_actions) || is_implied && (self.actions.is_empty() || has_resource())
             }
         };
         has_target

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 /// Policies that need not be written, under the names that MinIO's users know.
 const CANNED: [(&str, &[&str]); 5] = [
-    (DIAGNOSTICS, &[action::READ_METRICS]),
+    (DIAGNOSTICS, &[action::READ_METRICS, "admin:ServerInfo"]),
     ("readonly", &["s3:GetBucketLocation", "s3:GetObject", "s3:GetObjectVersion"]),
     ("writeonly", &["s3:PutObject"]),
     ("readwrite", &["s3:*"]),
-    ("consoleAdmin", &["s3:*", action::READ_METRICS]),
+    ("consoleAdmin", &["s3:*", "admin:*"]),
 ];
 /// The only built-in policy that the configuration may redefine.
 const DIAGNOSTICS: &str = "diagnostics";
@@ -181,6 +181,11 @@ impl Users {
 /// Returns the names of the built-in policies.
 pub fn canned_policies() -> impl Iterator<Item = &'static str> {
     CANNED.iter().map(|(name, _)| *name)
+}
+
+/// Returns the actions that a built-in policy allows on every resource, or `None` for any other name.
+pub fn canned_actions(policy: &str) -> Option<&'static [&'static str]> {
+    CANNED.iter().find(|(name, _)| *name == policy).map(|(_, actions)| *actions)
 }
 
 fn canned() -> String {

@@ -165,11 +165,15 @@ impl Standby {
         }
         let accounts = standby.accounts.for_term(objects.clone());
         let node = StoreNode::assemble(objects, accounts, &self.settings, standby.audit.clone(), standby.clock.clone());
+        if let Some(service) = standby.gate.admin.service.get() {
+            node.serve_admin(service.clone());
+        }
         StoreNode { gate: node.gate.sharing_failures_of(&standby.gate), read_again: standby.read_again.clone(), ..node }
     }
 
     fn finish(&self, node: StoreNode, is_read_only: bool) -> TermStore {
         let api = self.node.api.as_ref().map(|api| api.server.for_term(node.objects(), is_read_only));
+        let api = api.map(|api| api.with_relay(node.relay()));
         let api = api.map(|api| Arc::new(api.with_accounts(node.accounts()).with_provisioner(node.provisioner())));
         let audit = self.settings.audit_bucket.clone().map(|bucket| BucketArchive { objects: node.objects(), bucket });
         TermStore { node, api, audit }
@@ -196,6 +200,7 @@ impl Standby {
         let node = self.store_for(term);
         // No events arise here, so a client that listens for them must ask again.
         node.events.ends.cancel();
+        node.relay().close();
         self.finish(node, true)
     }
 

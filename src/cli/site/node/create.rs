@@ -30,7 +30,9 @@ pub(super) fn first(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<(V
         site: site::name(args, &std::path::absolute(dir)?, typed).map_err(Error::msg)?,
         members,
         drives_per_node,
-        settings: [("users".to_owned(), users), ("buckets".to_owned(), buckets)].into_iter().collect(),
+        settings: [("users".to_owned(), users), ("buckets".to_owned(), buckets), ("console".to_owned(), json!({}))]
+            .into_iter()
+            .collect(),
         files: [("secret-key".to_owned(), secret_key)].into(),
         ..NodeToken::default()
     };
@@ -99,6 +101,7 @@ pub(super) fn convert(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
         position: 0,
         drives,
         s3_listen: settings.store.s3_listen,
+        console_listen: settings.store.console.as_ref().map(|console| console.listen),
         admin_listen: probes.local_addr()?,
         host: members::host(&token.members[0]).into(),
     };
@@ -134,14 +137,18 @@ fn create<'a>(
         None => members::host(member).into(),
     };
     let _node_port = bind_node_port(member)?;
-    let [s3, peer, admin] = site::ports(args, typed).map_err(Error::msg)?;
+    let [s3, peer, admin, console] = site::ports(args, typed).map_err(Error::msg)?;
     let replicator = NewReplicator { peer_listen: peer.local_addr()?, admin_listen: admin.local_addr()? };
     let probes = bind_probes(args, replicator.admin_listen, &token.members)?;
     let (s3_listen, admin_listen) = (s3.local_addr()?, probes.local_addr()?);
-    let node = NewNode { dir, token, position, drives, s3_listen, admin_listen, host };
+    let console = token.settings.get("console").is_some_and(|section| section.is_object()).then_some(console);
+    let console_listen = console.as_ref().map(TcpListener::local_addr).transpose()?;
+    let node = NewNode { dir, token, position, drives, s3_listen, console_listen, admin_listen, host };
     validate(&node)?;
     node.write((position == 0).then_some(replicator))?;
-    Ok((node, if position == 0 { vec![s3, probes, peer, admin] } else { vec![s3, probes] }))
+    let mut reserved = if position == 0 { vec![s3, probes, peer, admin] } else { vec![s3, probes] };
+    reserved.extend(console);
+    Ok((node, reserved))
 }
 
 fn validate(node: &NewNode<'_>) -> anyhow::Result<()> {

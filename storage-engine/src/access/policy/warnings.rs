@@ -148,11 +148,10 @@ impl Statement {
     }
 
     fn actions_without_effect(&self) -> impl Iterator<Item = String> {
-        self.other_actions.iter().filter(|text| !text.eq_ignore_ascii_case(action::READ_METRICS)).map(|text| {
+        let is_admin = |text: &str| action::ADMIN.iter().any(|name| action::matches(text, name));
+        self.other_actions.iter().filter(move |text| !is_admin(text)).map(|text| {
             let lists = ["s3:HeadBucket", "s3:ListenBucketNotification", "s3:ListenNotification"];
-            let detail = if action::matches(text, action::READ_METRICS) {
-                " other than on reading metrics"
-            } else if lists.iter().any(|name| action::matches(text, name)) {
+            let detail = if lists.iter().any(|name| action::matches(text, name)) {
                 "; s3:ListBucket decides about these requests"
             } else if action::matches(text, "s3:DeleteBucketCors") {
                 "; s3:PutBucketCORS decides about this request"

@@ -23,16 +23,13 @@ const BUCKET_METRICS: &str = "/minio/v2/metrics/bucket";
 const OTHER_METRICS: [&str; 3] = ["/minio/v2/metrics/", "/minio/metrics/v3", "/minio/prometheus/metrics"];
 const ADMIN: [&str; 2] = ["/minio/admin/", "/minio/kms/"];
 
-const NO_ADMIN_API: &str = "MinIO's admin API is not supported. Use `isthmus status` for the state of the store, \
-    `isthmus store user` and `isthmus store policy` for accounts, `isthmus replicate` for replication, and the configuration \
-    file for quotas, tiers and keys.";
 const NO_SUCH_METRICS: &str = "Of MinIO's metrics, only /minio/v2/metrics/cluster and /minio/v2/metrics/bucket are \
     supported. The admin port has more at /metrics.";
 const NO_TOKEN: &str = "The bearer token is missing, invalid or expired. Create one with `mc admin prometheus generate`, \
     or set store.minio_public_metrics.";
 const NO_PERMISSION: &str = "The token's user needs admin:Prometheus, for example from the policy diagnostics.";
 
-/// Serves MinIO's health and metrics URLs, and refuses its admin API.
+/// Serves MinIO's health and metrics URLs, and recognizes the requests for its admin API.
 pub struct MinioEndpoints {
     pub objects: Objects,
     pub accounts: Arc<Accounts>,
@@ -52,18 +49,27 @@ impl MinioEndpoints {
             return Some(probe.answer(&self.objects));
         }
         let path = parts.uri.path();
-        let is_below = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));
-        let is_unsigned = is_unsigned_read(&parts.method, &parts.uri, &parts.headers);
-        let unsupported = match path {
-            CLUSTER_METRICS | BUCKET_METRICS if is_unsigned => return Some(self.scrape(parts, from, failures).await),
-            _ if is_unsigned && is_below(&OTHER_METRICS) => NO_SUCH_METRICS,
-            _ if is_below(&ADMIN) => NO_ADMIN_API,
-            _ => return None,
-        };
+        if !is_unsigned_read(&parts.method, &parts.uri, &parts.headers) {
+            return None;
+        }
+        if matches!(path, CLUSTER_METRICS | BUCKET_METRICS) {
+            return Some(self.scrape(parts, from, failures).await);
+        }
+        let is_unsupported = self.is_below(&OTHER_METRICS, parts, bucket).await;
+        is_unsupported.then(|| error(StatusCode::NOT_IMPLEMENTED, "NotImplemented", NO_SUCH_METRICS))
+    }
+
+    /// Whether a request is for MinIO's admin API.
+    pub async fn is_admin(&self, parts: &Parts, bucket: &str) -> bool {
+        self.is_below(&ADMIN, parts, bucket).await
+    }
+
+    /// Whether a request has one of these path prefixes, and is not meant for `bucket`.
+    async fn is_below(&self, prefixes: &[&str], parts: &Parts, bucket: &str) -> bool {
         let user_agent = parts.headers.get(USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let is_for_minio = user_agent.contains("madmin-go")
-            || matches!(self.objects.bucket(bucket).await, Err(Error::NoSuchBucket(_)));
-        is_for_minio.then(|| error(StatusCode::NOT_IMPLEMENTED, "NotImplemented", unsupported))
+        prefixes.iter().any(|prefix| parts.uri.path().starts_with(prefix))
+            && (user_agent.contains("madmin-go")
+                || matches!(self.objects.bucket(bucket).await, Err(Error::NoSuchBucket(_))))
     }
 
     async fn scrape(&self, parts: &Parts, from: Connection, failures: &Failures) -> HttpResponse {

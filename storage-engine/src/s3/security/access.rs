@@ -3,6 +3,7 @@
 //! s3s calls [`Authorizer`] once it knows the operation and the signer. By then every option of the request is a header (`detour.rs`,
 //! `html_form.rs`). An operation that needs further decisions, such as one per key to delete, asks the [`Sender`] that is left in the
 //! request's extensions.
+pub mod caller;
 mod facts;
 mod migrating;
 pub mod minio;

@@ -82,6 +82,9 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     access_key: &'a str,
     operation: &'a str,
+    /// What an admin request is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    target: Option<&'a String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     bucket: &'a Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -134,6 +137,7 @@ impl AuditLog {
             user: labels.user.get().map(String::as_str),
             access_key: labels.form_access_key.get().unwrap_or(&request.access_key),
             operation: labels.name.get().map_or("none", String::as_str),
+            target: labels.target.get(),
             bucket: &request.bucket,
             key: request.key.as_ref().or(labels.form_key.get()),
             keys: results.iter().map(|result| &result.key).chain(labels.form_key.get()).collect(),

@@ -1,6 +1,7 @@
 //! The entry point for each S3 request. It runs the checks that precede `s3s`, throttles failed logins, corrects responses where `s3s`
 //! differs from S3, and records metrics and the audit log.
 use super::host::Domains;
+use super::listener::LocalConnector;
 use super::pace::{PACE_LIMIT, PacedBody};
 use super::preflight;
 use super::proxy::TrustedProxies;
@@ -9,6 +10,7 @@ use crate::metrics::Metrics;
 use crate::object::bucket::name;
 use crate::object::{Completeness, Objects};
 use crate::percent;
+use crate::s3::admin::{self, AdminGate, RESERVED_PREFIX};
 use crate::s3::bucket::provision::Provisioner;
 use crate::s3::bucket::{listen, request_metrics};
 use crate::s3::error;
@@ -42,6 +44,9 @@ use tokio::time::{Instant, sleep};
 #[derive(Clone)]
 pub struct RequestGate {
     pub(in crate::s3) codec: S3Service,
+    pub(crate) admin: Arc<AdminGate>,
+    /// The connections of clients in this process, which the listener serves.
+    pub(crate) local: LocalConnector,
     pub(in crate::s3) forms: Arc<FormHandler>,
     pub(in crate::s3) minio: Arc<MinioEndpoints>,
     /// The origins that may use buckets without a CORS configuration.
@@ -94,16 +99,25 @@ impl RequestGate {
         {
             return Ok(response);
         }
+        let is_admin = path.starts_with(RESERVED_PREFIX)
+            || admin::is_replication_metrics(&parts.method, &parts.uri, &path)
+            || parts.uri.path().starts_with(MINIO_PREFIX)
+                && Box::pin(self.minio.is_admin(&parts, &bucket_of(&path))).await;
+        // An admin request has no bucket or key.
+        let path = if is_admin { "/".to_owned() } else { path };
         let traffic = request_metrics::Traffic::of(&parts);
         let _writing = is_write(&parts.method).then(|| self.objects.fences().write(&bucket_of(&path)));
         let audited = self.audit.as_ref().map(|log| (log, AuditedRequest::new(from, &access_key, &path, &parts.uri)));
         let for_pages = preflight::of_answer(&self.objects, &self.cors_origins, &parts, &path).await;
         let admitted = match client {
+            Ok(_) if is_admin => admin::check_mechanism(&parts.headers)
+                .and_then(|()| auth::admit(&parts, &self.region, self.objects.now_millis())),
             Ok(_) => self.admit(&parts, &path).await,
             Err(error) => Err(error),
         };
         let body = if body.is_end_stream() { Body::empty() } else { Body::http_body_unsync(body) };
         let mut response = match admitted {
+            Ok(()) if is_admin => Box::pin(self.admin.verifier.call(admin::request(parts, body))).await?,
             Ok(()) if is_form(&parts.method, &parts.headers) => {
                 Box::pin(self.forms.upload(parts, &path, body)).await.or_else(refused)?
             }
@@ -143,7 +157,8 @@ impl RequestGate {
         }
         response.headers_mut().extend(for_pages);
         let trace_id = operation.trace_id.get().map(String::as_str);
-        let response = self.sent((name, trace_id), response, end.was_seen(), start);
+        let mut response = self.sent((name, trace_id), response, end.was_seen(), start);
+        let admin_error = is_admin.then(|| admin::finish(&mut response));
         traffic.count(&self.metrics, &response);
         if let Some(counted) = operation.counted.get() {
             counted.count(&self.metrics, &response);
@@ -152,6 +167,7 @@ impl RequestGate {
             let document = response.body().bytes().unwrap_or_default();
             let error =
                 if response.status().as_u16() < 400 { "" } else { std::str::from_utf8(&document).map_or("", code) };
+            let error = admin_error.as_deref().unwrap_or(error);
             log.write(&request, &operation, (&response, error), (self.objects.now_millis(), start.elapsed()));
         }
         Ok(response)

@@ -23,6 +23,8 @@ pub struct Labels {
     pub user: OnceLock<String>,
     /// Why the request was allowed or denied.
     pub verdict: OnceLock<String>,
+    /// What an admin request is about.
+    pub target: OnceLock<String>,
     /// The object that a copy reads.
     pub source: OnceLock<CopySource>,
     /// The outcome for each key of DeleteObjects.

@@ -3,10 +3,12 @@
 //!
 //! An error or a panic on a connection closes only that connection.
 mod exchange;
+mod local;
 mod routed;
 mod stream;
 mod tls;
 
+pub use local::LocalConnector;
 pub use routed::{RequestRouter, RoutedConnections};
 
 use super::budget::{Account, BudgetShares, MemoryPool};
@@ -101,7 +103,16 @@ impl S3Listener {
             let mut acceptor = Acceptor::new("forwarded s3", routed, from_nodes);
             while let Some(Accepted { stream, client, slot }) = acceptor.accept(stop).await {
                 let Some(slot) = slot else { continue };
-                acceptor.spawn(session(&handler, &slot, client).run_for_node(stream, slot));
+                acceptor.spawn(session(&handler, &slot, client).run_established(stream, slot, false));
+            }
+            acceptor.drain().await;
+        };
+        let serve_local = async {
+            let mut acceptor = Acceptor::new("local s3", self.gate.local.clone(), from_nodes);
+            while let Some(Accepted { stream, client, slot }) = acceptor.accept(stop).await {
+                let Some(slot) = slot else { continue };
+                let is_encrypted = self.certificate.is_some();
+                acceptor.spawn(session(&handler, &slot, client).run_established(Box::new(stream), slot, is_encrypted));
             }
             acceptor.drain().await;
         };
@@ -117,7 +128,7 @@ impl S3Listener {
             acceptor.drain().await;
         };
         tokio::select! {
-            _ = async { tokio::join!(serve, serve_nodes) } => {}
+            _ = async { tokio::join!(serve, serve_nodes, serve_local) } => {}
             () = pool.reclaim() => {}
         }
     }
@@ -151,8 +162,8 @@ impl Session {
         }
     }
 
-    async fn run_for_node(self, stream: Box<dyn Stream>, slot: ConnectionSlot) {
-        slot.run(self.account.clone().scope(Box::pin(self.serve_http(stream, false)))).await;
+    async fn run_established(self, stream: Box<dyn Stream>, slot: ConnectionSlot, is_encrypted: bool) {
+        slot.run(self.account.clone().scope(Box::pin(self.serve_http(stream, is_encrypted)))).await;
     }
 
     /// Serves the connection until the client closes it, or until its current request has finished after `stop`.

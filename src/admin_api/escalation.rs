@@ -1,13 +1,14 @@
 //! Keeps a caller from obtaining a key that has more permissions, or lasts longer, than the credentials in use.
-use super::error::MinioError;
+//!
+//! Both admin protocols use these checks. An error is the message of the denial.
 use storage_engine::access::action;
-use storage_engine::account::ListedUser;
+use storage_engine::account::{AccountList, AccountRequest, ListedUser};
 use storage_engine::s3::admin::AdminCall;
 
 /// Checks that the caller may create or change a key of `owner` that expires at `ends_millis`.
-pub fn check_key(call: &AdminCall, owner: &ListedUser, ends_millis: Option<u64>) -> Result<(), MinioError> {
+pub fn check_key(call: &AdminCall, owner: &ListedUser, ends_millis: Option<u64>) -> Result<(), String> {
     let caller = &call.caller;
-    let deny = |why: &str| Err(MinioError::denied(format!("Access denied: {why}.")));
+    let deny = |why: &str| Err(format!("Access denied: {why}."));
     if caller.user.session.is_some() {
         return deny("a key or session with its own policy cannot create or change the keys of existing users");
     }
@@ -28,9 +29,26 @@ pub fn check_key(call: &AdminCall, owner: &ListedUser, ends_millis: Option<u64>)
 }
 
 /// Checks that a policy is not the one that restricts the caller's own key.
-pub fn check_policy(call: &AdminCall, name: &str) -> Result<(), MinioError> {
+pub fn check_policy(call: &AdminCall, name: &str) -> Result<(), String> {
     if call.caller.user.session.as_ref().is_some_and(|policy| policy.name == name) {
-        return Err(MinioError::denied("Access denied: a key cannot change the policy that restricts it."));
+        return Err("Access denied: a key cannot change the policy that restricts it.".into());
     }
     Ok(())
+}
+
+/// Applies the checks to a request of the admin API. The store itself refuses a user or key that does not exist.
+pub fn check_request(call: &AdminCall, request: &AccountRequest, list: &AccountList) -> Result<(), String> {
+    match request {
+        AccountRequest::AddKey { user, key } | AccountRequest::RotateKey { user, key, .. } => {
+            // The user may be created before the request runs.
+            let unlisted = ListedUser { name: user.clone(), ..ListedUser::default() };
+            check_key(call, list.users.iter().find(|owner| owner.name == *user).unwrap_or(&unlisted), key.ends_millis)
+        }
+        AccountRequest::DisableKey { access_key, disabled: false } => list.users.iter().try_for_each(|owner| {
+            let key = owner.keys.iter().find(|key| key.access_key == *access_key);
+            key.map_or(Ok(()), |key| check_key(call, owner, key.ends_millis))
+        }),
+        AccountRequest::AddPolicy { policy, .. } => check_policy(call, policy),
+        _ => Ok(()),
+    }
 }

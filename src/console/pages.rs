@@ -1,0 +1,189 @@
+//! The pages and forms for a user who has logged in, by path.
+//!
+//! Templates hide what the user may not do, but only the store enforces it.
+mod accounts;
+mod buckets;
+mod drills;
+mod lag;
+mod lifecycle;
+mod listing;
+mod object;
+mod replication;
+mod rules;
+mod settings;
+mod storage;
+mod tags;
+pub mod transfer;
+
+use super::Console;
+use super::client::{Client, Permissions, bucket_path, object_path};
+use super::error::{Error, Result};
+use super::params::{Params, url};
+use super::session::{Kind, Session};
+use axum::response::Response;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use hyper::header::HeaderValue;
+use hyper::http::request::Parts;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value as Json, json};
+use std::time::Duration;
+
+/// A replicator that hangs must not keep users from their objects. It needs up to 4 s to give up on a peer.
+const SECTION_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Returns the page at a path.
+pub fn show<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Result<Reply>>> {
+    Some(match path {
+        "/" if visit.may("admin:ServerInfo") => replication::overview(visit).boxed(),
+        "/" | "/buckets" => buckets::list(visit).boxed(),
+        "/attention" => replication::attention(visit).boxed(),
+        "/rules" => rules::list(visit).boxed(),
+        "/sites" => rules::sites(visit).boxed(),
+        "/drills" => drills::list(visit).boxed(),
+        "/drill" => drills::report(visit).boxed(),
+        "/browse" => listing::browse(visit).boxed(),
+        "/object" => object::show(visit).boxed(),
+        "/settings" => settings::show(visit).boxed(),
+        "/users" => accounts::show(visit, "users.html", "admin:ListUsers").boxed(),
+        "/user" => accounts::show(visit, "user.html", "admin:ListUsers").boxed(),
+        "/groups" => accounts::show(visit, "groups.html", "admin:ListGroups").boxed(),
+        "/policies" => accounts::show(visit, "policies.html", "admin:ListUserPolicies").boxed(),
+        "/access" => accounts::access(visit).boxed(),
+        "/storage" => storage::show(visit, None).boxed(),
+        _ => return None,
+    })
+}
+
+/// Returns the handler of the form that is posted to a path.
+pub fn change<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Result<Reply>>> {
+    Some(match path {
+        "/links/suspend" => replication::suspend(visit).boxed(),
+        "/links/resume" => replication::resume(visit).boxed(),
+        "/links/retry" => replication::retry(visit).boxed(),
+        "/links/release" => replication::release(visit).boxed(),
+        "/rules/create" => rules::create(visit).boxed(),
+        "/rules/delete" => rules::delete(visit).boxed(),
+        "/sites/invite" => rules::invite(visit).boxed(),
+        "/sites/join" => rules::join(visit).boxed(),
+        "/drills/run" => drills::run(visit).boxed(),
+        "/drills/abort" => drills::abort(visit).boxed(),
+        "/buckets/create" => buckets::create(visit).boxed(),
+        "/buckets/delete" => buckets::delete(visit).boxed(),
+        "/browse/delete" => listing::delete_selected(visit).boxed(),
+        "/object/delete" => object::delete(visit).boxed(),
+        "/object/restore" => object::restore(visit).boxed(),
+        "/object/tags" => object::set_tags(visit).boxed(),
+        "/object/retention" => object::set_retention(visit).boxed(),
+        "/object/hold" => object::set_hold(visit).boxed(),
+        "/object/share" => transfer::share(visit).boxed(),
+        "/upload/begin" => transfer::begin_upload(visit).boxed(),
+        "/upload/complete" => transfer::complete_upload(visit).boxed(),
+        "/upload/abort" => transfer::abort_upload(visit).boxed(),
+        "/settings" => settings::change(visit).boxed(),
+        "/accounts" => accounts::change(visit).boxed(),
+        "/access" => accounts::check_access(visit).boxed(),
+        _ => return None,
+    })
+}
+
+/// One request of a browser.
+pub struct Visit<'a> {
+    pub console: &'a Console,
+    pub head: &'a Parts,
+    /// The console's origin as the browser sees it.
+    pub origin: String,
+    pub params: Params,
+    pub client: Client<'a>,
+    pub session: Option<Session>,
+    pub permissions: Permissions,
+    /// The `Set-Cookie` headers of the response.
+    pub new_cookies: Vec<HeaderValue>,
+}
+
+impl Visit<'_> {
+    pub fn is_secure(&self) -> bool {
+        self.origin.starts_with("https:")
+    }
+
+    /// Whether the console's script has sent the request, and will put the result into the current page.
+    pub fn is_scripted(&self) -> bool {
+        self.head.headers.contains_key("x-csrf-token")
+    }
+
+    pub fn now_millis(&self) -> u64 {
+        self.console.cookies.clock.now_millis()
+    }
+
+    pub fn cookie<T: DeserializeOwned>(&self, kind: Kind) -> Option<T> {
+        self.console.cookies.read(kind, self.is_secure(), &self.head.headers)
+    }
+
+    pub fn set_cookie(&mut self, kind: Kind, value: &impl Serialize, seconds: u64) {
+        self.new_cookies.push(self.console.cookies.write(kind, self.is_secure(), value, seconds));
+    }
+
+    pub fn remove_cookie(&mut self, kind: Kind) {
+        self.set_cookie(kind, &(), 0);
+    }
+
+    fn may(&self, action: &str) -> bool {
+        self.permissions.actions.contains(action)
+    }
+
+    fn bucket(&self) -> &str {
+        self.params.text("bucket").trim()
+    }
+
+    /// Returns the S3 path of the request's bucket. `subresource` is empty or a query such as `?tagging`.
+    fn bucket_path(&self, subresource: &str) -> Result<String> {
+        Ok(bucket_path(self.bucket())? + subresource)
+    }
+
+    /// Returns the S3 path of the request's object, with its version if it names one.
+    fn object_path(&self, subresource: &str) -> Result<String> {
+        let path = object_path(self.bucket(), self.params.text("key"))? + subresource;
+        Ok(url(&path, &[("versionId", self.params.text("version"))]))
+    }
+
+    /// Reads a part of a page from the admin API, or returns null if the user lacks the action.
+    async fn section(&self, action: &str, route: &str, query: &[(&str, &str)]) -> Json {
+        if !self.may(action) {
+            return Json::Null;
+        }
+        let answer = tokio::time::timeout(SECTION_TIMEOUT, self.client.get::<Json>(route, query)).await;
+        section(answer.unwrap_or_else(|_| Err(Error::upstream("the site did not answer in time"))))
+    }
+}
+
+/// Converts a part of a page that can fail alone. The template shows its error in its place, and never an empty list.
+fn section(result: Result<impl Serialize>) -> Json {
+    match result {
+        Ok(value) => json!({ "value": value, "error": null }),
+        Err(error) => json!({ "value": null, "error": error }),
+    }
+}
+
+/// The result of a page or form.
+pub enum Reply {
+    /// A template and its values.
+    Page(&'static str, Json),
+    Redirect {
+        to: String,
+        notice: Option<String>,
+    },
+    Raw(Response),
+}
+
+impl Reply {
+    /// Leads to a page that confirms a change.
+    pub fn done(to: impl Into<String>, notice: impl Into<String>) -> Reply {
+        Reply::Redirect { to: to.into(), notice: Some(notice.into()) }
+    }
+
+    /// Shows a result below its form. Secrets are returned this way, so that they are never in a URL.
+    fn result(values: Json) -> Reply {
+        Reply::Page("result.html", values)
+    }
+}

@@ -1,0 +1,113 @@
+//! The pages for users, groups, access keys and policies, and the access check.
+use super::{Reply, Visit};
+use crate::console::error::{Error, Result};
+use crate::console::params::{Params, url};
+use hyper::{Method, StatusCode};
+use serde_json::{Value as Json, json};
+use storage_engine::access::{action, canned_policies, user_policy_warnings};
+use storage_engine::account::{AccountAnswer, AccountList, AccountRequest, GivenKey, Holder, Secret};
+use storage_engine::s3::admin::AccessQuestion;
+
+/// The admin API leaves out the lists that the user may not see, and a page must not show those as empty.
+fn require(visit: &Visit<'_>, action: &str) -> Result<()> {
+    let denied = || Error::new(StatusCode::FORBIDDEN, format!("This page needs the action {action}."));
+    visit.may(action).then_some(()).ok_or_else(denied)
+}
+
+pub async fn show(visit: &Visit<'_>, template: &'static str, action: &str) -> Result<Reply> {
+    require(visit, action)?;
+    let accounts: AccountList = visit.client.get("/accounts", &[]).await?;
+    let name = visit.params.text("name");
+    let user = accounts.users.iter().find(|user| user.name == name);
+    if template == "user.html" && user.is_none() {
+        return Err(Error::new(StatusCode::NOT_FOUND, format!("There is no user named \"{name}\".")));
+    }
+    let own = || accounts.policies.iter().filter(|policy| !policy.is_generated).map(|policy| policy.name.as_str());
+    let built_in: Vec<&str> = canned_policies().filter(|name| own().all(|other| other != *name)).collect();
+    let values = json!({
+        "accounts": accounts,
+        "user": user,
+        "built_in": built_in,
+        "policy_names": built_in.iter().copied().chain(own()).collect::<Vec<_>>(),
+        "warnings": accounts.policies.iter().map(|policy| user_policy_warnings(&policy.document)).collect::<Vec<_>>(),
+        "disabling": accounts.groups.iter().map(|group| accounts.disabling_policy(group)).collect::<Vec<_>>(),
+        "now": visit.now_millis(),
+    });
+    Ok(Reply::Page(template, values))
+}
+
+pub async fn change(visit: &Visit<'_>) -> Result<Reply> {
+    let (request, back) = request(&visit.params, visit.now_millis())?;
+    let answer: AccountAnswer = visit.client.submit(Method::POST, "/accounts", request).await.map_err(|error| {
+        // The store's advice for a taken name refers to the CLI.
+        match error.message.split_once("already exists;") {
+            Some((name, _)) => Error { message: format!("The {name}already exists."), ..error },
+            None => error,
+        }
+    })?;
+    Ok(match answer.key {
+        Some(key) => Reply::result(json!({ "key": key })),
+        None => Reply::done(back, "The change was saved."),
+    })
+}
+
+/// Converts a form to a request, and returns the page that shows its result.
+fn request(params: &Params, now_millis: u64) -> Result<(AccountRequest, String)> {
+    use AccountRequest::*;
+    let name = params.required("name")?.to_owned();
+    let (policies, groups, disabled) = (params.all("policy"), params.all("group"), params.has("disabled"));
+    let access_key = params.text("access_key").to_owned();
+    let key = GivenKey {
+        access_key: params.typed("access_key").map(String::from),
+        secret_key: params.typed("secret_key").map(|secret| Secret(secret.to_owned())),
+        ends_millis: params.number("days")?.map(|days| now_millis.saturating_add(days.saturating_mul(86_400_000))),
+    };
+    let user_page = url("/user", &[("name", &name)]);
+    let (request, back) = match params.text("change") {
+        "add-user" => (AddUser { user: name, policies, groups, key }, "/users"),
+        "remove-user" => (RemoveUser { user: name }, "/users"),
+        "disable-user" => (DisableUser { user: name, disabled }, &*user_page),
+        "attach-user" => (Attach { to: Holder::User(name), policies, groups }, &*user_page),
+        "detach-user" => (Detach { from: Holder::User(name), policies, groups }, &*user_page),
+        "add-key" => (AddKey { user: name, key }, &*user_page),
+        "remove-key" => (RemoveKey { access_key }, &*user_page),
+        "disable-key" => (DisableKey { access_key, disabled }, &*user_page),
+        "add-group" => (AddGroup { group: name, policies }, "/groups"),
+        "remove-group" => (RemoveGroup { group: name }, "/groups"),
+        "attach-group" => (Attach { to: Holder::Group(name), policies, groups }, "/groups"),
+        "detach-group" => (Detach { from: Holder::Group(name), policies, groups }, "/groups"),
+        "add-policy" => (
+            AddPolicy { policy: name, document: params.json("document")?, replace: params.has("replace") },
+            "/policies",
+        ),
+        "remove-policy" => (RemovePolicy { policy: name }, "/policies"),
+        other => return Err(Error::invalid(format!("\"{other}\" is not a change to accounts."))),
+    };
+    Ok((request, back.to_owned()))
+}
+
+pub async fn access(visit: &Visit<'_>) -> Result<Reply> {
+    require(visit, "admin:CheckAccess")?;
+    let accounts = visit.section("admin:ListUsers", "/accounts", &[]).await;
+    let values = json!({
+        "accounts": accounts, "name": visit.params.text("name"), "s3_actions": action::named("*"), "admin_actions": action::ADMIN,
+    });
+    Ok(Reply::Page("access.html", values))
+}
+
+pub async fn check_access(visit: &Visit<'_>) -> Result<Reply> {
+    let params = &visit.params;
+    let mut question = AccessQuestion {
+        action: params.required("operation")?.to_owned(),
+        resource: params.text("resource").trim().trim_start_matches("s3://").to_owned(),
+        ..AccessQuestion::default()
+    };
+    for line in params.text("conditions").lines().filter(|line| !line.trim().is_empty()) {
+        let invalid = || Error::invalid(format!("The condition \"{line}\" must have the form aws:SourceIp=10.1.2.3."));
+        let (key, value) = line.split_once('=').ok_or_else(invalid)?;
+        question.conditions.insert(key.trim().to_owned(), value.trim().to_owned());
+    }
+    let route = url("/access-check", &[("user", params.text("name").trim())]);
+    let decision: Json = visit.client.submit(Method::POST, &route, question).await?;
+    Ok(Reply::result(json!({ "decision": decision })))
+}

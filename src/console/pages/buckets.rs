@@ -1,0 +1,74 @@
+//! Listing, creating and deleting buckets.
+use super::listing::millis;
+use super::{Reply, Visit, section, settings};
+use crate::console::error::{Error, Result};
+use crate::console::params::url;
+use hyper::{Method, StatusCode};
+use serde::Deserialize;
+use serde_json::json;
+
+const PAGE_BUCKETS: &str = "200";
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Page {
+    buckets: Buckets,
+    continuation_token: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Buckets {
+    bucket: Vec<Bucket>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Bucket {
+    name: String,
+    creation_date: String,
+}
+
+pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
+    let path = url("/", &[("max-buckets", PAGE_BUCKETS), ("continuation-token", visit.params.text("after"))]);
+    let (page, store, status) = tokio::join!(
+        visit.client.read::<Page>(&path),
+        visit.section("admin:ServerInfo", "/store", &[]),
+        visit.section("admin:ServerInfo", "/status", &[]),
+    );
+    let row = |bucket: &Bucket| {
+        let is_own = |item: &&serde_json::Value| item["bucket"] == bucket.name;
+        json!({
+            "name": bucket.name,
+            "created": millis(&bucket.creation_date),
+            "usage": store["value"]["buckets"].as_array().and_then(|all| all.iter().find(is_own)),
+            "links": status["value"]["links"].as_array().map(|all| all.iter().filter(is_own).collect::<Vec<_>>()),
+        })
+    };
+    let page = page.map(|page| {
+        json!({ "rows": page.buckets.bucket.iter().map(row).collect::<Vec<_>>(), "next": page.continuation_token })
+    });
+    Ok(Reply::Page("buckets.html", json!({ "page": section(page) })))
+}
+
+pub async fn create(visit: &Visit<'_>) -> Result<Reply> {
+    let (bucket, path) = (visit.bucket(), visit.bucket_path("")?);
+    // Creating one's own bucket again can succeed, and the form would then change its versioning.
+    if visit.client.send(Method::HEAD, &path, &[], "").await.is_ok() {
+        return Err(Error::new(StatusCode::CONFLICT, format!("The bucket {bucket} already exists.")));
+    }
+    let lock = if visit.params.has("object_lock") { "true" } else { "" };
+    visit.client.send(Method::PUT, &path, &[("x-amz-bucket-object-lock-enabled", lock)], "").await?;
+    if visit.params.has("versioning") && lock.is_empty() {
+        settings::set_versioning(visit, "Enabled").await.map_err(|error| Error {
+            message: format!("The bucket was created, but without versioning. {}", error.message),
+            ..error
+        })?;
+    }
+    Ok(Reply::done(url("/browse", &[("bucket", bucket)]), format!("Bucket {bucket} was created.")))
+}
+
+pub async fn delete(visit: &Visit<'_>) -> Result<Reply> {
+    visit.client.delete(&visit.bucket_path("")?).await?;
+    Ok(Reply::done("/buckets", format!("Bucket {} was deleted.", visit.bucket())))
+}

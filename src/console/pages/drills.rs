@@ -1,0 +1,47 @@
+//! The pages for failover drills. The console starts only canary drills, which affect no client.
+use super::{Reply, Visit};
+use crate::console::error::{Error, Result};
+use crate::console::params::url;
+use crate::drill::Load;
+use crate::drill::report::{Report, Verdict};
+use hyper::Method;
+use serde_json::{Value as Json, json};
+
+/// The time that a drill gets to recover after its fault, as with `isthmus drill run`.
+const RECOVERY_MILLIS: u64 = 120_000;
+
+pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
+    let (drills, report) =
+        tokio::try_join!(visit.client.get::<Json>("/drills", &[]), visit.client.get::<Json>("/status", &[]))?;
+    Ok(Reply::Page("drills.html", json!({ "drills": drills, "peers": report["peers"] })))
+}
+
+pub async fn report(visit: &Visit<'_>) -> Result<Reply> {
+    let drill: Report = visit.client.get("/drill", &[("id", visit.params.required("id")?)]).await?;
+    Ok(Reply::Page("drill.html", json!({ "drill": drill, "trend": drill.trend_line(), "text": drill.text() })))
+}
+
+pub async fn run(visit: &Visit<'_>) -> Result<Reply> {
+    let duration_millis = visit.params.number("seconds")?.unwrap_or(30).saturating_mul(1000);
+    let load = Load::default();
+    let query = [
+        ("peer", visit.params.required("peer")?),
+        ("type", visit.params.required("type")?),
+        ("direction", "both"),
+        ("duration_millis", &duration_millis.to_string()),
+        ("deadline_millis", &duration_millis.saturating_add(RECOVERY_MILLIS).to_string()),
+        ("writes_per_second", &load.writes_per_second.to_string()),
+        ("object_bytes", &load.object_bytes.to_string()),
+        ("delete_percent", &load.delete_percent.to_string()),
+    ];
+    let drill: Report = visit.client.command(Method::POST, "/drill", &query).await?;
+    if drill.verdict == Verdict::Refused {
+        return Err(Error::invalid(format!("The drill was refused: {}", drill.reason.unwrap_or_default())));
+    }
+    Ok(Reply::Redirect { to: url("/drill", &[("id", &drill.plan.id)]), notice: None })
+}
+
+pub async fn abort(visit: &Visit<'_>) -> Result<Reply> {
+    visit.client.command::<Json>(Method::POST, "/drill/abort", &[]).await?;
+    Ok(Reply::done("/drills", "The drill was asked to stop."))
+}

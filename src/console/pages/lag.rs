@@ -1,0 +1,125 @@
+//! Derives the picture of the sites and the lag charts from a status report. Pure.
+use crate::report::resources::LagHistory;
+use crate::report::{LinkReport, PeerReport};
+use crate::words::seconds;
+use serde::Serialize;
+
+/// How a link or a peer is shown, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Tone {
+    Idle,
+    Good,
+    Warn,
+    Bad,
+}
+
+/// Returns the state of a link in a word or two. It is good only if the lag is known and within the objective.
+pub fn link_state(link: &LinkReport) -> (Tone, &'static str) {
+    match link.state.as_str() {
+        "peer_down" => (Tone::Bad, "Peer down"),
+        "blocked" | "stopped" => (Tone::Bad, "Blocked"),
+        "suspended" => (Tone::Warn, "Suspended"),
+        _ if link.braked_versions > 0 => (Tone::Bad, "Deletes held"),
+        _ if link.parked_versions > 0 || link.feed_stalls || !link.conditions.is_empty() => (Tone::Bad, "Failing"),
+        _ if link.lag_seconds.is_none() => (Tone::Warn, "Unknown"),
+        _ if link.is_late() => (Tone::Bad, "Late"),
+        _ if link.retry_versions > 0 || link.clock_ahead_versions > 0 => (Tone::Warn, "Retrying"),
+        _ if link.backlog_versions == Some(0) => (Tone::Good, "In sync"),
+        _ => (Tone::Good, "Replicating"),
+    }
+}
+
+/// A peer in the picture, with the worst of its links.
+#[derive(Serialize)]
+pub struct Edge<'a> {
+    peer: &'a PeerReport,
+    tone: Tone,
+    state: &'static str,
+    lag_seconds: Option<f64>,
+    sends: bool,
+    imports: bool,
+}
+
+pub fn edge<'a>(peer: &'a PeerReport, links: &[LinkReport]) -> Edge<'a> {
+    let own = || links.iter().filter(|link| link.peer == peer.peer);
+    let worst = own().map(link_state).max().unwrap_or((Tone::Idle, "No outgoing rule"));
+    let (tone, state) = if peer.is_up { worst } else { (Tone::Bad, "Unreachable") };
+    let lag_seconds = own().max_by(|one, other| one.by_lag(other)).and_then(|link| link.lag_seconds);
+    Edge {
+        peer,
+        tone,
+        state,
+        lag_seconds,
+        sends: own().any(|link| !link.is_import),
+        imports: own().any(|link| link.is_import),
+    }
+}
+
+/// A chart as SVG paths in a square of 100 units.
+#[derive(Debug, Serialize)]
+pub struct Chart {
+    line: String,
+    area: String,
+    /// The value at the top edge.
+    top: String,
+    /// The time between the left and the right edge.
+    span: String,
+    peak_seconds: Option<f64>,
+}
+
+/// Draws a history. Unknown samples leave a gap.
+pub fn chart(history: &LagHistory) -> Chart {
+    let (samples, step_seconds) = (&history.lag_seconds, history.step_seconds);
+    let peak_seconds = samples.iter().flatten().copied().reduce(f64::max);
+    let top = peak_seconds.unwrap_or(0.0).ceil().max(1.0);
+    let steps = samples.len().saturating_sub(1).max(1);
+    let x = |index: usize| 100.0 * (index + steps + 1 - samples.len()) as f64 / steps as f64;
+    let points: Vec<_> =
+        samples.iter().enumerate().map(|(i, lag)| Some((x(i), 100.0 - 100.0 * (*lag)? / top))).collect();
+    let (mut line, mut area) = (String::new(), String::new());
+    for run in points.split(Option::is_none) {
+        let Some(Some((left, _))) = run.first() else { continue };
+        let path = run.iter().flatten().map(|(x, y)| format!("{x:.1} {y:.0}")).collect::<Vec<_>>().join(" ");
+        line += &format!("M{path}h0");
+        area += &format!("M{path}V100H{left:.1}Z");
+    }
+    Chart { line, area, top: seconds(top), span: seconds(steps as f64 * step_seconds as f64), peak_seconds }
+}
+
+/// Returns the worst lag of all links at each time, in the longest of their steps. One unknown lag makes it unknown.
+pub fn worst(histories: &[LagHistory]) -> LagHistory {
+    let step_seconds = histories.iter().map(|history| history.step_seconds).fold(1, u64::max);
+    let mut lag_seconds = Vec::new();
+    for history in histories {
+        for (age, lag) in (0..).zip(history.lag_seconds.iter().rev()) {
+            let index = (age * history.step_seconds / step_seconds) as usize;
+            lag_seconds.resize(lag_seconds.len().max(index + 1), Some(0.0));
+            lag_seconds[index] = lag.zip(lag_seconds[index]).map(|(own, worst)| own.max(worst));
+        }
+    }
+    lag_seconds.reverse();
+    LagHistory { step_seconds, lag_seconds, ..LagHistory::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_lag_is_a_gap_and_never_good() {
+        let history =
+            |step_seconds, lags: &[_]| LagHistory { step_seconds, lag_seconds: lags.into(), ..Default::default() };
+        assert_eq!(chart(&history(30, &[Some(0.0), None, Some(2.0)])).line, "M0.0 100h0M100.0 0h0");
+        assert_eq!(chart(&history(30, &[])).line, "");
+        let links = [history(10, &[Some(1.0); 3]), history(5, &[None, Some(3.0), Some(0.0)])];
+        assert_eq!(worst(&links), history(10, &[Some(1.0), None, Some(3.0)]));
+        let live = LinkReport { state: "live".into(), backlog_versions: Some(0), ..LinkReport::default() };
+        let synced = LinkReport { lag_seconds: Some(0.0), ..live.clone() };
+        assert_eq!(link_state(&synced), (Tone::Good, "In sync"));
+        assert_eq!(edge(&PeerReport::default(), std::slice::from_ref(&synced)).tone, Tone::Bad);
+        let peer = PeerReport { is_up: true, ..PeerReport::default() };
+        let both = edge(&peer, &[synced, live]);
+        assert_eq!((both.tone, both.lag_seconds), (Tone::Warn, None));
+    }
+}

@@ -1,0 +1,118 @@
+//! The settings of a bucket. Each is read and written separately, so that a user can have rights to only some.
+use super::tags::{self, Tagging};
+use super::{Reply, Visit, lifecycle, section};
+use crate::console::client::{element, parse_xml};
+use crate::console::error::{Error, Result};
+use crate::console::params::{Params, url};
+use hyper::Method;
+use serde::de::DeserializeOwned;
+use serde_json::{Value as Json, json};
+
+pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
+    let query = [("bucket", visit.bucket())];
+    let (versioning, lock, encryption, tags, policy, rules, quota) = tokio::join!(
+        read::<Json>(visit, "?versioning"),
+        lock(visit),
+        read::<Json>(visit, "?encryption"),
+        read::<Tagging>(visit, "?tagging"),
+        text(visit, "?policy"),
+        text(visit, "?lifecycle"),
+        visit.section("admin:GetBucketQuota", "/quota", &query),
+    );
+    if let Err(error @ Error { status: 400 | 404, .. }) = versioning {
+        return Err(error);
+    }
+    let values = json!({
+        "bucket": visit.bucket(),
+        "versioning": section(versioning),
+        "lock": section(lock),
+        "encryption": section(encryption),
+        "tags": section(tags.map(Tagging::tags)),
+        "policy": section(policy.map(|text| serde_json::from_str(&text).map_or(text, |policy: Json| format!("{policy:#}")))),
+        "lifecycle": section(rules.and_then(|text| lifecycle::describe(&text))),
+        "quota": quota,
+    });
+    Ok(Reply::Page("settings.html", values))
+}
+
+/// Returns the bucket's Object Lock configuration, or null if it has none.
+pub async fn lock(visit: &Visit<'_>) -> Result<Json> {
+    read(visit, "?object-lock").await
+}
+
+async fn text(visit: &Visit<'_>, subresource: &str) -> Result<String> {
+    Ok(visit.client.setting(&visit.bucket_path(subresource)?).await?.unwrap_or_default())
+}
+
+async fn read<T: DeserializeOwned + Default>(visit: &Visit<'_>, subresource: &str) -> Result<T> {
+    let text = text(visit, subresource).await?;
+    if text.is_empty() { Ok(T::default()) } else { parse_xml(&text) }
+}
+
+/// Writes a setting, or removes it if there is no document.
+async fn write(visit: &Visit<'_>, subresource: &str, document: Option<String>) -> Result<()> {
+    let path = visit.bucket_path(subresource)?;
+    match document {
+        Some(document) => visit.client.write(&path, &[], &document).await,
+        None => visit.client.delete(&path).await,
+    }
+}
+
+pub async fn set_versioning(visit: &Visit<'_>, status: &str) -> Result<()> {
+    let document = format!("<VersioningConfiguration>{}</VersioningConfiguration>", element("Status", status));
+    write(visit, "?versioning", Some(document)).await
+}
+
+pub async fn change(visit: &Visit<'_>) -> Result<Reply> {
+    let params = &visit.params;
+    let saved = Reply::done(url("/settings", &[("bucket", visit.bucket())]), "The setting was saved.");
+    let (subresource, document) = match params.text("setting") {
+        "versioning" => return set_versioning(visit, params.required("status")?).await.map(|()| saved),
+        "quota" => return set_quota(visit).await.map(|()| saved),
+        "lock" => ("?object-lock", Some(lock_document(params)?)),
+        "encryption" => ("?encryption", encryption_document(params)?),
+        "tags" => ("?tagging", Some(tags::document(params)?)),
+        "policy" if params.typed("document").is_none() => ("?policy", None),
+        "policy" => ("?policy", Some(params.json("document")?.to_string())),
+        "add-rule" => ("?lifecycle", Some(lifecycle::add(&text(visit, "?lifecycle").await?, params)?)),
+        "remove-rule" => ("?lifecycle", lifecycle::remove(&text(visit, "?lifecycle").await?, params.text("digest"))?),
+        other => return Err(Error::invalid(format!("A bucket has no setting \"{other}\"."))),
+    };
+    write(visit, subresource, document).await.map(|()| saved)
+}
+
+async fn set_quota(visit: &Visit<'_>) -> Result<()> {
+    let params = &visit.params;
+    let unit = params.number("unit")?.unwrap_or(1);
+    let bytes = params
+        .number("size")?
+        .map(|size| size.checked_mul(unit).ok_or_else(|| Error::invalid("The size is too large.")));
+    let quota = json!({ "bytes": bytes.transpose()?, "objects": params.number("objects")? });
+    visit.client.submit::<Json>(Method::PUT, &url("/quota", &[("bucket", visit.bucket())]), quota).await.map(drop)
+}
+
+fn lock_document(params: &Params) -> Result<String> {
+    let mut rule = String::new();
+    if let Some(mode) = params.typed("mode") {
+        let unit = if params.text("unit") == "Years" { "Years" } else { "Days" };
+        let period = element(unit, params.required("period")?);
+        rule = format!("<Rule><DefaultRetention>{}{period}</DefaultRetention></Rule>", element("Mode", mode));
+    }
+    Ok(format!(
+        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</ObjectLockConfiguration>"
+    ))
+}
+
+fn encryption_document(params: &Params) -> Result<Option<String>> {
+    let key = params.typed("master_key").map(|key| element("KMSMasterKeyID", key)).unwrap_or_default();
+    if !key.is_empty() && params.text("algorithm") != "aws:kms" {
+        return Err(Error::invalid("A master key can be named only with SSE-KMS."));
+    }
+    Ok(params.typed("algorithm").map(|algorithm| {
+        format!(
+            "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>{}{key}\
+             </ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>",
+            element("SSEAlgorithm", algorithm)
+        )
+    }))
+}

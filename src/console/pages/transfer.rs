@@ -1,0 +1,124 @@
+//! Downloads, uploads and shared links. Object data is streamed.
+use super::{Reply, Visit, object};
+use crate::console::browser::{OBJECT_POLICY, header};
+use crate::console::client::{element, xml};
+use crate::console::error::{Error, Result};
+use crate::console::params::url;
+use axum::body::Body;
+use axum::response::{IntoResponse, Response};
+use hyper::{Method, StatusCode, Uri};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::json;
+use std::time::Duration;
+use storage_engine::percent::encode_component;
+
+/// The longest lifetime of a presigned URL.
+const SHARE_SECONDS_MAX: u64 = 7 * 86_400;
+/// The only content types that an object is served with, and their file extensions. An `<img>` runs no script in an SVG file.
+const MEDIA: [(&str, &[&str]); 12] = [
+    ("image/png", &["png"]),
+    ("image/jpeg", &["jpg", "jpeg"]),
+    ("image/gif", &["gif"]),
+    ("image/webp", &["webp"]),
+    ("image/avif", &["avif"]),
+    ("image/svg+xml", &["svg"]),
+    ("video/mp4", &["mp4"]),
+    ("video/webm", &["webm"]),
+    ("audio/mpeg", &["mp3"]),
+    ("audio/ogg", &["ogg"]),
+    ("audio/wav", &["wav"]),
+    ("audio/flac", &["flac"]),
+];
+
+/// Returns the type under which an object can be shown as an image, video or sound.
+pub fn media_type(content_type: &str, key: &str) -> Option<&'static str> {
+    let extension = key.rsplit_once('.').map(|(_, extension)| extension.to_ascii_lowercase()).unwrap_or_default();
+    let by_type = MEDIA.iter().find(|(name, _)| content_type.starts_with(name));
+    by_type.or(MEDIA.iter().find(|(_, extensions)| extensions.contains(&extension.as_str()))).map(|(name, _)| *name)
+}
+
+/// Serves an object as an attachment. None of the headers that its writer chose reach the browser.
+pub async fn download(visit: &Visit<'_>) -> Result<Reply> {
+    let (request, key) = (&visit.head.headers, visit.params.text("key"));
+    // A resumed download must not continue with the bytes of a newer version.
+    let headers = [("range", header(request, "range")), ("if-match", header(request, "if-range"))];
+    let (head, body) = visit.client.send(Method::GET, &visit.object_path("")?, &headers, "").await?.into_parts();
+    let media = media_type(header(&head.headers, "content-type"), key).filter(|_| visit.params.has("preview"));
+    let name = encode_component(key.rsplit('/').find(|name| !name.is_empty()).unwrap_or("object"));
+    let mut response = Response::builder()
+        .status(head.status)
+        .header("content-type", media.unwrap_or("application/octet-stream"))
+        .header("content-disposition", format!("attachment; filename*=UTF-8''{name}"))
+        .header("content-security-policy", OBJECT_POLICY);
+    for name in ["content-length", "content-range", "accept-ranges", "etag"] {
+        if let Some(value) = head.headers.get(name) {
+            response = response.header(name, value);
+        }
+    }
+    response.body(body).map(Reply::Raw).map_err(Error::upstream)
+}
+
+/// Stores an object, or one part of it, and answers with the ETag.
+pub async fn upload(visit: &Visit<'_>, body: Body) -> Result<Reply> {
+    let query = [("uploadId", visit.params.text("upload")), ("partNumber", visit.params.text("part"))];
+    let headers = ["content-length", "content-type"].map(|name| (name, header(&visit.head.headers, name)));
+    let response = visit.client.upload(&url(&visit.object_path("")?, &query), &headers, body).await?;
+    Ok(Reply::Raw(header(response.headers(), "etag").to_owned().into_response()))
+}
+
+/// Starts a multipart upload, and answers with its ID.
+pub async fn begin_upload(visit: &Visit<'_>) -> Result<Reply> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Begun {
+        upload_id: String,
+    }
+    let headers = [("content-type", visit.params.text("type"))];
+    let begun: Begun =
+        xml(visit.client.send(Method::POST, &visit.object_path("?uploads")?, &headers, "").await?).await?;
+    Ok(Reply::Raw(begun.upload_id.into_response()))
+}
+
+pub async fn complete_upload(visit: &Visit<'_>) -> Result<Reply> {
+    let part = |(number, etag): (u32, String)| {
+        format!("<Part><PartNumber>{number}</PartNumber>{}</Part>", element("ETag", &etag))
+    };
+    let parts: String = (1..).zip(visit.params.all("etag")).map(part).collect();
+    let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+    xml::<IgnoredAny>(visit.client.send(Method::POST, &upload_path(visit)?, &[], &document).await?).await?;
+    Ok(Reply::Raw(StatusCode::NO_CONTENT.into_response()))
+}
+
+pub async fn abort_upload(visit: &Visit<'_>) -> Result<Reply> {
+    visit.client.delete(&upload_path(visit)?).await?;
+    Ok(Reply::Raw(StatusCode::NO_CONTENT.into_response()))
+}
+
+fn upload_path(visit: &Visit<'_>) -> Result<String> {
+    Ok(url(&visit.object_path("")?, &[("uploadId", visit.params.required("upload")?)]))
+}
+
+/// Creates a presigned URL at the S3 endpoint, for an object that the user can read.
+pub async fn share(visit: &Visit<'_>) -> Result<Reply> {
+    let session = visit.session.as_ref().ok_or_else(Error::logged_out)?;
+    let wanted = visit.params.number("seconds")?.filter(|seconds| *seconds <= SHARE_SECONDS_MAX);
+    let wanted = wanted.ok_or_else(|| Error::invalid("A link can last from one second to seven days."))?;
+    if visit.params.text("key").split('/').any(|segment| matches!(segment, "." | "..")) {
+        return Err(Error::invalid("This key cannot be shared, because browsers remove . and .. from a link."));
+    }
+    object::head(visit).await?;
+    let now = visit.now_millis();
+    let left = session.ends_millis.saturating_sub(now) / 1000;
+    let seconds = if session.keys.session_token.is_some() { wanted.min(left) } else { wanted };
+    let console = visit.console;
+    let endpoint = console.settings.s3_url.clone().unwrap_or_else(|| {
+        let origin = visit.origin.parse::<Uri>().unwrap_or_default();
+        format!("{}://{}:{}", console.scheme(), origin.host().unwrap_or("localhost"), console.s3_port)
+    });
+    let link = session.keys.presign(&(endpoint + &visit.object_path("")?), Duration::from_secs(seconds));
+    let link = link.map_err(Error::upstream)?;
+    Ok(Reply::result(
+        json!({ "share": { "url": link, "ends": now + seconds * 1000, "is_shortened": seconds < wanted } }),
+    ))
+}

@@ -1,0 +1,36 @@
+//! The web console in a real browser. The scripts beside this file start their own sites, and drive Chromium with Playwright.
+//!
+//! These tests are a binary of their own, so that the browsers do not slow down the tests that measure time.
+use std::path::Path;
+use std::process::Command;
+
+const PACKAGES: &str = "target/console/node_modules";
+
+fn run(script: &str) {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let chromium = std::env::split_paths(&path).map(|dir| dir.join("chromium")).find(|file| file.is_file());
+    let Some(chromium) = chromium.filter(|_| root.join(PACKAGES).is_dir()) else {
+        return println!("SKIPPED: the console's tests need chromium and {PACKAGES}; see .ci/run");
+    };
+    let mut node = Command::new("node");
+    node.arg(root.join("tests/console").join(script)).env("CHROMIUM", chromium).env("PACKAGES", root.join(PACKAGES));
+    let output = node.env("ISTHMUS", env!("CARGO_BIN_EXE_isthmus")).output().expect("run node");
+    println!("{}", String::from_utf8_lossy(&output.stdout));
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
+fn an_administrator_sets_up_replication_and_resolves_its_problems() {
+    run("replication.mjs");
+}
+
+#[test]
+fn objects_and_accounts_are_managed_within_each_users_policies() {
+    run("objects.mjs");
+}
+
+#[test]
+fn logins_follow_their_settings_and_other_origins_change_nothing() {
+    run("login.mjs");
+}

@@ -1,0 +1,145 @@
+// From two fresh sites to a replicated file, and then each kind of replication problem with its remedy.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import fs from "node:fs";
+import { run, Site, until, Visitor } from "./harness.mjs";
+
+const bucket = "photos";
+let fra, ams;
+
+/** Returns the file of a site's resource that matches a pattern. */
+function resource({ site }, pattern) {
+  const names = fs.readdirSync(site.file("rules")).map((name) => `rules/${name}`);
+  return names.find((name) => name.endsWith(".yaml") && pattern.test(fs.readFileSync(site.file(name), "utf8")));
+}
+
+await run({
+  async "a fresh site explains the first steps"() {
+    fra = await (await Visitor.of(await (await new Site("fra").start()).enableEncryption())).logIn();
+    ams = await (await Visitor.of(await new Site("ams").start())).logIn();
+    await fra.inspect("overview-fresh");
+    await fra.follow("Create a bucket");
+    await fra.fill({ Name: bucket });
+    await fra.follow("Create bucket");
+    await fra.page.locator("#pick-files").setInputFiles({ name: "cat.txt", mimeType: "text/plain", buffer: Buffer.from("one") });
+    await fra.sees("Uploaded 1 of 1 file.");
+  },
+
+  async "two sites join, and a rule brings the file to the peer"() {
+    await fra.follow("Sites");
+    await fra.click("Invite a site");
+    await fra.fill({ Name: "ams" });
+    await fra.click("Create token");
+    const token = await fra.copied("Join token");
+    await ams.follow("Sites");
+    await ams.click("Join a site");
+    await ams.fill({ "Join token": token });
+    await ams.follow("Join");
+    await fra.follow("Done");
+    await fra.sees(/^Connected$/);
+    await fra.inspect("sites");
+    await fra.follow("New rule");
+    await fra.click("Show YAML");
+    assert.match(await fra.copied("YAML"), /kind: ReplicationRule[^]*ActiveActive/);
+    assert.equal(resource(fra, /kind: ReplicationRule/), undefined);
+    await fra.inspect("rule-form");
+    await fra.click("Create rule");
+    await fra.follow("Open the bucket");
+    await fra.follow("cat.txt");
+    await fra.sees("ams: has it");
+    assert.equal(await ams.read(bucket, "cat.txt"), "one");
+  },
+
+  async "a drill is refused until the peer allows it, and then has a report"() {
+    await fra.follow("Drills");
+    await fra.click("Run a drill");
+    await fra.fill({ Duration: "1" });
+    await fra.click("Start");
+    await fra.sees("The drill was refused");
+    ams.site.edit(resource(ams, /kind: Peer/), (text) => text.replace("    offers:", "    drills: Enabled\n    offers:"));
+    const form = { peer: "ams", type: "site-loss", seconds: "1" };
+    await fra.go(await until("a drill", async () => (await fra.send("POST", "/drills/run", null, { form })).headers().location));
+    // Whether the objectives are met depends on the machine's load.
+    assert.match(await fra.copied("Report"), /^(PASS|FAIL) .*fra -> ams/);
+    await fra.inspect("drill");
+    await fra.follow("Drills");
+    await fra.sees("site-loss");
+    await fra.inspect("drills");
+  },
+
+  async "a conflict is resolved by restoring the older version"() {
+    for (const visitor of [fra, ams]) {
+      await visitor.go("/");
+      await visitor.confirm("Suspend", visitor.row(bucket));
+      await visitor.sees(/^Suspended$/);
+    }
+    await fra.put(bucket, "cat.txt", "from fra");
+    await ams.put(bucket, "cat.txt", "from ams");
+    await fra.go("/object", { bucket, key: "cat.txt" });
+    await fra.sees("ams: suspended");
+    await fra.inspect("object-versions");
+    for (const visitor of [fra, ams]) {
+      await visitor.go("/");
+      await visitor.follow("Resume");
+    }
+    await fra.follow("Needs attention");
+    await fra.follow("Review older version");
+    await fra.confirm("Restore this version");
+    await until("the restored version", async () => (await ams.read(bucket, "cat.txt")) === "from fra");
+  },
+
+  async "a rule in Git is shown as such and is not changed"() {
+    const file = resource(fra, /kind: ReplicationRule/);
+    fra.site.edit(file, (text) => `${text}  brake: {minVersions: 2, percent: 1}\n`);
+    for (const command of [["init", "-q"], ["add", "rules"]]) execFileSync("git", command, { cwd: fra.site.file(".") });
+    await until("the edited rule", async () => (await (await fra.go("/rules")).text()).includes("minVersions"));
+    await fra.sees("Managed by Git");
+    await fra.sees("Active-active");
+    await fra.sees("Delete markers");
+    await fra.inspect("rules");
+    assert.equal(await fra.control("Delete").count(), 0);
+    const name = await fra.page.locator("td strong").textContent();
+    assert.equal((await fra.send("POST", "/rules/delete", { name })).status(), 409);
+    assert.ok(fs.existsSync(fra.site.file(file)));
+  },
+
+  async "held deletes are released, and a failed version is retried"() {
+    for (let n = 0; n < 6; n++) await fra.put(bucket, `old/${n}`, "old");
+    const listed = async () => (await (await ams.send("GET", "/browse", { bucket, prefix: "old/" })).text()).split('name="selected"').length - 1;
+    await until("the objects", async () => (await listed()) === 6);
+    await fra.go("/settings", { bucket });
+    await fra.fill({ Method: ["AES256"] });
+    await fra.follow("Save encryption");
+    await fra.put(bucket, "secret.txt", "ams has no master key");
+    await fra.go("/browse", { bucket, prefix: "old/" });
+    await fra.fill({ "Select all": true });
+    await fra.confirm("Delete selected");
+    await fra.follow("Needs attention");
+    await fra.sees("has engaged");
+    await fra.sees("secret.txt");
+    await fra.inspect("attention");
+    assert.ok((await listed()) > 0);
+    await fra.follow("Retry", fra.row("secret.txt"));
+    await fra.sees(/Retrying \d+ version/);
+    await fra.confirm("Release deletes");
+    await ams.site.enableEncryption();
+    await ams.logIn();
+    await until("the deletes", async () => (await listed()) === 0);
+    await until("the version", async () => {
+      await fra.send("POST", "/links/retry");
+      return (await (await ams.send("GET", "/browse", { bucket })).text()).includes("secret.txt");
+    });
+  },
+
+  async "the overview follows a peer that fails, and a page that cannot refresh says so"() {
+    await fra.follow("Overview");
+    await fra.sees("In sync");
+    await ams.site.stop();
+    await fra.sees("Unreachable");
+    await fra.sees("is degraded");
+    await fra.inspect("overview");
+    await fra.follow("See what needs attention");
+    await fra.sees("has a problem with ams");
+    await ams.sees("cannot be refreshed");
+  },
+});
