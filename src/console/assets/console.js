@@ -36,7 +36,8 @@ export async function refresh() {
   const live = document.getElementById("live");
   if (!fresh || !live) return;
   labelCells(fresh);
-  if (fresh.isEqualNode(live)) return;
+  // Replacing a button while it is pressed would lose the click.
+  if (fresh.isEqualNode(live) || live.matches(":active")) return;
   const focused = controls(live).find((control) => control === document.activeElement);
   live.replaceWith(fresh);
   if (focused) controls(fresh).find((control) => identity(control) === identity(focused))?.focus({ preventScroll: true });

@@ -35,6 +35,8 @@ struct Reader {
     /// The `export` commands so far.
     exports: String,
     token: String,
+    /// The `--set` values of the last Helm command.
+    chart_values: Vec<String>,
     /// Everything that the commands printed.
     output: String,
 }
@@ -47,6 +49,7 @@ impl Reader {
             endpoints: BTreeMap::new(),
             exports: String::new(),
             token: String::new(),
+            chart_values: Vec::new(),
             output: String::new(),
         }
     }
@@ -69,16 +72,10 @@ impl Reader {
             ["cargo", ..] => {}
             ["export", ..] => self.exports += &format!("{command}\n"),
             ["kubectl", ..] => self.check_kubectl(&words[1..]),
-            ["helm", "install", ref args @ ..] => {
-                if chart::has_helm() {
-                    let output = tool("helm")
-                        .arg("template")
-                        .args(args.iter().map(|arg| arg.trim_matches('\'')))
-                        .current_dir(root())
-                        .output()
-                        .expect("run helm");
-                    assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
-                }
+            ["helm", "install", ref args @ ..] => self.render_chart(args),
+            ["helm", "upgrade", ref args @ .., "--reset-then-reuse-values", "--set", value, "--wait"] => {
+                let earlier = self.chart_values.join(",");
+                self.render_chart(&[args, &["--set", &earlier, "--set", value]].concat());
             }
             ["isthmus", "site", ..] => self.start_site(&words[1..]).await,
             ["isthmus", "install", ..] => {
@@ -104,6 +101,17 @@ impl Reader {
                 }
             }
             _ => panic!("this test cannot run `{command}`"),
+        }
+    }
+
+    /// Renders the manifests that Helm would apply with these arguments.
+    fn render_chart(&mut self, args: &[&str]) {
+        let args: Vec<&str> = args.iter().map(|arg| arg.trim_matches('\'')).collect();
+        self.chart_values = args.windows(2).filter(|pair| pair[0] == "--set").map(|pair| pair[1].into()).collect();
+        if chart::has_helm() {
+            let output = tool("helm").arg("template").args(&args).current_dir(root()).output().expect("run helm");
+            assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+            self.output += &String::from_utf8_lossy(&output.stdout);
         }
     }
 
@@ -181,6 +189,12 @@ impl Reader {
             }
             ["-n", "isthmus", "get", "secret" | "configmap", name, ..] => {
                 assert!(read("manifests/chart/templates/create-secrets.yaml").contains(name), "nothing creates {name}");
+            }
+            ["-n", "isthmus", "port-forward", service, port] => {
+                let name = format!("name: {}\n", service.trim_start_matches("svc/"));
+                let wanted = ["\nkind: Service\n", &name, &format!("port: {port}")];
+                let exists = self.output.split("\n---").any(|object| wanted.iter().all(|text| object.contains(text)));
+                assert!(exists || !chart::has_helm(), "the chart has no {service} with port {port}");
             }
             ["label", "namespace", _, label] => assert!(read("manifests/chart/values.yaml").contains(label), "{label}"),
             _ => panic!("this test cannot check kubectl {args:?}"),
