@@ -191,7 +191,7 @@ impl Reader {
                 assert!(read("manifests/chart/templates/create-secrets.yaml").contains(name), "nothing creates {name}");
             }
             ["-n", "isthmus", "port-forward", service, port] => {
-                let name = format!("name: {}\n", service.trim_start_matches("svc/"));
+                let name = format!("name: {:?}\n", service.trim_start_matches("svc/"));
                 let wanted = ["\nkind: Service\n", &name, &format!("port: {port}")];
                 let exists = self.output.split("\n---").any(|object| wanted.iter().all(|text| object.contains(text)));
                 assert!(exists || !chart::has_helm(), "the chart has no {service} with port {port}");
