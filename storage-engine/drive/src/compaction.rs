@@ -4,7 +4,7 @@
 //! the segment is deleted. The committer rewrites a few versions between its batches, so client requests are only
 //! delayed briefly.
 use super::commit::{CommitBatch, Committer};
-use super::index::{Locator, Staged, rows};
+use super::index::{Staged, rows};
 use super::interface::DriveMirror;
 use super::local::LocalDrive;
 use super::log::recover::{ReplayedRecord, SegmentReader};
@@ -203,15 +203,13 @@ impl Committer {
         batch.needs_sync = true;
         // Earlier segments may still have entries of what was forgotten; a rebuild must not take those for its state.
         let is_oldest = self.log.usage().is_oldest(segment);
-        for RestatedVersion { bucket, key, id, mut entries } in versions {
-            let state = self.index.version(bucket, &key, id).map_err(|e| self.damaged(&e))?;
-            for (blob, shard) in std::mem::take(&mut entries.shards) {
-                // Otherwise it was moved or freed before.
-                let place = self.index.locate(blob).map_err(|e| self.damaged(&e))?;
-                if matches!(place, Some(Locator::Log { segment: at, .. }) if at == segment) {
-                    entries.shards.push((blob, shard));
-                }
-            }
+        let wanted: Vec<_> = versions.iter().map(|version| (version.bucket, &*version.key, version.id)).collect();
+        let states = self.index.versions(&wanted).map_err(|e| self.damaged(&e))?;
+        let blobs: Vec<_> = versions.iter().flat_map(|version| &version.entries.shards).map(|(id, _)| *id).collect();
+        // The other shards were moved or freed before.
+        let live = self.index.shards_in(segment, &blobs).map_err(|e| self.damaged(&e))?;
+        for (RestatedVersion { bucket, key, mut entries, .. }, state) in versions.into_iter().zip(states) {
+            entries.shards.retain(|(blob, _)| live.contains(blob));
             // If this segment does not say that it was forgotten, a later one does.
             let is_forgotten = state.is_empty() && (is_oldest || !entries.was_forgotten);
             if entries.shards.is_empty() && (is_forgotten || entries.are_overwritten(&state)) {

@@ -359,9 +359,41 @@ impl Index {
     /// Loads the full state of one version. For a key with many versions, only that version's rows are read.
     pub fn version(&self, bucket: BucketId, key: &str, id: VersionId) -> Result<VersionState, Error> {
         let prefix = rows::key_prefix(bucket, key);
-        match self.table.get(&prefix)? {
+        self.version_behind(&prefix, self.table.get(&prefix)?, key, id)
+    }
+
+    /// Loads the full states of several versions in one pass over the index.
+    pub(crate) fn versions(&self, wanted: &[(BucketId, &str, VersionId)]) -> Result<Vec<VersionState>, Error> {
+        let prefixes: Vec<_> = wanted.iter().map(|(bucket, key, _)| rows::key_prefix(*bucket, key)).collect();
+        let heads = prefixes.iter().zip(self.table.get_many(&prefixes)?);
+        heads.zip(wanted).map(|((prefix, head), (_, key, id))| self.version_behind(prefix, head, key, *id)).collect()
+    }
+
+    /// Returns those of the blobs whose shards are located in this log segment, in one pass over the index.
+    pub(crate) fn shards_in(&self, segment: u64, blobs: &[Uuid]) -> Result<BTreeSet<Uuid>, Error> {
+        let names: Vec<_> = blobs.iter().map(|blob| rows::shard(*blob)).collect();
+        let mut found = BTreeSet::new();
+        for (blob, row) in blobs.iter().zip(self.table.get_many(&names)?) {
+            let Some(row) = row else { continue };
+            let place = rows::read_locator(&row).ok_or_else(|| Error::Damaged(format!("shard {blob}")))?;
+            if matches!(place, Locator::Log { segment: at, .. } if at == segment) {
+                found.insert(*blob);
+            }
+        }
+        Ok(found)
+    }
+
+    /// The state of one version, from the head entry of its key or, for a spread key, from its own rows.
+    fn version_behind(
+        &self,
+        prefix: &[u8],
+        head: Option<Vec<u8>>,
+        key: &str,
+        id: VersionId,
+    ) -> Result<VersionState, Error> {
+        match head {
             None => Ok(VersionState::empty(id)),
-            Some(head) if key::is_spread(&head) => self.spread_version(&prefix, id),
+            Some(head) if key::is_spread(&head) => self.spread_version(prefix, id),
             Some(head) => key::read_version(&head, id).ok_or_else(|| Error::Damaged(format!("key {key:?}"))),
         }
     }

@@ -27,7 +27,7 @@ use super::{Error, rows};
 use crate::disk::Disk;
 use filter::StemHash;
 use memtable::{Memtable, MemtablePage};
-use run::{Merged, Run};
+use run::{Merged, Run, Wanted};
 use sstable::SsTables;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -230,6 +230,24 @@ impl RowTable for LsmTree {
         let runs = state.runs.clone();
         drop(state);
         self.in_files(&runs, name, stem)
+    }
+
+    fn get_many(&self, names: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, Error> {
+        let mut wanted: Vec<_> = names.iter().enumerate().map(|(at, name)| Wanted::new(at, name)).collect();
+        wanted.sort_unstable_by_key(|row| row.name);
+        let mut values = vec![None; names.len()];
+        let state = self.shared.state();
+        wanted.retain(|row| {
+            let found = state.memtables(row.stem).into_iter().flatten().find_map(|memtable| memtable.get(row.name));
+            values[row.at] = found.cloned().flatten();
+            found.is_none()
+        });
+        let runs = state.runs.clone();
+        drop(state);
+        for run in runs.iter() {
+            wanted = self.noting_damage(run.get_many(&self.files, &wanted, &mut values))?;
+        }
+        Ok(values)
     }
 
     fn visit(&self, from: &[u8], to: &[u8], most: usize, see: SeeRow<'_>) -> Result<(), Error> {

@@ -41,6 +41,10 @@ pub type SeeRow<'a> = &'a mut dyn FnMut(&[u8], &[u8]);
 pub trait RowTable: Send + Sync + 'static {
     /// Returns the value of a row.
     fn get(&self, name: &[u8]) -> Result<Option<Vec<u8>>, Error>;
+    /// Returns the values of several rows, in the order of `names`. Rows that are close to each other share their reads.
+    fn get_many(&self, names: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, Error> {
+        names.iter().map(|name| self.get(name)).collect()
+    }
     /// Calls `see` for the first `most` rows in `from..to`, in order. `see` must not access the table.
     fn visit(&self, from: &[u8], to: &[u8], most: usize, see: SeeRow<'_>) -> Result<(), Error>;
     /// Returns copies of the first `most` rows in `from..to`.

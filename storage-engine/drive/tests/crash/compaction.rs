@@ -93,6 +93,49 @@ async fn a_rebuild_does_not_miss_the_overwritten_entries_that_compaction_dropped
     }
 }
 
+#[tokio::test]
+async fn compaction_over_many_index_runs_keeps_live_shards_and_does_not_revive_freed_ones() {
+    let open = |disk, table| MemoryDrive::open_on(disk, small_segments(), table).unwrap();
+    for seed in 0..12 {
+        let disk = MemoryDisk::default();
+        MemoryDrive::format(&disk, 0);
+        let drive = open(disk, SimulatedTable::OnDisk);
+        let (mut rolls, mut live, mut freed) = (seed, std::collections::BTreeMap::new(), Vec::new());
+        for n in 1..=200 {
+            let key = dice(&mut rolls, 40).to_string();
+            let DriveOp::Accept { mut record, shards } = put(&key, n, 10) else { panic!("a put is an accept") };
+            let version = &mut record.to_mut().version;
+            (version.id, version.birth.as_mut().unwrap().order.version_id) = (VersionId::NULL, VersionId::NULL);
+            live.insert(key.clone(), shards[0].clone());
+            ask(&drive, &key, DriveOp::Accept { record, shards }).await.unwrap();
+            ask(&drive, &key, DriveOp::Ack { version: VersionId::NULL, ballot: at(n) }).await.unwrap();
+            match dice(&mut rolls, 6) {
+                0 => drive.checkpoint(),
+                1 => {
+                    let dropped = drive.dropped_blobs(0, u64::MAX - 1, 1_000).await.unwrap();
+                    freed.extend(dropped.iter().map(|dropped| dropped.blob));
+                    drive.free_blobs(dropped).await.unwrap();
+                }
+                2 => _ = drive.compact(0.01).await.unwrap(),
+                _ => {}
+            }
+        }
+        assert!(freed.len() > 50, "seed {seed}");
+        for blob in freed {
+            assert!(drive.read_shard(blob, 0..10).await.is_err(), "seed {seed}: {blob} is back");
+        }
+        // This write syncs the last ack.
+        ask(&drive, "last", put("last", 201, 10)).await.unwrap();
+        for table in [SimulatedTable::OnDisk, SimulatedTable::InMemory] {
+            let again = open(drive.disk().power_cut(Loss::All), table);
+            assert!(all(&again).await == all(&drive).await, "seed {seed} {table:?}");
+            for (blob, bytes) in live.values() {
+                assert_eq!(again.read_shard(*blob, 0..10).await.unwrap(), bytes, "seed {seed} {table:?}");
+            }
+        }
+    }
+}
+
 fn small_segments() -> SharedByDrives {
     SharedByDrives { segment_bytes: 2 << 10, ..SharedByDrives::default() }
 }

@@ -1,7 +1,7 @@
 //! [`Run`], a sorted run of SSTables with disjoint key ranges, and [`Merged`], a merging iterator over several runs.
 use super::filter::StemHash;
-use super::sstable::{SsTable, SsTableReader, SsTables};
-use crate::index::Error;
+use super::sstable::{LastRead, SsTable, SsTableReader, SsTables};
+use crate::index::{Error, rows};
 use std::sync::Arc;
 
 /// A sorted run of SSTables with disjoint key ranges. Its rows shadow rows with the same key in older runs.
@@ -11,6 +11,21 @@ pub struct Run {
     pub files: Vec<Arc<SsTable>>,
     /// Rows below this key are obsolete, because a compaction has moved them to a newer run.
     pub from: Vec<u8>,
+}
+
+/// One row of a batched lookup.
+#[derive(Clone, Copy)]
+pub struct Wanted<'a> {
+    /// Its position in the result.
+    pub at: usize,
+    pub name: &'a [u8],
+    pub stem: Option<StemHash>,
+}
+
+impl<'a> Wanted<'a> {
+    pub fn new(at: usize, name: &'a [u8]) -> Self {
+        Wanted { at, name, stem: rows::stem(name).map(StemHash::of) }
+    }
 }
 
 impl Run {
@@ -27,9 +42,37 @@ impl Run {
     /// key.
     pub fn get(&self, files: &SsTables, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
         match self.files_from(name).first() {
-            Some(file) if *file.first_name <= *name && *self.from <= *name => file.get(files, name, stem),
+            Some(file) if *file.first_name <= *name && *self.from <= *name => {
+                file.get(files, name, stem, &mut LastRead::default())
+            }
             _ => Ok(None),
         }
+    }
+
+    /// Looks up rows, which must be in key order, and puts them in `values`. Returns those that only older runs can have.
+    pub fn get_many<'a>(
+        &self,
+        files: &SsTables,
+        mut wanted: &[Wanted<'a>],
+        values: &mut [Option<Vec<u8>>],
+    ) -> Result<Vec<Wanted<'a>>, Error> {
+        let mut absent = Vec::with_capacity(wanted.len());
+        while let Some(file) = wanted.first().and_then(|row| self.files_from(row.name).first()) {
+            let (through_file, later) = wanted.split_at(wanted.partition_point(|row| *row.name <= *file.last_name));
+            let first = (&file.first_name).max(&self.from);
+            let (before, within) = through_file.split_at(through_file.partition_point(|row| *row.name < **first));
+            absent.extend_from_slice(before);
+            let mut last = LastRead::default();
+            for row in within {
+                match file.get(files, row.name, row.stem, &mut last)? {
+                    Some(value) => values[row.at] = value,
+                    None => absent.push(*row),
+                }
+            }
+            wanted = later;
+        }
+        absent.extend_from_slice(wanted);
+        Ok(absent)
     }
 
     /// Whether the run may contain keys with this prefix, according to its Bloom filters.

@@ -95,6 +95,13 @@ impl Page {
     }
 }
 
+/// The page and the block that the previous lookup in one SSTable used. The next one in key order often needs the same.
+#[derive(Default)]
+pub struct LastRead {
+    page: Option<(usize, Arc<Page>)>,
+    block: Option<(Place, Arc<Vec<u8>>)>,
+}
+
 /// An immutable file with at least one row, sorted by key.
 pub struct SsTable {
     pub number: u64,
@@ -138,12 +145,25 @@ impl SsTable {
     }
 
     /// Looks up a row. Returns `Some(None)` for a deleted row, and `None` if this file has no row with that key.
-    pub fn get(&self, files: &SsTables, name: &[u8], stem: Option<StemHash>) -> Result<Option<Option<Vec<u8>>>, Error> {
-        let page = self.page(files, self.pages.find(name))?;
-        let page = page.filter(|page| stem.is_none_or(|stem| page.stems.may_have(stem)));
-        let Some(place) = page.and_then(|page| page.blocks.place(page.blocks.find(name))) else { return Ok(None) };
+    pub fn get(
+        &self,
+        files: &SsTables,
+        name: &[u8],
+        stem: Option<StemHash>,
+        last: &mut LastRead,
+    ) -> Result<Option<Option<Vec<u8>>>, Error> {
+        let number = self.pages.find(name);
+        if last.page.as_ref().is_none_or(|(held, _)| *held != number) {
+            last.page = self.page(files, number)?.map(|page| (number, page));
+        }
+        let page = last.page.as_ref().filter(|(_, page)| stem.is_none_or(|stem| page.stems.may_have(stem)));
+        let Some(place) = page.and_then(|(_, page)| page.blocks.place(page.blocks.find(name))) else { return Ok(None) };
+        let block = match &last.block {
+            Some((held, block)) if *held == place => block.clone(),
+            _ => last.block.insert((place, self.block(files, place)?)).1.clone(),
+        };
         let mut row = BlockReader::default();
-        let has_row = row.seek(self.block(files, place)?, name).map_err(|Malformed| self.damaged())?;
+        let has_row = row.seek(block, name).map_err(|Malformed| self.damaged())?;
         Ok((has_row && row.name() == name).then(|| row.into_value()))
     }
 

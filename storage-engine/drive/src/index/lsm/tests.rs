@@ -67,6 +67,8 @@ proptest! {
                 prop_assert_eq!(lsm.range(from, to, most).unwrap(), tree.range(from, to, most).unwrap());
             }
             prop_assert_eq!(lsm.get(&from).unwrap(), tree.get(&from).unwrap());
+            let names: Vec<_> = (0..=255).rev().step_by(most).map(name).chain([from, to]).collect();
+            prop_assert_eq!(lsm.get_many(&names).unwrap(), tree.get_many(&names).unwrap());
         }
         prop_assert_eq!(all(&lsm), all(&tree));
         prop_assert!((0..=255).all(|n| lsm.get(&name(n)).unwrap() == tree.get(&name(n)).unwrap()));
@@ -117,12 +119,28 @@ fn files_with_many_pages_are_read_and_go_when_their_rows_do() {
     write(Some(100));
     let expected = keys(0..40_000, Some(100));
     assert!(expected.iter().all(|(name, value)| lsm.get(name).unwrap() == *value));
+    let (names, values): (Vec<_>, Vec<_>) = expected.iter().step_by(7).cloned().unzip();
+    assert!(lsm.get_many(&names).unwrap() == values);
     assert!(all(&lsm).into_iter().map(|(name, value)| (name, Some(value))).eq(expected));
     write(None);
     assert!(all(&lsm).is_empty());
     merged_into(&lsm, 0);
     lsm.close();
     assert!(disk.used() < 100, "{:?}", disk.list(FOLDER));
+}
+
+#[test]
+fn a_batched_lookup_does_not_find_rows_that_a_merge_has_moved_out_of_a_run() {
+    let lsm = open(&Arc::default()).unwrap();
+    lsm.commit(keys(0..4, Some(1))).and_then(|()| lsm.save()).unwrap();
+    let names: Vec<_> = keys(0..5, None).into_iter().map(|(name, _)| name).collect();
+    let mut run = lsm.shared.state().runs[0].clone();
+    run.cut(&names[2]);
+    let wanted: Vec<_> = names.iter().enumerate().map(|(at, name)| Wanted::new(at, name)).collect();
+    let mut values = vec![None; 5];
+    let absent = run.get_many(&lsm.files, &wanted, &mut values).unwrap();
+    assert_eq!(values, [None, None, Some(vec![2]), Some(vec![3]), None]);
+    assert!(absent.iter().map(|row| row.at).eq([0, 1, 4]));
 }
 
 #[test]
