@@ -9,6 +9,7 @@ use super::usage::SegmentUsage;
 use super::{CommitLog, LogLayout, RESERVE_STEP, create, name};
 use crate::Lsn;
 use crate::disk::Disk;
+use bytes::Bytes;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -77,9 +78,9 @@ pub fn recover<E: From<Error>>(
         let newest = i + 1 == segments.len();
         let mut window = LogWindow::open(&**disk, *number, incarnation)?;
         let mut offset = SEGMENT_HEADER;
-        while let Some((header, record)) = window.record(offset, next).map_err(Error::from)? {
+        while let Some((header, payload)) = window.record(offset, next).map_err(Error::from)? {
             if header.lsn > after {
-                visit(replayed(*number, offset, header, record)?)?;
+                visit(replayed(*number, offset, header, &payload)?)?;
             }
             offset += (HEADER + header.length) as u64;
             next += 1;
@@ -129,10 +130,10 @@ impl SegmentReader {
         let (mut found, begun) = (Vec::new(), self.offset);
         while self.offset - begun < bytes && !self.records.is_empty() {
             let lsn = self.records.start;
-            let Some((header, record)) = window.record(self.offset, lsn)? else {
+            let Some((header, payload)) = window.record(self.offset, lsn)? else {
                 return Err(fault(self.segment, self.offset, lsn));
             };
-            found.push(replayed(self.segment, self.offset, header, record)?);
+            found.push(replayed(self.segment, self.offset, header, &payload)?);
             self.offset += (HEADER + header.length) as u64;
             self.records.start += 1;
         }
@@ -206,8 +207,8 @@ fn fault(segment: u64, offset: u64, lsn: Lsn) -> Error {
     Error::Fault { segment: name(segment), offset, lsn }
 }
 
-fn replayed(segment: u64, offset: u64, header: RecordHeader, record: &[u8]) -> Result<ReplayedRecord, Error> {
-    let (entry, placed) = segment::decode(header.kind, &record[HEADER..]).map_err(|source| Error::Unknown {
+fn replayed(segment: u64, offset: u64, header: RecordHeader, payload: &Bytes) -> Result<ReplayedRecord, Error> {
+    let (entry, placed) = segment::decode_shared(header.kind, payload).map_err(|source| Error::Unknown {
         segment: name(segment),
         offset,
         source,
@@ -269,14 +270,14 @@ struct LogWindow<'a> {
     /// Least bytes of a read.
     ahead: usize,
     start: u64,
-    bytes: Vec<u8>,
+    bytes: Bytes,
 }
 
 impl<'a> LogWindow<'a> {
     fn open(disk: &'a dyn Disk, segment: u64, incarnation: Uuid) -> Result<Self, Error> {
         let name = name(segment);
         let len = disk.len(&name)?.unwrap_or(0);
-        Ok(LogWindow { disk, incarnation, name, len, ahead: WINDOW, start: 0, bytes: Vec::new() })
+        Ok(LogWindow { disk, incarnation, name, len, ahead: WINDOW, start: 0, bytes: Bytes::new() })
     }
 
     /// Up to `len` bytes at `offset`, fewer only at the end.
@@ -284,22 +285,26 @@ impl<'a> LogWindow<'a> {
         let len = len.min(usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX));
         let end = offset + len as u64;
         if offset < self.start || end > self.start + self.bytes.len() as u64 {
-            self.bytes = self.disk.read_at(&self.name, offset, len.max(self.ahead))?;
+            self.bytes = self.disk.read_at(&self.name, offset, len.max(self.ahead))?.into();
             self.start = offset;
         }
         let from = ((offset - self.start) as usize).min(self.bytes.len());
         Ok(&self.bytes[from..(from + len).min(self.bytes.len())])
     }
 
-    /// The record with this lsn at `offset`; `None`: there is no intact one.
-    fn record(&mut self, offset: u64, lsn: Lsn) -> io::Result<Option<(RecordHeader, &[u8])>> {
+    /// The header and payload of the record with this lsn at `offset`; `None`: there is no intact one.
+    fn record(&mut self, offset: u64, lsn: Lsn) -> io::Result<Option<(RecordHeader, Bytes)>> {
         let Some(header) = RecordHeader::read(self.at(offset, HEADER)?) else { return Ok(None) };
         if header.lsn != lsn {
             return Ok(None);
         }
         let incarnation = self.incarnation;
         let record = self.at(offset, HEADER + header.length)?;
-        Ok(header.holds(record, incarnation).then_some((header, record)))
+        if !header.holds(record, incarnation) {
+            return Ok(None);
+        }
+        let payload = (offset - self.start) as usize + HEADER;
+        Ok(Some((header, self.bytes.slice(payload..payload + header.length))))
     }
 
     /// Whether the rest from `offset` on is a torn end: nothing in it proves that record `lsn` had been synced. Only

@@ -185,6 +185,11 @@ pub fn encode(records: &mut Records, incarnation: Uuid, lsn: Lsn, unsynced: u32,
 /// # Errors
 /// [`wire::Error`] if the payload is malformed or has a newer format.
 pub fn decode(kind: u8, payload: &[u8]) -> Result<(LogEntry, ShardPlaces), wire::Error> {
+    decode_shared(kind, &Bytes::copy_from_slice(payload))
+}
+
+/// Like [`decode`], but the entry's shards are slices of `payload` instead of copies.
+pub(super) fn decode_shared(kind: u8, payload: &Bytes) -> Result<(LogEntry, ShardPlaces), wire::Error> {
     let short = || wire::Error::Malformed("the log record is truncated".into());
     if kind == SHORT_PUT || kind == SHORT_RESTATE {
         return take_short(kind, payload)
@@ -229,14 +234,14 @@ fn has_short_kind(record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> bool {
         && shards.iter().all(|(id, shard)| *id == record.blobs[0].id && !shard.is_empty())
 }
 
-fn take_short(kind: u8, payload: &[u8]) -> Option<(LogEntry, ShardPlaces)> {
+fn take_short(kind: u8, payload: &Bytes) -> Option<(LogEntry, ShardPlaces)> {
     let mut rest = Plain(payload);
     let restated = if kind == SHORT_RESTATE { Some((rest.number()?, rest.number()? != 0)) } else { None };
     let record = EncodedRecord::from_bytes(rest.sized()?).ok()?;
     let blob = Some(record.blobs.first()?.id).filter(|_| !rest.0.is_empty());
     let placed =
         ShardPlaces { shards: Vec::from_iter(blob.map(|id| (id, payload.len() - rest.0.len(), rest.0.len()))) };
-    let shards = Vec::from_iter(blob.map(|id| (id, Bytes::copy_from_slice(rest.0))));
+    let shards = Vec::from_iter(blob.map(|id| (id, payload.slice_ref(rest.0))));
     let (bucket, key, id) = (record.bucket, record.key().to_owned(), record.id());
     let effect = match restated {
         None => Effect::Put { record, shards },
@@ -257,7 +262,7 @@ fn list_shards(out: &mut Vec<u8>, shards: &[(Uuid, Bytes)]) {
     block(out, &list.to_bytes());
 }
 
-fn take_shards(payload: &[u8], at: usize, placed: &mut ShardPlaces) -> Result<Vec<(Uuid, Bytes)>, wire::Error> {
+fn take_shards(payload: &Bytes, at: usize, placed: &mut ShardPlaces) -> Result<Vec<(Uuid, Bytes)>, wire::Error> {
     let short = || wire::Error::Malformed("the log record is truncated".into());
     let (list, list_len) = next_block(payload, at).ok_or_else(short)?;
     let mut fields = Fields::parse(&payload[list..list + list_len])?;
@@ -268,7 +273,7 @@ fn take_shards(payload: &[u8], at: usize, placed: &mut ShardPlaces) -> Result<Ve
         let size: u32 = f.need(2)?;
         let bytes = payload.get(at..at + size as usize).ok_or_else(short)?;
         placed.shards.push((blob, at, bytes.len()));
-        shards.push((blob, Bytes::copy_from_slice(bytes)));
+        shards.push((blob, payload.slice_ref(bytes)));
         at += bytes.len();
     }
     Ok(shards)
