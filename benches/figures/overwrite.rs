@@ -36,7 +36,9 @@ impl Work for Writes {
         };
         connection.bucket = BUCKET.into();
         match connection.put(&key(SMALL, object), self.content.of(number, SMALL)).await {
-            Err(e) if e.to_string().contains("StorageFull") => self.refused.set(self.refused.get() + 1),
+            Err(e) if ["StorageFull", "SlowDown"].iter().any(|code| e.to_string().contains(code)) => {
+                self.refused.set(self.refused.get() + 1)
+            }
             written => written?,
         }
         Ok(())

@@ -121,8 +121,7 @@ async fn many_keys_that_are_overwritten_again_and_again_take_no_more_space() {
     }
 }
 
-#[tokio::test]
-async fn deleted_data_is_freed_while_a_compaction_takes_long() {
+async fn one_drive_with_dead_segments() -> (Store, Arc<MemoryDrive>, SharedByDrives) {
     let (disk, shared) = (MemoryDisk::default(), SharedByDrives { segment_bytes: 1 << 20, ..Default::default() });
     MemoryDrive::format(&disk, 0);
     let drive = Arc::new(MemoryDrive::open_with(disk, shared.clone()).unwrap());
@@ -132,6 +131,12 @@ async fn deleted_data_is_freed_while_a_compaction_takes_long() {
     for _ in 0..50 {
         store.put("box", "small", 50_000).await;
     }
+    (store, drive, shared)
+}
+
+#[tokio::test]
+async fn deleted_data_is_freed_while_a_compaction_takes_long() {
+    let (store, drive, shared) = one_drive_with_dead_segments().await;
     store.put("box", "large", LARGE).await;
     // With so little free space, a compaction waits for this lock.
     let _held = shared.last_space.lock().await;
@@ -146,6 +151,27 @@ async fn deleted_data_is_freed_while_a_compaction_takes_long() {
     tokio::select! {
         ended = store.collector.collect() => panic!("no compaction is waiting: {ended:?}"),
         freed = tokio::time::timeout(6 * TIMEOUT, freed) => freed.expect("the large object is freed"),
+    }
+}
+
+#[tokio::test]
+async fn a_write_that_compaction_keeps_waiting_is_refused_only_if_it_does_not_fit() {
+    let (store, drive, shared) = one_drive_with_dead_segments().await;
+    // With so little free space, a compaction waits for this lock.
+    let _held = shared.last_space.lock().await;
+    drive.disk().set_free(Some(34 << 20));
+    let writes = async {
+        let refused = store.objects.put("box", "refused", NewObject::default(), body(10)).await.err();
+        assert!(matches!(&refused, Some(Error::Unavailable(why)) if why.contains("space is freed")), "{refused:?}");
+        assert!(matches!(store.objects.open("box", "refused", None).await, Err(Error::NoSuchKey)));
+        let just_above_the_reserve = 520 << 20;
+        drive.disk().set_free(Some(just_above_the_reserve));
+        store.put("box", "taken", 10).await;
+    };
+    tokio::select! {
+        biased;
+        ended = store.collector.collect() => panic!("no compaction is waiting: {ended:?}"),
+        () = writes => {}
     }
 }
 

@@ -1,10 +1,14 @@
 //! [`Space`]: the free space of a disk, and the thresholds at which writes are refused and compaction becomes more
 //! aggressive.
 use super::log::SEGMENT_BYTES;
+use std::ops::Range;
 
 const MIB: u64 = 1 << 20;
 /// The least and the most space that objects cannot use.
 const RESERVE: (u64, u64) = (64 * MIB, 512 * MIB);
+/// The least and the most free space over which writes slow down. It spans at least eight log segments, so that freeing
+/// one changes the pace only a little.
+const SLOWDOWN: (u64, u64) = (32 * MIB, 16 * SEGMENT_BYTES);
 
 /// The free and total bytes of a drive's file system.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +41,20 @@ impl Space {
 
     /// Whether in-flight writes or a compaction could make the drive full.
     pub fn is_nearly_full(self) -> bool {
-        self.free < self.reserve() + self.reserve() / 4
+        self.free < self.slowdown().start
+    }
+
+    /// The free bytes at which writes are paced. They run at full speed above this range, and wait below it.
+    fn slowdown(self) -> Range<u64> {
+        let nearly_full = self.reserve() + self.reserve() / 4;
+        nearly_full..nearly_full + (self.total / 128).clamp(SLOWDOWN.0, SLOWDOWN.1)
+    }
+
+    /// Returns how much writes must yield to compaction. It rises from 0, where compaction stops pausing, to 1, where
+    /// the drive is nearly full.
+    pub fn pressure(self) -> f64 {
+        let Range { start, end } = self.slowdown();
+        (end.saturating_sub(self.free) as f64 / (end - start) as f64).min(1.0)
     }
 
     /// Returns the size for new log segments. Compaction copies a segment before freeing it, so small disks get small
@@ -58,6 +75,9 @@ impl Space {
     /// the required pace without bursts. It deliberately settles when little space is free: on a fuller disk, more of
     /// each segment is obsolete, so fewer live bytes are copied per byte freed.
     pub fn pause_factor(self, dead: f64) -> f64 {
+        if self.pressure() > 0.0 {
+            return 0.0;
+        }
         let most = if dead >= 0.5 { 3.0 } else { 15.0 };
         (400.0 * (self.room() - 0.01)).clamp(0.0, most)
     }
@@ -93,6 +113,20 @@ mod tests {
             |room_mib: u64, dead| Space::from(((512 + room_mib) * MIB, 100_000 * MIB)).pause_factor(dead).round();
         assert_eq!([50_000, 3_000, 2_000, 1_000, 0].map(|room| pause(room, 0.2)), [15.0, 8.0, 4.0, 0.0, 0.0]);
         assert_eq!([50_000, 1_000].map(|room| pause(room, 0.9)), [3.0, 0.0]);
+    }
+
+    #[test]
+    fn writes_slow_down_gradually_and_only_once_compaction_does_not_pause() {
+        for total in [500 * MIB, 14_000 * MIB, 1 << 44] {
+            for free in (0..total.min(2_000 * MIB)).step_by(MIB as usize) {
+                let space = Space::from((free, total));
+                let after_compaction = Space::from((free + space.segment_bytes(), total));
+                assert!((0.0..0.13).contains(&(space.pressure() - after_compaction.pressure())), "{space:?}");
+                assert!(space.pressure() == 0.0 || space.pause_factor(0.2) == 0.0, "{space:?}");
+                assert!(space.pressure() == 1.0 || !space.is_nearly_full(), "{space:?}");
+            }
+            assert_eq!(Space::from((total / 4, total)).pressure(), 0.0);
+        }
     }
 
     #[test]

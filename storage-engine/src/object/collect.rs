@@ -106,11 +106,15 @@ impl Collector {
     pub async fn run(&self, stop: &CancellationToken) {
         let drives = join_all(self.objects.store_drives().iter().map(async |drive| {
             let worker = Worker::start(format!("gc/{}", drive.slot()));
-            loop {
+            // Writes are only paced during a pass, so they could fill a drive with little room before the first one.
+            if !(drive.takes_writes() && Space::from(drive.space()).is_short()) {
                 sleep(LOOK_EVERY).await;
+            }
+            loop {
                 worker
                     .try_pass("Garbage collection failed on a drive and will be retried.", self.collect_from(drive))
                     .await;
+                sleep(LOOK_EVERY).await;
             }
         }));
         let rest = async {

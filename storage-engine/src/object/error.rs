@@ -85,8 +85,20 @@ pub enum Error {
 
 /// How the message of a write that was refused for lack of a write quorum begins.
 const READ_ONLY: &str = "it is read-only";
+/// The message of a write that was refused because it waited too long for compaction.
+const THROTTLED: &str = "writes arrive faster than space is freed";
 
 impl Error {
+    /// Returns the error for a write that waited too long for compaction. Nothing was written.
+    pub(crate) fn throttled() -> Error {
+        Error::Unavailable(THROTTLED.into())
+    }
+
+    /// Whether a write was refused because it waited too long for compaction.
+    pub(crate) fn is_throttled(&self) -> bool {
+        matches!(self, Error::Unavailable(why) if why == THROTTLED)
+    }
+
     /// Returns the error for a write that was refused because only `writable` of the `needed` drives take writes.
     pub(super) fn read_only(writable: usize, needed: usize) -> Error {
         Error::Unavailable(format!("{READ_ONLY}, because a write needs {needed} drives and {writable} are online"))

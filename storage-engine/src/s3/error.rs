@@ -78,6 +78,10 @@ pub fn from_object(error: Error, by_id: bool) -> S3Error {
             ServiceUnavailable,
             "The store is read-only, because too few drives are online to accept writes. Please try again later."
         ),
+        Error::Unavailable(_) if error.is_throttled() => s3_error!(
+            SlowDown,
+            "The drives are nearly full, and writes arrive faster than space is freed. Please reduce your request rate."
+        ),
         Error::Unavailable(_) => s3_error!(
             ServiceUnavailable,
             "Too few drives answered, or the request conflicted with concurrent requests. Please try again."
@@ -205,6 +209,11 @@ mod tests {
         let said = fenced("orders", &fence);
         assert!(said.message().unwrap().contains("failover drill d1"), "{said:?}");
         assert_eq!(said.headers().unwrap()["retry-after"], "11");
+    }
+
+    #[test]
+    fn a_write_that_waited_too_long_for_space_is_told_to_slow_down() {
+        assert_eq!(from_object(Error::throttled(), false).code().as_str(), "SlowDown");
     }
 
     #[test]

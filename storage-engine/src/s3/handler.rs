@@ -47,7 +47,7 @@ impl S3Handler {
     }
     /// The S3 error for a failed write. `by_id` says whether the request named a version ID.
     pub fn fail_by_id(&self, error: Error, by_id: bool) -> S3Error {
-        if matches!(error, Error::Unavailable(_)) {
+        if matches!(error, Error::Unavailable(_)) && !error.is_throttled() {
             self.metrics.write_without_quorum();
         }
         error::from_object(error, by_id)

@@ -35,6 +35,41 @@ impl ErasureSet {
         Err(Error::read_only(self.writable_drives(), self.quorum.write()))
     }
 
+    /// Delays a write of `bytes` while compaction is behind. One that has waited too long goes ahead if it still fits.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if the drives are full, but space is still being freed.
+    pub(super) async fn wait_for_space(&self, bytes: u64) -> Result<(), Error> {
+        if self.backpressure.admit(bytes, || self.pressure()).await {
+            return Ok(());
+        }
+        self.check_writable()?;
+        if self.is_full() { Err(Error::throttled()) } else { Ok(()) }
+    }
+
+    /// Returns the highest [`Space::pressure`] in the write quorum that has the most room.
+    fn pressure(&self) -> f64 {
+        let (mut needed, mut pressures) = (self.quorum.write(), Vec::new());
+        for pressure in self.drives.iter().map(|drive| Space::from(drive.space()).pressure()) {
+            if pressure > 0.0 {
+                pressures.push(pressure);
+            } else if needed == 1 {
+                // Each further drive would cost a system call.
+                return 0.0;
+            } else {
+                needed -= 1;
+            }
+        }
+        pressures.sort_by(f64::total_cmp);
+        pressures.get(needed - 1).copied().unwrap_or(1.0)
+    }
+
+    /// Whether fewer than W drives take new objects.
+    fn is_full(&self) -> bool {
+        let with_space = self.drives.iter().filter(|d| d.takes_writes() && !Space::from(d.space()).is_full());
+        with_space.count() < self.quorum.write()
+    }
+
     /// Checks that a write quorum has free space for the record. Measuring it takes a system call for each drive, so it
     /// is only done after a write has found the drives full.
     ///
@@ -46,8 +81,7 @@ impl ErasureSet {
         if !self.was_full.load(Ordering::Relaxed) || is_delete() {
             return Ok(());
         }
-        let with_space = self.drives.iter().filter(|d| d.takes_writes() && !Space::from(d.space()).is_full());
-        if with_space.count() < self.quorum.write() {
+        if self.is_full() {
             return Err(Error::Full);
         }
         self.was_full.store(false, Ordering::Relaxed);

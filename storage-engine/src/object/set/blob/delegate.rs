@@ -143,7 +143,9 @@ impl ErasureSet {
     pub(super) async fn delegate_write(&self, order: WriteOrder) -> Option<Result<StoredBody, Error>> {
         let delegate = DELEGATE.try_with(|(delegate, is_upload)| is_upload.take().then(|| delegate.clone())).ok()??;
         self.check_writable().ok()?;
-        self.backpressure.admit(|| self.lacks_room()).await;
+        if let Err(error) = self.wait_for_space(order.size_bytes).await {
+            return Some(Err(error));
+        }
         let size_bytes = order.size_bytes;
         let stored_bytes = if order.cipher.is_some() { sealed_bytes(size_bytes) } else { size_bytes };
         let blob = Blob { size_bytes: stored_bytes, ..self.empty_blob(order.blob) };

@@ -8,8 +8,8 @@
 use super::digest::{self, Checksums};
 use super::read::joined;
 use super::{BlobSet, INLINE_SHARD_BYTES, INLINE_WORK_BYTES, needs_files, task_error};
+use crate::drive;
 use crate::drive::interface::{RequestError, ShardStream, StoreDrive};
-use crate::drive::{self, Space};
 use crate::entropy;
 use crate::erasure::code::Code;
 use crate::erasure::{self, STRIPE_BYTES};
@@ -123,7 +123,7 @@ impl ErasureSet {
         let (body, size_bytes) = (body.fuse(), expect.size_bytes);
         let mut reader = StripeReader { body, rest: Bytes::new(), received: 0, size_bytes, stripe_bytes };
         let mut stripe = reader.gather().await?;
-        self.backpressure.admit(|| self.lacks_room()).await;
+        self.wait_for_space(stripe.len() as u64).await?;
         let mut writer = BlobWriter::new(self, id, size_bytes.unwrap_or(stripe.len() as u64), key, skips_cache).await?;
         let sealed = cipher.is_some_and(|cipher| cipher.needs_crc);
         let sealed = sealed.then(|| crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme));
@@ -142,12 +142,6 @@ impl ErasureSet {
         let data = writer.finish(reader.received).await?;
         let etag = md5.map(hex::encode).unwrap_or_default();
         Ok(StoredBody { data, size_bytes: reader.received, etag, crc64nvme, checksums, sealed_crc })
-    }
-
-    /// Whether so many drives are nearly full that a write may miss its quorum.
-    pub(super) fn lacks_room(&self) -> bool {
-        let mut with_room = self.drives.iter().filter(|drive| !Space::from(drive.space()).is_nearly_full());
-        with_room.nth(self.quorum.write() - 1).is_none()
     }
 }
 
