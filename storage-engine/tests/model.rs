@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_engine::clock::SystemClock;
 use storage_engine::drive::Drive;
@@ -131,12 +131,6 @@ struct World {
     count: u64,
     /// The drive that is offline.
     away: Option<usize>,
-    /// The keys with a delete whose commit flag may still be on its way to the drives.
-    unflagged: BTreeSet<(&'static str, &'static str)>,
-    /// Those of them whose flag a drive may have missed. With two drives offline, such a delete can be in doubt, and a listing
-    /// then still shows what it deletes (commit protocol rule 34).
-    in_doubt: BTreeSet<(&'static str, &'static str)>,
-    is_read_only: bool,
 }
 
 impl World {
@@ -144,24 +138,12 @@ impl World {
         let drives: Vec<Arc<MemoryDrive>> = (0..4).map(|slot| Arc::new(MemoryDrive::new(slot))).collect();
         let as_drives = drives.iter().map(|d| d.clone() as Arc<dyn Drive>).collect();
         let objects = Objects::new(as_drives, 2, Arc::new(SystemClock), Origin::new("here"));
-        World {
-            drives,
-            objects,
-            model: BTreeMap::new(),
-            count: 0,
-            away: None,
-            unflagged: BTreeSet::new(),
-            in_doubt: BTreeSet::new(),
-            is_read_only: false,
-        }
+        World { drives, objects, model: BTreeMap::new(), count: 0, away: None }
     }
 
     async fn step(&mut self, bucket: &'static str, op: &Op) {
         match op {
             Op::Away(slot) => {
-                if slot.is_some() {
-                    self.in_doubt.extend(&self.unflagged);
-                }
                 self.away = *slot;
                 self.set_offline(slot.as_slice());
             }
@@ -195,14 +177,8 @@ impl World {
                 self.list(bucket, prefix, *delimiter, *limit, *versions).await
             }
             Op::Put(key) => self.put(bucket, key).await,
-            Op::Delete(key) => {
-                self.unflagged.insert((bucket, key));
-                self.delete(bucket, key).await;
-            }
-            Op::DeleteVersion(key, nth) => {
-                self.unflagged.insert((bucket, key));
-                self.delete_version(bucket, key, nth).await;
-            }
+            Op::Delete(key) => self.delete(bucket, key).await,
+            Op::DeleteVersion(key, nth) => self.delete_version(bucket, key, nth).await,
             Op::Open(key) => self.open(bucket, key).await,
             Op::Refused { key, first, is_noticed } => self.refused(bucket, key, *first, *is_noticed).await,
         }
@@ -214,9 +190,8 @@ impl World {
         }
     }
 
-    async fn refused(&mut self, bucket: &'static str, key: &str, first: usize, is_noticed: bool) {
+    async fn refused(&self, bucket: &'static str, key: &str, first: usize, is_noticed: bool) {
         self.objects.settle().await;
-        self.unflagged.clear();
         let lost = [first, (first + 1) % 4];
         self.set_offline(if is_noticed { &lost } else { &[] });
         lost.iter().for_each(|slot| self.drives[*slot].set_mute(true));
@@ -225,11 +200,9 @@ impl World {
         assert!(matches!(put, Err(Error::Unavailable(_))), "{put:?}");
         self.objects.settle().await;
         self.set_offline(&lost);
-        self.is_read_only = true;
         for versions in [false, true] {
             self.list(bucket, "", None, 3, versions).await;
         }
-        self.is_read_only = false;
         lost.iter().for_each(|slot| self.drives[*slot].set_mute(false));
         self.set_offline(self.away.as_slice());
     }
@@ -307,15 +280,7 @@ impl World {
                 break;
             }
         }
-        let mut expected = self.model[bucket].list(prefix, delimiter, versions);
-        let is_certain = |key: &str| !(self.is_read_only && self.in_doubt.contains(&(bucket, key)));
-        // Even a delete in doubt never hides a version that exists.
-        expected.0.retain(|(key, id, _, is_marker)| {
-            assert!(*is_marker || entries.iter().any(|entry| (&entry.0, &entry.1) == (key, id)), "{key:?} is missing");
-            is_certain(key)
-        });
-        entries.retain(|(key, ..)| is_certain(key));
-        assert_eq!((entries, prefixes), expected);
+        assert_eq!((entries, prefixes), self.model[bucket].list(prefix, delimiter, versions));
     }
 }
 

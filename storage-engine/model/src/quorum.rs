@@ -3,13 +3,15 @@
 //!
 //! `participant` is the acceptor logic of a drive. `writer` and `reader` count the drives' replies, and `forget`
 //! decides which tombstones can be garbage-collected. `withdrawal` and `doubt` deal with writes that were in flight when
-//! the write quorum was lost, and `inherited` with those of an earlier primary node.
+//! the write quorum was lost, and `inherited` with those of an earlier primary node. `staging` keeps data safe
+//! on nodes with low parity.
 //! Comments refer to the numbered rules in `storage-engine/README.md`.
 pub mod doubt;
 pub mod forget;
 pub mod inherited;
 pub mod participant;
 pub mod reader;
+pub mod staging;
 pub mod withdrawal;
 pub mod writer;
 
@@ -42,16 +44,32 @@ impl Quorum {
 pub struct SetQuorum {
     /// The number of drives in the set.
     pub n: usize,
-    /// The number of data shards.
+    /// The number of data shards while all drives work. No blob has more.
     pub k: usize,
     write: usize,
+    /// How many shards new data needs beyond its data shards, or 0 if a write quorum always has enough.
+    spare_shards: usize,
 }
 
 impl SetQuorum {
     /// Returns the quorum under which an acknowledged write survives the immediate loss of `drives_per_node` drives.
+    /// On four or more nodes, W never needs the drives of all nodes.
     pub fn spread(quorum: Quorum, drives_per_node: usize) -> SetQuorum {
         let Quorum { n, k } = quorum;
-        SetQuorum { n, k, write: quorum.write().max(k + drives_per_node).min(n) }
+        let write = quorum.write().max(k + drives_per_node).min(n);
+        let without_node = n.saturating_sub(drives_per_node);
+        if n >= 4 * drives_per_node && (k..write).contains(&without_node) {
+            return SetQuorum { n, k, write: without_node, spare_shards: drives_per_node };
+        }
+        SetQuorum { n, k, write, spare_shards: 0 }
+    }
+    /// Whether the parity is less than the drives of two nodes, so that new data gets more of it while drives are down.
+    pub const fn adapts_code(self) -> bool {
+        self.spare_shards > 0
+    }
+    /// Returns the number of data shards for new data that `working` drives can store (rule 41).
+    pub fn data_shards_for(self, working: usize) -> usize {
+        self.k.min(working.max(self.write) - self.spare_shards)
     }
     /// Returns the write quorum W.
     pub const fn write(self) -> usize {
@@ -70,6 +88,6 @@ impl SetQuorum {
 
 impl From<Quorum> for SetQuorum {
     fn from(quorum: Quorum) -> SetQuorum {
-        SetQuorum::spread(quorum, 1)
+        SetQuorum { n: quorum.n, k: quorum.k, write: quorum.write(), spare_shards: 0 }
     }
 }

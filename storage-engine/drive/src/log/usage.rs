@@ -64,14 +64,15 @@ impl SegmentUsage {
 
     /// Counts the log bytes that become obsolete (dead) when `entry` is written to `segment`. `bytes` is the entry's
     /// size without shards. The entry at LSN `replaced` becomes obsolete, and is assumed to have the same size. An
-    /// entry that only sets a flag is itself obsolete at once.
+    /// entry that only sets a flag or stages a record is itself obsolete at once.
     pub fn count(&self, segment: u64, entry: &LogEntry, bytes: u64, replaced: Option<Lsn>) {
-        let only_flags = match &entry.effect {
+        let is_obsolete = match &entry.effect {
             Effect::Ack { .. } => true,
             Effect::Join { record } => record.settled,
-            Effect::Put { .. } | Effect::Abort { .. } | Effect::Restate { .. } => false,
+            Effect::Put { record, .. } => record.is_staged(),
+            Effect::Abort { .. } | Effect::Restate { .. } => false,
         };
-        if only_flags {
+        if is_obsolete {
             self.add(segment, bytes);
         }
         if let Some(lsn) = replaced {

@@ -122,6 +122,10 @@ impl Tally {
     pub fn lacking(&self) -> u64 {
         !self.held & ((1 << self.quorum.n) - 1)
     }
+    /// Returns a bitmask of the drives that have neither stored nor refused the write, nor failed.
+    pub fn unanswered(&self) -> u64 {
+        self.lacking() & !(self.denied | self.silent)
+    }
     /// Returns a bitmask of the drives that stored the write but have not flagged it as committed.
     pub fn unflagged(&self) -> u64 {
         self.unflagged

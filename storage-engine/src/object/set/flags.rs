@@ -3,16 +3,35 @@
 //!
 //! A read directly after a write finds the record without its flag. Without this set, it would query all drives to
 //! confirm the commit and send the flag a second time.
+//!
+//! A delete is remembered for longer if a drive has stored it and missed its flag. If the other drives fail before that one is
+//! healed, the delete would be in doubt, and listings would show the deleted object (commit protocol rule 34).
 use crate::quorum::participant::KeyView;
 use crate::record::{BucketId, EncodedRecord};
 use crate::version::Ballot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+/// The most deletes with a missed flag that are remembered. A failing drive only misses the flags of the writes in flight.
+const MISSED_MAX: usize = 4_096;
+
 /// The committed records whose `acked` flag (which marks them as committed) is still being sent to the drives. They are
 /// keyed by ballot, which is unique within a process. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct PendingFlags(Arc<Mutex<BTreeMap<Ballot, EncodedRecord>>>);
+pub(crate) struct PendingFlags(Arc<Mutex<Committed>>);
+
+#[derive(Default)]
+struct Committed {
+    in_flight: BTreeMap<Ballot, EncodedRecord>,
+    /// The latest deletes whose flag a drive has missed. A commit is permanent, so an entry never becomes wrong.
+    missed: BTreeMap<Ballot, EncodedRecord>,
+}
+
+impl Committed {
+    fn get(&self, ballot: &Ballot) -> Option<&EncodedRecord> {
+        self.in_flight.get(ballot).or_else(|| self.missed.get(ballot))
+    }
+}
 
 /// A guard that keeps one record in [`PendingFlags`] until it is dropped.
 pub(crate) struct PendingFlag {
@@ -21,19 +40,19 @@ pub(crate) struct PendingFlag {
 }
 
 impl PendingFlags {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Ballot, EncodedRecord>> {
+    fn lock(&self) -> MutexGuard<'_, Committed> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Registers a record that a write quorum has stored.
     pub(in crate::object) fn add(&self, record: &EncodedRecord) -> PendingFlag {
-        self.lock().insert(record.ballot, record.clone());
+        self.lock().in_flight.insert(record.ballot, record.clone());
         PendingFlag { all: self.clone(), ballot: record.ballot }
     }
 
     /// Returns the ballots of a bucket's committed records that have not reached all drives yet.
     pub(super) fn ballots_in(&self, bucket: BucketId) -> BTreeSet<Ballot> {
-        self.lock().values().filter(|record| record.bucket == bucket).map(|record| record.ballot).collect()
+        self.lock().in_flight.values().filter(|record| record.bucket == bucket).map(|record| record.ballot).collect()
     }
 
     /// Sets the `acked` (committed) flag on records in a drive's view of a key. This applies to the records that this
@@ -48,9 +67,26 @@ impl PendingFlags {
     }
 }
 
+impl PendingFlag {
+    /// Ends the sending of the flag. `unflagged` is a bitmask of the drives that have the record and missed the flag.
+    pub(super) fn finish(self, unflagged: u64) {
+        if unflagged == 0 {
+            return;
+        }
+        let mut all = self.all.lock();
+        let is_delete = |record: &EncodedRecord| !record.version.is_live() || record.version.is_delete_marker();
+        if let Some(record) = all.in_flight.remove(&self.ballot).filter(is_delete) {
+            all.missed.insert(self.ballot, record);
+        }
+        if all.missed.len() > MISSED_MAX {
+            all.missed.pop_first();
+        }
+    }
+}
+
 impl Drop for PendingFlag {
     fn drop(&mut self) {
-        self.all.lock().remove(&self.ballot);
+        self.all.lock().in_flight.remove(&self.ballot);
     }
 }
 

@@ -14,3 +14,18 @@ async fn the_writer_reads_its_version_from_a_read_quorum_without_waiting_for_the
     let opened = opened.expect("this process knows that three drives took it");
     assert_eq!(opened.version(), &written);
 }
+
+#[tokio::test]
+async fn a_deleted_object_is_not_listed_from_a_drive_that_missed_the_flag() {
+    let (set, objects) = store(Versioning::Enabled).await;
+    let set_offline = |slots: &[usize]| (0..4).for_each(|slot| set.drives[slot].set_offline(slots.contains(&slot)));
+    put(&objects, b"bytes").await;
+    objects.settle().await;
+    set_offline(&[3]);
+    objects.delete("bucket", "k", None, Conditions::default(), false).await.unwrap();
+    set_offline(&[0]);
+    objects.settle().await;
+    set_offline(&[1, 2]);
+    let page = objects.list("bucket", ListQuery { limit: 10, ..ListQuery::default() }).await.unwrap();
+    assert!(page.entries.is_empty());
+}

@@ -80,11 +80,15 @@ pub struct WrittenBody {
     crc64nvme: u64,
     checksums: BTreeMap<String, String>,
     sealed_crc: u64,
+    /// The number of data shards that the node has chosen. Earlier releases omit it, and always use that of the set.
+    #[serde(default)]
+    data_shards: Option<u8>,
 }
 
 impl From<StoredBody> for WrittenBody {
     fn from(StoredBody { data, etag, crc64nvme, checksums, sealed_crc, .. }: StoredBody) -> WrittenBody {
-        WrittenBody { missing: data.missing, etag, crc64nvme, checksums, sealed_crc }
+        let data_shards = data.blobs.first().map(|blob| blob.k);
+        WrittenBody { missing: data.missing, etag, crc64nvme, checksums, sealed_crc, data_shards }
     }
 }
 
@@ -148,9 +152,12 @@ impl ErasureSet {
         }
         let size_bytes = order.size_bytes;
         let stored_bytes = if order.cipher.is_some() { sealed_bytes(size_bytes) } else { size_bytes };
-        let blob = Blob { size_bytes: stored_bytes, ..self.empty_blob(order.blob) };
-        let (fresh, files_written_at) = (Some(Arc::new(self.pins.keep(blob.id))), Some(self.misses.resets()));
-        Some(delegate.write(order).await?.map(|WrittenBody { missing, etag, crc64nvme, checksums, sealed_crc }| {
+        let id = order.blob;
+        let (fresh, files_written_at) = (Some(Arc::new(self.pins.keep(id))), Some(self.misses.resets()));
+        Some(delegate.write(order).await?.map(|written| {
+            let WrittenBody { missing, etag, crc64nvme, checksums, sealed_crc, data_shards } = written;
+            let k = data_shards.map_or(self.quorum.k, usize::from);
+            let blob = Blob { size_bytes: stored_bytes, ..self.empty_blob_with(id, k) };
             self.unread.note_write(size_bytes);
             let data = BlobSet { fresh, files_written_at, ..BlobSet::held(vec![blob], missing) };
             StoredBody { data, size_bytes, etag, crc64nvme, checksums, sealed_crc }

@@ -87,12 +87,17 @@ impl ErasureSet {
 
     /// IDs that rise with time put new rows of the index side by side, so its older files are not written again.
     pub(super) fn new_blob_id(&self) -> Uuid {
-        entropy::id_at(self.clock.now_millis())
+        self.id.mark_blob(entropy::id_at(self.clock.now_millis()))
     }
 
     /// Returns a blob with this set's erasure code, and no data yet.
     pub(super) fn empty_blob(&self, id: Uuid) -> Blob {
-        let (n, k) = (self.quorum.n, self.quorum.k);
+        self.empty_blob_with(id, self.quorum.k)
+    }
+
+    /// Returns a blob with `k` data shards, parity on all other drives, and no data yet.
+    pub(super) fn empty_blob_with(&self, id: Uuid, k: usize) -> Blob {
+        let n = self.quorum.n;
         let narrow = |x: usize| u8::try_from(x).expect("Code::new allows no more than 32 shards");
         let first = narrow(usize::from(id.as_bytes()[15]) % n); // spreads the data shards over the drives
         Blob {
@@ -135,7 +140,7 @@ impl ErasureSet {
         let md5 = hashes.md5.map(Md5::finalize);
         let (crc64nvme, checksums) = hashes.sums.finish();
         let sealed_crc = hashes.sealed.map_or(0, |crc| crc.finalize());
-        if !expect.is_replica && needs_files(reader.received, self.quorum.k) {
+        if !expect.is_replica && needs_files(reader.received, writer.code.k()) {
             self.unread.note_write(reader.received);
         }
         digest::verify(expect, md5, &checksums)?;
@@ -248,9 +253,10 @@ impl<'a> BlobWriter<'a> {
         key: Option<Arc<DataKey>>,
         skips_cache: bool,
     ) -> Result<Self, Error> {
-        let k = set.quorum.k;
-        let code = set.code.clone().map_err(|e| Error::Invalid(e.to_string()))?;
-        let blob = set.empty_blob(id);
+        let k = set.data_shards_now();
+        let code = if k == set.quorum.k { set.code.clone() } else { Code::new(k, set.quorum.n - k).map(Arc::new) };
+        let code = code.map_err(|e| Error::Invalid(e.to_string()))?;
+        let blob = set.empty_blob_with(id, k);
         let usually_read = if set.preferred_slots().is_some() { set.quorum.n } else { k };
         let mut writer = BlobWriter {
             drives: &set.drives,

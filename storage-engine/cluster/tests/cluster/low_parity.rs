@@ -1,0 +1,46 @@
+//! Four nodes with 6 + 2 shards: conversion from one machine, and direct transfers with and without a node.
+use crate::rig::{Cluster, content};
+use crate::setup::put_on_one_machine;
+use std::path::{Path, PathBuf};
+use storage_test_support::s3::Call;
+
+/// Returns the size of the newest shard file on a drive. The names of the files begin with their time.
+fn newest_shard_bytes(drive: &Path) -> u64 {
+    let entries = |path: PathBuf| std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap());
+    let files = entries(drive.join("data")).flat_map(|directory| entries(directory.path()));
+    files.max_by_key(|file| file.file_name()).unwrap().metadata().unwrap().len()
+}
+
+#[tokio::test]
+async fn a_converted_store_adds_parity_to_direct_uploads_only_while_a_node_is_down() {
+    let mut cluster = Cluster::configured().await;
+    cluster.configurations.iter_mut().for_each(|node| node.store.parity = Some(2));
+    let drives: Vec<_> = cluster.configurations.iter().flat_map(|node| node.store.drives.clone()).collect();
+    put_on_one_machine(&cluster, &drives, "converted").await;
+    cluster.start_all().await;
+    let [primary, follower, other, _] = cluster.until_healthy().await;
+    let body = b"seven b".repeat(1_000_000);
+    let upload = async |cluster: &Cluster, path: &str, data_shards: f64| {
+        // On a busy machine a drive can be late, which adds parity for some seconds.
+        for _ in 0..30 {
+            let answer = cluster.call(follower, Call::new("PUT", path).body(&body)).await;
+            let found = || (body.len() as f64 / newest_shard_bytes(&drives[2 * follower]) as f64).round();
+            if answer.status == 200 && found() == data_shards {
+                return;
+            }
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        }
+        panic!("{path} is not stored with {data_shards} data shards");
+    };
+    upload(&cluster, "/box/healthy", 6.0).await;
+    cluster.kill(other).await;
+    upload(&cluster, "/box/degraded", 4.0).await;
+    cluster.start(other).await;
+    cluster.until_healthy().await;
+    cluster.kill(primary).await;
+    cluster.put(other, &["later"]).await;
+    assert!(cluster.call(other, Call::new("GET", "/box/converted")).await.expect(200).body == content("converted"));
+    for path in ["/box/healthy", "/box/degraded"] {
+        assert!(cluster.call(other, Call::new("GET", path)).await.expect(200).body == body);
+    }
+}
