@@ -12,7 +12,7 @@ use crate::{config, exit};
 use serde::Serialize;
 use std::path::PathBuf;
 use storage_cluster::admin::{self, Command, CommandError};
-use storage_engine::object::cluster::{ClusterReport, NodeReport};
+use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
 
 /// Arguments of all commands for nodes.
 #[derive(clap::Args, Debug)]
@@ -97,7 +97,7 @@ async fn send(args: &Args, command: Command) -> Result<ClusterReport, u8> {
         problems.iter().for_each(|problem| eprintln!("isthmus: {problem}"));
         exit::USAGE
     })?;
-    let own = settings.cluster.and_then(|cluster| cluster.members.into_iter().find(|m| m.name == cluster.node));
+    let own = settings.cluster.and_then(|cluster| cluster.own_member().cloned());
     let Some(own) = own else {
         eprintln!("isthmus: {} has no `cluster` section, so the store runs on one machine", given.display());
         return Err(exit::USAGE);
@@ -122,7 +122,11 @@ fn print(report: &ClusterReport, format: Format) {
         return output::data(format, &Status { verdict, report });
     }
     let primary = report.primary.iter().map(|name| format!("{name} is the primary in term {}", report.term));
-    let summary = reasons.into_iter().chain(primary).collect::<Vec<_>>().join("; ");
+    let removed: Vec<&str> =
+        report.nodes.iter().filter(|node| node.role == NodeRole::Removed).map(|node| node.name.as_str()).collect();
+    let removed = (!removed.is_empty())
+        .then(|| format!("{} can be switched off and dropped from the configuration", removed.join(", ")));
+    let summary = reasons.into_iter().chain(primary).chain(removed).collect::<Vec<_>>().join("; ");
     say!("{verdict}  {summary}");
     say_all!(format_args!("\n{}\n", table(report)));
 }
@@ -130,14 +134,22 @@ fn print(report: &ClusterReport, format: Format) {
 /// Formats the nodes as a table, with escaped cells.
 pub(super) fn table(report: &ClusterReport) -> String {
     let row = |node: &NodeReport| {
-        vec![
+        let mut cells = vec![
             node.name.clone(),
             node.role.name().to_owned(),
             node.address.clone(),
             node.slots.iter().map(u32::to_string).collect::<Vec<_>>().join(","),
             node.release.clone().unwrap_or("-".into()),
             if node.problems.is_empty() { "-".into() } else { node.problems.join("; ") },
-        ]
+        ];
+        if let Some(pool) = node.pool {
+            cells.insert(1, pool.to_string());
+        }
+        cells
     };
-    output::table(&["NODE", "ROLE", "ADDRESS", "DRIVES", "RELEASE", "PROBLEMS"], report.nodes.iter().map(row).collect())
+    let mut header = vec!["NODE", "ROLE", "ADDRESS", "DRIVES", "RELEASE", "PROBLEMS"];
+    if report.nodes.iter().any(|node| node.pool.is_some()) {
+        header.insert(1, "POOL");
+    }
+    output::table(&header, report.nodes.iter().map(row).collect())
 }

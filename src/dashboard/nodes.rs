@@ -6,7 +6,7 @@ const ABSENT: &str = "no multi-node store is scraped";
 const UNLESS_CUT_OFF: &str = "unless on (site, instance) \
     (isthmus_store_has_primary < on (site) group_left max by (site) (isthmus_store_has_primary))";
 /// The roles from best to worst. If nodes disagree about a member, the worst role is shown.
-const ROLES: [(f64, &str, Colour); 7] = [
+const ROLES: [(f64, &str, Colour); 8] = [
     (1.0, "primary", Colour::Blue),
     (2.0, "follower", Colour::Blue),
     (3.0, "waiting", Colour::Orange),
@@ -14,6 +14,8 @@ const ROLES: [(f64, &str, Colour); 7] = [
     (5.0, "unknown", Colour::Orange),
     (6.0, "refused", Colour::Vermillion),
     (7.0, "down", Colour::Vermillion),
+    // A node that knows of the removal is better informed than one that reports the member as down.
+    (8.0, "removed", Colour::Blue),
 ];
 
 pub(super) fn panels() -> Vec<Panel> {

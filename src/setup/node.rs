@@ -45,7 +45,7 @@ pub fn ca_key(dir: &Path) -> anyhow::Result<Vec<u8>> {
 pub struct NewNode<'a> {
     pub dir: &'a Path,
     pub token: &'a NodeToken,
-    /// The node's position in the member list.
+    /// The node's position among the members of all pools.
     pub position: usize,
     /// The paths of the drives, absolute or relative to `dir`.
     pub drives: Vec<String>,
@@ -69,8 +69,18 @@ impl NewNode<'_> {
     /// # Errors
     /// The settings cannot be written as YAML.
     pub fn configuration(&self) -> anyhow::Result<String> {
-        let NodeToken { site, members, settings, .. } = self.token;
-        let own = &members[self.position];
+        let NodeToken { site, members, drives_per_node, pools, settings, .. } = self.token;
+        let own = &self.token.all_members()[self.position];
+        let mut cluster = json!({ "node": own.name, "listen": members::listen_address(own) });
+        if !members.is_empty() {
+            cluster["members"] = json!(members);
+        }
+        if !members.is_empty() && !pools.is_empty() {
+            cluster["drives_per_node"] = json!(drives_per_node);
+        }
+        if !pools.is_empty() {
+            cluster["pools"] = json!(pools);
+        }
         let mut store = settings.clone();
         store.insert("drives".into(), json!(self.drives));
         store.insert("s3_listen".into(), json!(self.s3_listen));
@@ -82,7 +92,7 @@ impl NewNode<'_> {
             "store": store,
             // Only a replicator in the same process uses the private API, and it presents the node's certificate.
             "api": { "listen": "127.0.0.1:0", "tls_dir": TLS_DIR, "clients": [self.identity()] },
-            "cluster": { "node": own.name, "listen": members::listen_address(own), "members": members },
+            "cluster": cluster,
             "admin_listen": self.admin_listen,
         });
         yaml(STORE, &file)
@@ -98,8 +108,9 @@ impl NewNode<'_> {
         write(&at(UNFINISHED), &self.configuration()?, 0o600)?;
         self.write_identity(&ca)?;
         let domain = documents::trust_domain(site);
+        let all = self.token.all_members();
         let mut hosts = vec![domain.as_str(), "localhost", "127.0.0.1", "::1", &self.host];
-        hosts.extend(self.token.members.iter().map(members::host));
+        hosts.extend(all.iter().map(members::host));
         hosts.sort_unstable();
         hosts.dedup();
         certificate::write_holder(&ca, &at("s3-tls"), site, &hosts, None)?;

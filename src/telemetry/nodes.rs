@@ -4,14 +4,16 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType::Gauge;
 use std::fmt;
 use storage_cluster::ClusterHandle;
-use storage_engine::object::cluster::NodeRole::{Down, Follower, Primary, ReadOnly, Refused, Unknown, Waiting};
+use storage_engine::object::cluster::NodeRole::{
+    Down, Follower, Primary, ReadOnly, Refused, Removed, Unknown, Waiting,
+};
 
 /// Writes the series. The label is `member`, because Kubernetes scrape configurations often set `node` themselves.
 pub(super) fn encode(cluster: &ClusterHandle, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
     let report = cluster.report();
     let mut roles = to.encode_descriptor("store_node_role", "1 for the node's current role", None, Gauge)?;
     for node in &report.nodes {
-        for role in [Primary, Follower, ReadOnly, Waiting, Refused, Down, Unknown] {
+        for role in [Primary, Follower, ReadOnly, Waiting, Refused, Down, Removed, Unknown] {
             let labels = [("member", node.name.as_str()), ("role", role.name())];
             roles.encode_family(&labels)?.encode_gauge(&i64::from(node.role == role))?;
         }

@@ -98,6 +98,35 @@ async fn four_commands_create_a_site_that_replicates_and_outlives_its_first_node
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_token_sets_up_the_nodes_of_a_pool_that_was_added_to_the_configuration() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let line = format!("fra --listen 127.0.0.1:0 --bucket photos --nodes {}", addresses());
+    process::kill(start(dir, "1", &line).await.process).await;
+    let member = |(n, address)| serde_json::json!({ "name": format!("node{n}"), "address": address });
+    let added = addresses();
+    let members: Vec<_> = (5..).zip(added.split(',')).map(member).collect();
+    let pools = serde_json::json!([{ "id": 3, "members": members, "drives_per_node": 2, "parity": 3 }]);
+    let section = format!("\ncluster:\n  drives_per_node: 1\n  pools: {pools}\n");
+    process::rewrite(&dir.join("1/fra/store.yaml"), "\ncluster:\n", &section);
+    fs::write(dir.join("token"), said(dir, "site 1/fra --print-token", 0)).unwrap();
+    assert!(said(dir, "site new --token-file token --node node5", 64).contains("which is 2"));
+
+    let mut nodes = vec![start(dir, "1", &line).await];
+    for n in 2..=8 {
+        let drives = if n > 4 { " --drives a b" } else { "" };
+        let line = format!("fra --token-file ../token --node node{n} --listen 127.0.0.1:0{drives}");
+        nodes.push(start(dir, &n.to_string(), &line).await);
+    }
+    succeeds(dir, "store nodes --config 8/fra").await;
+    let table = isthmus(dir, &["store", "nodes", "--config", "8/fra"]).stdout;
+    assert!(String::from_utf8_lossy(&table).contains("3006,3007"));
+    assert_eq!(storage_engine::drive::folder::inspect(&dir.join("8/b")).unwrap().parity, 3);
+    put(&nodes[7], "key").await;
+    assert_eq!(arrives(&nodes[1].client(), "key").await, b"key");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_converted_site_keeps_its_objects_keys_and_peers() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
@@ -136,12 +165,13 @@ async fn wrong_tokens_and_member_lists_are_refused_and_write_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let nodes = addresses();
-    let line = format!("fra --listen 127.0.0.1:0 --nodes {nodes}");
+    let line = format!("fra --listen 127.0.0.1:0 --nodes {nodes} --parity 1");
     for machine in ["1", "other"] {
         process::kill(start(dir, machine, &line).await.process).await;
     }
     let [token, other] =
         ["1", "other"].map(|at| said(dir, &format!("site {at}/fra --print-token"), 0).trim().to_owned());
+    assert_eq!(NodeToken::read(&token).unwrap().settings["parity"], 1);
     let (head, tail) = token.split_at(80);
     for copied in [format!("\u{feff} '{head}\r\n  {tail}'\n"), format!("ISTHMUS_NODE_TOKEN={token} isthmus site fra")] {
         assert_eq!(NodeToken::read(&copied).unwrap().text().unwrap(), token);
@@ -164,6 +194,8 @@ async fn wrong_tokens_and_member_lists_are_refused_and_write_nothing() {
         (format!("1/fra --token {other}"), "another store"),
         (format!("1/fra --token {token} --node node2"), "--node differs"),
         (format!("1/fra --nodes {}", addresses()), "--nodes differs"),
+        (format!("1/fra --nodes {nodes} --parity 2"), "--parity differs"),
+        (format!("new --nodes {nodes} --parity 0"), "--parity: parity 0"),
         ("new --nodes 4".into(), "expected the addresses"),
         ("new --nodes n{1...2}.invalid".into(), "at least 4"),
         ("new --nodes n{1...3}.invalid".into(), "at least 4"),
@@ -171,7 +203,7 @@ async fn wrong_tokens_and_member_lists_are_refused_and_write_nothing() {
         ("new --nodes localhost n{1...3}.invalid".into(), "cannot reach localhost"),
         ("new --nodes n{1...4}.invalid".into(), "this machine is not in the member list"),
         (format!("new --nodes {nodes} --node node2"), "only on the first node"),
-        (format!("new --nodes {nodes} --drives d{{1...5}}"), "at most 16"),
+        (format!("new --nodes {nodes} --drives d{{1...37}}"), "at most 16"),
         (format!("new --nodes {nodes} --listen 127.0.0.1:0 --drives d d"), "--drives: the drive"),
         (format!("new --nodes {nodes} --convert"), "no site to convert"),
     ] {

@@ -47,8 +47,8 @@ fn an_unsafe_or_contradictory_cluster_section_is_refused_at_its_key() {
     let ports = [[1, 2, 3], [4, 5, 6], [7, 8, 9], [10, 11, 12]];
     let parse = |file: &Json| config::store_text(Path::new("store.yaml"), &file.to_string());
     for (pointer, value, key) in [
-        ("/store/parity", json!(1), "store.parity"),
-        ("/store/drives", json!(["a", "b", "c", "d", "e"]), "store.drives"),
+        ("/store/parity", json!(3), "store.parity"),
+        ("/store/drives", (0..35).map(|drive| format!("d{drive}")).collect(), "store.drives"),
         ("/cluster/node", json!("other"), "cluster.node"),
         ("/cluster/listen", json!("127.0.0.1:0"), "cluster.listen"),
         ("/cluster/listen", json!("127.0.0.1:2"), "cluster.listen"),
@@ -61,6 +61,22 @@ fn an_unsafe_or_contradictory_cluster_section_is_refused_at_its_key() {
         assert_eq!(keys, [key], "{file}");
     }
     assert_eq!(parse(&configuration(0, &ports[..3])).unwrap_err()[0].key, "cluster.members");
+
+    let members: Json = (4..8).map(|n| json!({ "name": format!("n{n}"), "address": format!("n{n}:1") })).collect();
+    for (pointer, value, key) in [
+        ("/cluster/pools/0/id", json!(1), "cluster.pools"),
+        ("/cluster/pools/0/parity", json!(3), "cluster.pools"),
+        ("/cluster/pools/0/members/1/name", json!("n0"), "cluster.pools"),
+        ("/cluster/pools/0/drives_per_node", json!(2), "store.drives"),
+        ("/cluster/members", json!([]), "store.parity"),
+    ] {
+        let mut file = configuration(0, &ports);
+        file["cluster"]["node"] = json!("n4");
+        file["cluster"]["pools"] = json!([{ "id": 2, "members": members, "drives_per_node": 1, "parity": 2 }]);
+        assert!(parse(&file).is_ok());
+        *file.pointer_mut(pointer).unwrap() = value;
+        assert_eq!(parse(&file).unwrap_err()[0].key, key, "{file}");
+    }
 
     let mut file = configuration(0, &ports);
     file["cluster"] = json!({ "members": file["cluster"]["members"] });

@@ -29,6 +29,10 @@ pub(super) struct NodeArgs {
     /// Create a site on these nodes, at least four, starting with this machine. The default port is 9002.
     #[arg(long, value_name = "HOST[:PORT]", num_args = 1.., value_delimiter = ',', conflicts_with = "config")]
     nodes: Vec<String>,
+    /// Use this many drives of each erasure set for parity. On four nodes, the number of drives per node leaves 75% usable
+    /// [default: at least the drives of two nodes].
+    #[arg(long, value_name = "DRIVES", requires = "nodes", conflicts_with_all = ["config", "convert"])]
+    parity: Option<u8>,
     /// Convert the stopped site in DIR into the first of --nodes.
     #[arg(long, requires = "nodes", conflicts_with_all = ["config", "drives", "address"])]
     convert: bool,
@@ -128,6 +132,7 @@ fn check_restart(args: &Args, dir: &Path, token: Option<&NodeToken>, typed: &Typ
     for (option, differs) in [
         ("--name", args.name.as_ref().is_some_and(|name| *name != settings.origin)),
         ("--node", args.cluster.node.as_ref().is_some_and(|name| *name != cluster.node)),
+        ("--parity", args.cluster.parity.is_some_and(|parity| Some(parity) != settings.store.parity)),
         ("--nodes", !nodes.is_empty() && members::parse(nodes).context("--nodes")? != cluster.members),
     ] {
         ensure!(!differs, "{found}, and {option} differs from its {STORE}; omit {option} to start it unchanged");
@@ -144,12 +149,16 @@ pub(super) fn current_token(dir: &Path) -> anyhow::Result<String> {
     ensure!(node::exists(dir), "{} is not the directory of a node; create the first node with --nodes", dir.display());
     let (settings, cluster) = load(dir)?;
     let drives = &settings.store.drives;
+    let (topology, own) = cluster.check(drives.len(), settings.store.parity)?;
+    let mut places = drives.iter().zip(topology.drives_of(own));
+    let store = places.find_map(|(drive, (set, _))| Some(set.id.store_id(folder::inspect(drive).ok()?.store)));
     let token = NodeToken {
         ca_key: node::ca_key(dir)?,
         site: settings.origin,
         members: cluster.members,
-        drives_per_node: drives.len(),
-        store: drives.iter().find_map(|drive| folder::inspect(drive).ok()).map(|block| block.store.to_string()),
+        drives_per_node: cluster.drives_per_node.unwrap_or(drives.len()),
+        pools: cluster.pools,
+        store: store.map(|store| store.to_string()),
         ..NodeToken::default()
     };
     token.with_settings(dir, &read_yaml(&dir.join(STORE))?["store"])?.text()

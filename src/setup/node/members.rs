@@ -2,7 +2,7 @@
 use crate::setup::{address, drives};
 use anyhow::{Error, bail, ensure};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use storage_cluster::{ClusterSettings, Member, NODES_MIN};
+use storage_cluster::{Member, NODES_MIN, Topology};
 
 /// The port for traffic between nodes, if an address has none.
 const PORT: u16 = 9002;
@@ -41,9 +41,7 @@ pub fn parse(patterns: &[String]) -> anyhow::Result<Vec<Member>> {
 /// # Errors
 /// The member list or the layout is invalid.
 pub fn check(members: &[Member], drives_per_node: usize, parity: Option<u8>) -> anyhow::Result<()> {
-    let node = members.first().map(|first| first.name.clone()).unwrap_or_default();
-    let settings = ClusterSettings { node, members: members.to_vec(), listen: (Ipv4Addr::UNSPECIFIED, PORT).into() };
-    settings.check(drives_per_node, parity)?;
+    Topology::new(members, drives_per_node, parity, &[])?;
     Ok(())
 }
 

@@ -1,7 +1,6 @@
 //! The node token, which holds everything that a machine needs to become a node of a site, including its secrets.
 //!
 //! After the prefix comes base64 of: the length of the CA key in one byte, the key, the other fields as JSON, and a checksum.
-use super::members;
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
@@ -10,7 +9,7 @@ use serde_json::{Map, Value as Json};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
-use storage_cluster::Member;
+use storage_cluster::{LayoutError, Member, PoolSettings, Topology};
 
 /// The prefix of every node token.
 pub const PREFIX: &str = "isthmus-node1-";
@@ -25,14 +24,18 @@ pub struct NodeToken {
     pub ca_key: Vec<u8>,
     /// The site ID.
     pub site: String,
+    /// The nodes of pool 1.
     pub members: Vec<Member>,
     #[serde(rename = "drives")]
     pub drives_per_node: usize,
+    /// The other pools.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pools: Vec<PoolSettings>,
     /// The `store` section of the configuration, without the drives and the listen address.
     pub settings: Map<String, Json>,
     /// The files in the site's directory that the settings name, by relative path.
     pub files: BTreeMap<String, String>,
-    /// The ID on the store's drives, once they are formatted.
+    /// The ID of the store, once its drives are formatted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<String>,
     /// Whether each node must bring its drives from the machine that is being converted.
@@ -41,6 +44,19 @@ pub struct NodeToken {
 }
 
 impl NodeToken {
+    /// Returns the nodes of all pools, beginning with those of pool 1.
+    pub fn all_members(&self) -> Vec<Member> {
+        self.members.iter().chain(self.pools.iter().flat_map(|pool| &pool.members)).cloned().collect()
+    }
+
+    /// Returns where the drives of each pool belong.
+    ///
+    /// # Errors
+    /// A member list or a layout is invalid.
+    pub fn topology(&self) -> Result<Topology, LayoutError> {
+        Topology::new(&self.members, self.drives_per_node, None, &self.pools)
+    }
+
     /// Takes the shared settings from the `store` section of a configuration in `dir`, and reads the files that they name.
     ///
     /// # Errors
@@ -101,7 +117,7 @@ impl NodeToken {
         let (key, fields) = parts.context(cut)?;
         let token = serde_json::from_slice::<NodeToken>(fields).ok();
         let token = token.context("the node token comes from an incompatible release; use one release on all nodes")?;
-        members::check(&token.members, token.drives_per_node, None).context("invalid node token")?;
+        token.topology().context("invalid node token")?;
         ensure!(token.files.keys().all(|path| is_inside(path)), "invalid node token: a file is outside the directory");
         Ok(NodeToken { ca_key: key.to_vec(), ..token })
     }

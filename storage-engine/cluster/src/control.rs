@@ -48,7 +48,7 @@ pub fn start(
         let listener = TcpListener::from_std(listener)?;
         let directories = Arc::new(Directories::new(shared.clone(), drives));
         directories.survey().await;
-        let others = (0..shared.layout.nodes).filter(|node| *node != shared.node);
+        let others = shared.topology.members().map(|(node, _)| node).filter(|node| *node != shared.node);
         let watches: Vec<_> = others.map(|node| gossip::watch(&shared, node)).collect();
         tokio::select! {
             () = accept(&shared, listener, data, &stop) => {}

@@ -1,6 +1,7 @@
 //! Remote drives: how a primary uses the drives of all nodes, and how those fence an earlier primary.
 //!
-//! Nothing here depends on Raft or on clocks. Any node may take over at any time without endangering stored data.
+//! Nothing here depends on Raft or on clocks. Any node may take over at any time without endangering stored data. Each
+//! erasure set has its own hosts, sessions and connections.
 //!
 //! - On each node, `host` runs the drives and `session` executes the requests of one primary. `serve` connects it to a socket.
 //! - On the primary, `takeover` fences the drives and fills the slots. `link` keeps a session with each node over its
@@ -25,4 +26,4 @@ mod takeover;
 pub use host::DriveHost;
 pub use link::DriveNetwork;
 pub use message::{Fence, reencode};
-pub use takeover::{ClusterDrives, Placement, TakeoverError};
+pub use takeover::{ClusterDrives, Placement, TakeoverError, pool_terms};

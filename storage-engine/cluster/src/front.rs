@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use storage_engine::listen::{Accepted, Acceptor, Activity, ListeningSocket, SlotLimits};
+use storage_engine::object::pools::SetId;
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, timeout};
@@ -37,6 +38,8 @@ const LIMITS: SlotLimits = SlotLimits {
     stall: Duration::from_secs(2),
     waits_when_full: true,
 };
+/// The connections that another node keeps to one set: two for direct transfers, and two as the primary or a reader.
+const CONNECTIONS_PER_SET: usize = 4;
 
 pub struct Front {
     pub shared: Arc<Shared>,
@@ -63,7 +66,8 @@ impl ListeningSocket for HandedOver {
 impl Front {
     pub fn new(readers: Readers) -> Front {
         let shared = readers.shared.clone();
-        let (route, forwarded, transfers) = Default::default();
+        let (route, forwarded) = Default::default();
+        let transfers = direct::Transfers::new(&shared.topology);
         Front { forwarder: Forwarder::new(shared.clone()), shared, readers, route, forwarded, transfers }
     }
 
@@ -95,7 +99,10 @@ impl Front {
         accepted: mpsc::Receiver<DataConnection>,
         s3: mpsc::Sender<(Socket, SocketAddr)>,
     ) {
-        let mut acceptor = Acceptor::new("node", HandedOver(Mutex::new(accepted)), LIMITS);
+        let topology = &self.shared.topology;
+        let for_drives = CONNECTIONS_PER_SET * topology.members().count() * topology.sets_of(self.shared.node).count();
+        let limits = SlotLimits { connections_max: LIMITS.connections_max + for_drives, ..LIMITS };
+        let mut acceptor = Acceptor::new("node", HandedOver(Mutex::new(accepted)), limits);
         while let Some(Accepted { stream, client, slot }) = acceptor.accept(&CancellationToken::new()).await {
             let Some(slot) = slot else { continue };
             let connection = Box::pin(self.clone().serve_node(stream, client, slot.activity(), s3.clone()));
@@ -116,8 +123,9 @@ impl Front {
     ) -> io::Result<()> {
         let (socket, purpose) = net::accept(tcp, &self.shared.tls, self.shared.hello(self.shared.node)).await?;
         activity.clear_stall();
-        match (purpose, self.readers.placement.get()) {
-            (Purpose::Drives, Some(placement)) => placement.host.clone().serve(socket).await,
+        match (purpose, self.readers.hosts.get()) {
+            (Purpose::Drives, Some(hosts)) => hosts.serve(SetId::FIRST, socket).await?,
+            (Purpose::SetDrives(set), Some(hosts)) => hosts.serve(set, socket).await?,
             (Purpose::S3, _) => s3.send((socket, client)).await.map_err(|_| io::ErrorKind::BrokenPipe)?,
             (Purpose::Api, _) => self.serve_api_here(socket, client, activity).await,
             (Purpose::Transfer(ticket), _) => self.transfers.deliver(ticket, socket),

@@ -1,34 +1,24 @@
 //! The nodes of a store, and how its drives and quorums are spread over them. Pure.
+mod settings;
+mod topology;
+
+pub use settings::{ClusterSettings, Member, PoolSettings};
+pub use topology::{NodePool, NodeSet, Topology, pool_of, position_of};
+
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::ops::Range;
 use storage_engine::drive::open::DRIVES_MAX;
+use storage_engine::object::pools::{PoolId, SETS_MAX, split_into_sets};
 use storage_engine::quorum::{Quorum, SetQuorum};
 
 /// With fewer nodes, no parity lets a store write while one of them is down.
 pub const NODES_MIN: usize = 4;
-/// The number of nodes, from the start of the member list, that elect the primary and can become it.
-const VOTERS_MAX: usize = 5;
-
-/// The settings that make a store process one node of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClusterSettings {
-    /// This node's name in `members`.
-    pub node: String,
-    /// All nodes, in the same order on each. The first node has the first drive slots.
-    pub members: Vec<Member>,
-    /// The address on which this node accepts connections from the others.
-    pub listen: SocketAddr,
-}
-
-/// One node of a store.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Member {
-    pub name: String,
-    /// `host:port`. The host is resolved for each connection, and may change over time.
-    pub address: String,
-}
+/// The nodes of a pool must fit into one Raft group.
+const POOL_NODES_MAX: usize = 64;
+/// Every node exchanges heartbeats with every other.
+const NODES_MAX: usize = 128;
+/// The pool with which every store begins.
+pub const FIRST_POOL: PoolId = 1;
 
 /// Why a cluster cannot be formed with these settings.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,10 +26,10 @@ pub enum LayoutError {
     #[error("a store on {0} nodes could not write while one is down; use one node, or at least {NODES_MIN}")]
     TooFewNodes(usize),
     #[error(
-        "{nodes} nodes with {each} drives each are not supported; a store has at least one drive per node, and at most {DRIVES_MAX} in all"
+        "{nodes} nodes with {each} drives each are not supported; the drives must divide into at most {SETS_MAX} equal erasure sets of at most {DRIVES_MAX} drives, and a set on several nodes needs at least {NODES_MIN} of them"
     )]
     Drives { nodes: usize, each: usize },
-    #[error("parity {parity} is unsafe or impossible on {nodes} nodes with {each} drives each; it must be at least {} to write while a node is down, and at most {}", each * 2, nodes * each / 2)]
+    #[error("parity {parity} is unsafe or impossible in an erasure set on {nodes} nodes with {each} drives each; it must be at least {each} to survive the loss of a node, and at most {}", nodes * each / 2)]
     Parity { parity: usize, nodes: usize, each: usize },
     #[error("{0} appears twice in the member list")]
     Duplicate(String),
@@ -49,10 +39,18 @@ pub enum LayoutError {
     Address(String),
     #[error("this node's name, {0}, is not in the member list")]
     NotListed(String),
+    #[error("{0} nodes are too many; a pool has at most {POOL_NODES_MAX}, and a store at most {NODES_MAX}")]
+    TooManyNodes(usize),
+    #[error("invalid pool ID {0}: expected a number from 2 to 255 that no other pool has")]
+    PoolId(PoolId),
+    #[error("pool {pool}: {error}")]
+    InPool { pool: PoolId, error: Box<LayoutError> },
+    #[error("this node has {found} drives, but the nodes of pool {pool} have {expected} each")]
+    OwnDrives { pool: PoolId, found: usize, expected: usize },
 }
 
-/// The number of nodes and drives of a store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The number of nodes and drives of one erasure set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     pub nodes: usize,
     pub drives_per_node: usize,
@@ -73,7 +71,7 @@ impl Layout {
             return Err(LayoutError::Drives { nodes, each });
         }
         let parity = parity.map_or((drives / 2).min(4).max(2 * each), usize::from);
-        if !(2 * each..=drives / 2).contains(&parity) {
+        if !(each..=drives / 2).contains(&parity) {
             return Err(LayoutError::Parity { parity, nodes, each });
         }
         Ok(Layout { nodes, drives_per_node, parity })
@@ -98,42 +96,40 @@ impl Layout {
     pub fn on_one_machine(self) -> Quorum {
         Quorum { n: self.drives(), k: self.drives() - self.parity }
     }
-
-    /// Returns the number of nodes that take part in elections.
-    pub fn voters(self) -> usize {
-        self.nodes.min(VOTERS_MAX)
-    }
 }
 
-impl ClusterSettings {
-    /// Checks the settings, and returns the layout and this node's position in it.
+/// The nodes and drives of a pool, and how they are divided into equal erasure sets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PoolLayout {
+    pub nodes: usize,
+    pub drives_per_node: usize,
+    pub sets: usize,
+    pub set: Layout,
+}
+
+impl PoolLayout {
+    /// Returns the number of nodes that elect the primary while this pool votes.
+    pub fn voters(self) -> usize {
+        self.nodes.min(topology::VOTERS_MAX)
+    }
+
+    /// Divides a pool into sets. `parity` refers to one set.
     ///
     /// # Errors
-    /// [`LayoutError`] names the first problem.
-    pub fn check(&self, drives_per_node: usize, parity: Option<u8>) -> Result<(Layout, usize), LayoutError> {
-        let layout = Layout::new(self.members.len(), drives_per_node, parity)?;
-        let mut seen = BTreeSet::new();
-        for Member { name, address } in &self.members {
-            if name.len() > 63 || !is_name(name) {
-                return Err(LayoutError::Name(name.clone()));
-            }
-            if !is_address(address) {
-                return Err(LayoutError::Address(address.clone()));
-            }
-            if let Some(twice) = [name, address].into_iter().find(|text| !seen.insert(text.to_ascii_lowercase())) {
-                return Err(LayoutError::Duplicate(twice.clone()));
-            }
+    /// The drives do not divide into sets that can write while one node is down.
+    pub fn new(nodes: usize, drives_per_node: usize, parity: Option<u8>) -> Result<PoolLayout, LayoutError> {
+        if nodes < NODES_MIN {
+            return Err(LayoutError::TooFewNodes(nodes));
         }
-        let position = self.members.iter().position(|member| member.name == self.node);
-        Ok((layout, position.ok_or_else(|| LayoutError::NotListed(self.node.clone()))?))
+        if nodes > POOL_NODES_MAX {
+            return Err(LayoutError::TooManyNodes(nodes));
+        }
+        let is_possible = (1..=SETS_MAX * DRIVES_MAX).contains(&drives_per_node);
+        let shape = is_possible.then(|| split_into_sets(nodes, drives_per_node)).flatten();
+        let shape = shape
+            .filter(|shape| shape.nodes >= NODES_MIN)
+            .ok_or(LayoutError::Drives { nodes, each: drives_per_node })?;
+        let set = Layout::new(shape.nodes, shape.drives_per_node, parity)?;
+        Ok(PoolLayout { nodes, drives_per_node, sets: shape.sets, set })
     }
-}
-
-fn is_name(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
-}
-
-fn is_address(text: &str) -> bool {
-    let Some((host, port)) = text.rsplit_once(':') else { return false };
-    port.parse::<u16>().is_ok_and(|port| port > 0) && (is_name(host) || text.parse::<SocketAddr>().is_ok())
 }

@@ -5,13 +5,15 @@
 //!
 //! - `node` starts and stops everything, and `shared` holds what its tasks share.
 //! - `control` runs on its own thread. It exchanges the nodes' `state`, and founds or joins the Raft group.
-//! - `primary` runs a term, and `reader` serves reads without one. Both use [`drives`].
+//! - `primary` runs a term, and `reader` serves reads without one. Both use [`drives`], and find them through `hosts`.
 //! - `route` decides where requests go, and `front` sends them there.
+//! - `layout` says which nodes and directories form each pool and erasure set.
 //! - `net` makes the connections between nodes, `report` describes the nodes, and [`admin`] has the operator's commands.
 pub mod admin;
 mod control;
 pub mod drives;
 mod front;
+mod hosts;
 mod layout;
 mod net;
 mod node;
@@ -22,7 +24,9 @@ mod route;
 mod shared;
 mod state;
 
-pub use layout::{ClusterSettings, Layout, LayoutError, Member, NODES_MIN};
+pub use layout::{
+    ClusterSettings, Layout, LayoutError, Member, NODES_MIN, NodePool, NodeSet, PoolLayout, PoolSettings, Topology,
+};
 pub use net::{PROTOCOLS, Protocols};
 pub use node::{ClusterHandle, ClusterNode, StartError};
 pub use report::NotReady;

@@ -2,23 +2,24 @@
 //!
 //! A node is recognised by the URI in its certificate, which all nodes of a store share. Host names are not checked, so nodes
 //! can move to other addresses.
+mod agreement;
 mod read_ahead;
 mod tls;
 
+pub use agreement::Agreement;
 pub use tls::NodeTls;
 
-use crate::Layout;
 use crate::state::GroupId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
 use storage_engine::listen::Stream;
+use storage_engine::object::pools::SetId;
 use storage_engine::s3::ArchivedFile;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use uuid::Uuid;
 
 /// This program's release.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
@@ -69,7 +70,10 @@ pub enum Purpose {
     State,
     Raft(GroupId),
     Command(Command),
+    /// The node's drives in the first set of pool 1.
     Drives,
+    /// The node's drives in any other set.
+    SetDrives(SetId),
     /// Forwarded S3 requests, as HTTP/1.1.
     S3,
     /// A replicator's connection to the private API, with its own TLS inside.
@@ -90,18 +94,6 @@ impl Purpose {
     }
 }
 
-/// The settings in which all nodes of a store must agree.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Agreement {
-    pub site: String,
-    pub names: Vec<String>,
-    pub layout: Layout,
-    /// The name of the node that is being called.
-    pub called: String,
-    /// `None` while a node has not found its store.
-    pub store: Option<Uuid>,
-}
-
 /// The first message of each side.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Hello {
@@ -120,19 +112,7 @@ impl Hello {
             let (its, own) = (&other.release, &self.release);
             return Some(format!("its release {its} is too far from release {own}; upgrade one release at a time"));
         }
-        let (own, its) = self.agreement.as_ref().zip(other.agreement.as_ref())?;
-        let shape =
-            |layout: Layout| format!("{} drives per node with parity {}", layout.drives_per_node, layout.parity);
-        let stores = its.store.zip(own.store).unwrap_or_default();
-        let compared = [
-            ("site", its.site.clone(), own.site.clone()),
-            ("member list", its.names.join(", "), own.names.join(", ")),
-            ("layout", shape(its.layout), shape(own.layout)),
-            ("name", its.called.clone(), own.called.clone()),
-            ("store", stores.0.to_string(), stores.1.to_string()),
-        ];
-        let (what, its, own) = compared.into_iter().find(|(_, its, own)| its != own)?;
-        Some(format!("its {what} is {its:?}, but {own:?} was expected"))
+        self.agreement.as_ref()?.mismatch(other.agreement.as_ref()?)
     }
 }
 

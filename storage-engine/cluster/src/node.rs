@@ -1,6 +1,6 @@
 //! [`ClusterNode`]: starts the parts of one node, and stops them in order.
-use crate::drives::{DriveHost, Placement};
 use crate::front::Front;
+use crate::hosts::Hosts;
 use crate::net::{NodeTls, PROTOCOLS, Protocols, RELEASE};
 use crate::primary::{Leader, Primary};
 use crate::reader::Readers;
@@ -10,16 +10,13 @@ use crate::shared::Shared;
 use crate::state::{NodeState, Nodes, Peer};
 use crate::{ClusterSettings, LayoutError, control};
 use futures::future::BoxFuture;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage_engine::api::serve::ApiSettings;
-use storage_engine::drive::folder::{DriveFolder, SetLayout};
-use storage_engine::drive::interface::LocalSource;
-use storage_engine::drive::local::SharedByDrives;
 use storage_engine::node::Standby;
 use storage_engine::object::Objects;
 use storage_engine::object::cluster::{ClusterReport, ClusterView, NodeRole};
@@ -79,7 +76,8 @@ impl ClusterNode {
         protocols: Protocols,
     ) -> Result<ClusterNode, StartError> {
         listener.set_nonblocking(true)?;
-        let (layout, node) = cluster.check(standby.settings().drives.len(), standby.settings().parity)?;
+        let (topology, node) = cluster.check(standby.settings().drives.len(), standby.settings().parity)?;
+        let topology = Arc::new(topology);
         let identity = standby.identity().filter(|identity| identity.uri().is_some()).ok_or(StartError::Unprepared)?;
         let tls = NodeTls { identity, authorities: api.files.authorities.clone() };
         let (s3, api) = standby.take_listeners().ok_or(StartError::Unprepared)?;
@@ -88,19 +86,20 @@ impl ClusterNode {
             started_millis: standby.objects().now_millis(),
             role: NodeRole::Waiting,
             had_store: standby.settings().had_store,
+            pools: topology.pools.iter().map(|pool| pool.id).collect(),
             ..NodeState::default()
         };
-        let mut peers = vec![Peer::Down("it has not answered yet".into()); layout.nodes];
-        peers[node] = Peer::Up { state: Arc::new(state), clock_ahead_seconds: 0 };
+        let silent = Peer::Down("it has not answered yet".into());
+        let mut peers: BTreeMap<_, _> = topology.members().map(|(node, _)| (node, silent.clone())).collect();
+        peers.insert(node, Peer::Up { state: Arc::new(state), clock_ahead_seconds: 0 });
         let shared = Arc::new(Shared {
-            layout,
+            topology: topology.clone(),
             node,
-            members: cluster.members.clone(),
             site: standby.objects().origin().to_string(),
             protocols,
             tls,
             clock: standby.clock(),
-            nodes: watch::Sender::new(Nodes { layout, own: node, peers }),
+            nodes: watch::Sender::new(Nodes { topology, own: node, peers }),
             consensus: Default::default(),
             move_to: Default::default(),
             recover: Default::default(),
@@ -109,7 +108,7 @@ impl ClusterNode {
         standby.objects().set_cluster(shared.clone());
         route::publish_configuration(&shared, &standby);
         let readers =
-            Readers { shared, standby: Arc::new(standby), placement: Default::default(), current: Default::default() };
+            Readers { shared, standby: Arc::new(standby), hosts: Default::default(), current: Default::default() };
         Ok(ClusterNode { front: Arc::new(Front::new(readers)), listener, s3, api })
     }
 
@@ -133,7 +132,7 @@ impl ClusterNode {
 
     async fn serve(self, stop: CancellationToken) -> io::Result<()> {
         let ClusterNode { front, listener, s3, api } = self;
-        let Readers { shared, standby, placement, .. } = &front.readers;
+        let Readers { shared, standby, hosts, .. } = &front.readers;
         let (closing, stop_control) = (CancellationToken::new(), CancellationToken::new());
         let _if_dropped = stop_control.clone().drop_guard();
         let (hand_over, accepted) = mpsc::channel(QUEUED_CONNECTIONS);
@@ -151,7 +150,8 @@ impl ClusterNode {
                 Box::pin(run_drives(&front.readers, serving, &stop)).await;
                 closing.cancel();
             };
-            let s3 = standby.serve_s3(s3, shared.layout.drives(), routed, &closing);
+            let widest_set = shared.topology.sets().map(|set| set.layout.drives()).max().unwrap_or_default();
+            let s3 = standby.serve_s3(s3, widest_set, routed, &closing);
             tokio::join!(
                 announce,
                 lead,
@@ -159,8 +159,8 @@ impl ClusterNode {
                 front.serve_api(api, &closing),
                 standby.run_workers(front.clone(), &closing)
             );
-            if let Some(placement) = placement.get() {
-                placement.host.close().await;
+            if let Some(hosts) = hosts.get() {
+                hosts.close().await;
             }
         };
         tokio::select! {
@@ -180,20 +180,14 @@ async fn run_drives(readers: &Readers, serving: watch::Sender<Option<Arc<Primary
     let Readers { shared, standby, .. } = readers;
     stop.run_until_cancelled(shared.until(&|nodes| nodes.own().store.is_some())).await;
     let Some(store) = shared.nodes().own().store else { return };
-    let (layout, node) = (shared.layout, shared.node);
-    let set = SetLayout { store, drives: layout.drives() as u8, parity: layout.parity as u8 };
-    let paths: Arc<[PathBuf]> = standby.settings().drives.clone().into();
-    let (by_drives, first_slot) = (SharedByDrives::default(), layout.slots_of(node).start);
-    let mut sources: Vec<Arc<dyn LocalSource>> = Vec::new();
-    for index in 0..paths.len() {
-        sources.push(Arc::new(DriveFolder::new(paths.clone(), index, set, by_drives.clone()).starting_at(first_slot)));
-    }
-    let host = DriveHost::new(first_slot, sources, by_drives.members).await;
-    let _opening = crate::spawn(host.clone().keep_open());
-    let placement = readers.placement.get_or_init(|| Placement { layout, node, host, network: shared.clone() }).clone();
-    Leader { shared: shared.clone(), standby: standby.clone(), placement, serving }.run(stop).await;
+    let hosts = Hosts::new(shared.clone(), store, standby.settings().drives.clone().into()).await;
+    let _opening: Vec<_> = hosts.by_set.values().map(|host| crate::spawn(host.clone().keep_open())).collect();
+    let hosts = readers.hosts.get_or_init(|| hosts).clone();
+    Leader { shared: shared.clone(), standby: standby.clone(), hosts, serving, decided: Default::default() }
+        .run(stop)
+        .await;
     let is_handed_over = |nodes: &Nodes| {
-        let has_successor = nodes.primary().is_some_and(|(primary, _)| primary != node);
+        let has_successor = nodes.primary().is_some_and(|(primary, _)| primary != shared.node);
         has_successor || !nodes.has_majority(|state| !state.is_stopping)
     };
     drop(timeout(HANDOVER_MAX, shared.until(&is_handed_over)).await);

@@ -1,19 +1,27 @@
 //! [`Leader`]: runs a term as the primary whenever this node leads the Raft group, and hands it over on request.
-use crate::drives::{ClusterDrives, Fence, Placement, TakeoverError};
+use crate::drives::{ClusterDrives, Fence, TakeoverError, pool_terms};
+use crate::hosts::Hosts;
+use crate::layout::position_of;
 use crate::shared::Shared;
-use crate::state::{ClusterMap, Primacy, Stage};
-use std::sync::Arc;
+use crate::state::pools::{self, PoolStage, PoolStages, Unconfigured};
+use crate::state::{ClusterMap, GroupId, Nodes, Primacy, Stage};
+use crate::{NodeSet, lock};
+use futures::future::try_join_all;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_consensus::Consensus;
 use storage_engine::drive::slot::SlotState;
 use storage_engine::node::{Standby, TermStore};
 use storage_engine::object::Completeness;
+use storage_engine::object::pools::PoolId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 const TICK: Duration = Duration::from_millis(50);
+/// How often the primary checks whether a pool can join or leave.
+const POOLS_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after a takeover has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// A primary serves nothing without its lease. After this long without it, the term ends.
@@ -29,7 +37,10 @@ pub struct Primary {
     pub store: TermStore,
     /// The S3 requests in progress.
     pub requests: TaskTracker,
-    drives: ClusterDrives,
+    /// The drives of each attached set.
+    drives: Vec<ClusterDrives>,
+    /// The new pools whose nodes may format their directories.
+    formatting: Mutex<Vec<PoolId>>,
     term: u64,
     consensus: Consensus,
     raft_term: u64,
@@ -43,11 +54,13 @@ impl Primary {
 
     pub fn primacy(&self) -> Primacy {
         let is_unchecked = self.store.objects().completeness() == Some(Completeness::Unchecked);
-        Primacy { term: self.term, in_sync: self.drives.in_sync(), is_unchecked }
+        let in_sync = self.drives.iter().flat_map(ClusterDrives::in_sync).collect();
+        Primacy { term: self.term, in_sync, is_unchecked, formatting: lock(&self.formatting).clone() }
     }
 
     fn has_missed_nothing(&self) -> bool {
-        self.drives.term.slots.iter().all(|slot| matches!(slot.state(), SlotState::Voting { healing: None, .. }))
+        let mut slots = self.drives.iter().flat_map(|drives| &drives.term.slots);
+        slots.all(|slot| matches!(slot.state(), SlotState::Voting { healing: None, .. }))
     }
 }
 
@@ -61,6 +74,12 @@ enum TermError {
     Map(#[from] serde_json::Error),
     #[error(transparent)]
     Takeover(#[from] TakeoverError),
+    #[error("pool {0}: {1}")]
+    InPool(PoolId, TakeoverError),
+    #[error(transparent)]
+    Unconfigured(#[from] Unconfigured),
+    #[error("the elections are moving to another pool, which needs a majority of its voting nodes")]
+    MovingElections,
 }
 
 /// Why a term ends.
@@ -73,12 +92,16 @@ enum End {
     MovedTo(usize),
     /// Every drive of a converted store is in sync, so the write quorum can rise.
     Converted,
+    /// The next term has one pool more, or one less.
+    PoolChanges(PoolId, PoolStage),
 }
 
 pub struct Leader {
     pub shared: Arc<Shared>,
     pub standby: Arc<Standby>,
-    pub placement: Placement,
+    pub hosts: Hosts,
+    /// The changes to pools that this node has decided. Every takeover repeats them, because a failed write may take effect.
+    pub decided: Mutex<PoolStages>,
     /// The primary, while it accepts new requests.
     pub serving: watch::Sender<Option<Arc<Primary>>>,
 }
@@ -108,18 +131,18 @@ impl Leader {
         let (_, consensus) = self.shared.consensus.borrow().clone()?;
         let view = consensus.view();
         let view = view.borrow();
-        (view.leader == Some(self.shared.node)).then_some((consensus, view.term))
+        (view.leader == Some(position_of(self.shared.node))).then_some((consensus, view.term))
     }
 
     fn is_fit(&self) -> bool {
-        self.shared.nodes.borrow().clock_error(self.shared.node).is_none()
+        self.shared.nodes.borrow().is_fit()
     }
 
     async fn transfer(&self, to: usize) {
         if let Some((consensus, _)) = self.leadership()
-            && let Err(error) = consensus.transfer(to).await
+            && let Err(error) = consensus.transfer(position_of(to)).await
         {
-            tracing::warn!(node = self.shared.members[to].name, %error, "Cannot hand the primary role over.");
+            tracing::warn!(node = self.shared.name(to), %error, "Cannot hand the primary role over.");
         }
     }
 
@@ -134,6 +157,7 @@ impl Leader {
         let mut workers = crate::spawn(async move { working.store.run_workers(&until).await });
         let end = tokio::select! {
             end = self.serve(&primary, map.stage, stop) => end,
+            end = self.watch_pools(&primary, &map) => end,
             // A panic ends the process, as it does on one machine.
             Err(error) = &mut workers => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
@@ -152,6 +176,7 @@ impl Leader {
         match end {
             End::MovedTo(node) => self.transfer(node).await,
             End::Converted => finish_conversion(&primary, map).await?,
+            End::PoolChanges(pool, stage) => lock(&self.decided).advance(pool, stage),
             End::Deposed | End::StaleCaches | End::Stopping => {}
         }
         Ok(())
@@ -160,29 +185,75 @@ impl Leader {
     /// Gets a new term from Raft, fences the drives with it, and creates a store without any cached state.
     async fn begin(&self, consensus: Consensus, raft_term: u64) -> Result<(Arc<Primary>, ClusterMap), TermError> {
         let committed = consensus.read().await?.map(serde_json::from_value::<ClusterMap>).transpose()?;
-        let (nodes, layout) = (self.shared.nodes(), self.shared.layout);
+        let nodes = self.shared.nodes();
         let known = committed.into_iter().chain(nodes.latest_group().map(|group| group.map));
         let mut map = known.reduce(ClusterMap::later).ok_or(TermError::Formatting)?;
+        map.pools.merge(&lock(&self.decided));
+        if map.pools.of(self.shared.pool().id) != Some(PoolStage::Attached) {
+            self.move_elections(&consensus, &nodes, map).await?;
+            return Err(TermError::MovingElections);
+        }
+        for pool in map.pools.all_in(PoolStage::Leaving) {
+            map.pools.advance(pool, PoolStage::Removed);
+        }
+        let sets = map.pools.attached_sets(&nodes.topology)?;
+        let in_pool =
+            |pool, error| if nodes.topology.has_added_pools() { TermError::InPool(pool, error) } else { error.into() };
         if map.stage == Stage::Formatting {
-            if nodes.voting_drives() < layout.drives() {
+            if sets.iter().any(|set| nodes.voting_drives(*set) < set.layout.drives()) {
                 return Err(TermError::Formatting);
             }
             map.stage = Stage::Running;
         }
-        let quorum = map.quorum(layout);
-        if nodes.voting_drives() < quorum.read() {
-            return Err(TakeoverError::TooFewDrives { found: nodes.voting_drives(), needed: quorum.read() }.into());
+        for set in &sets {
+            check_set(&nodes, *set, &map).map_err(|error| in_pool(set.id.pool, error))?;
         }
         // The drives may have seen terms of an earlier Raft group.
         map.term = 1 + nodes.up().map(|(_, state)| state.fenced_term).fold(map.term, u64::max);
-        consensus.write(serde_json::to_value(&map)?).await?;
-        let fence = Fence { term: map.term, node: self.shared.node as u8 };
-        let drives = ClusterDrives::take_over(self.placement.clone(), fence, quorum).await?;
-        let store = self.standby.begin_term(&drives.term).await;
-        Ok((
-            Arc::new(Primary { store, requests: TaskTracker::new(), drives, term: map.term, consensus, raft_term }),
-            map,
-        ))
+        self.commit(&consensus, &map).await?;
+        let fence = Fence { term: map.term, node: self.shared.pool().fence_rank(self.shared.node) };
+        let mut takeovers = Vec::new();
+        for set in &sets {
+            let takeover = ClusterDrives::take_over(self.hosts.placement(*set), fence, map.quorum(set.layout));
+            takeovers.push(async move { takeover.await.map_err(|error| in_pool(set.id.pool, error)) });
+        }
+        let drives = try_join_all(takeovers).await?;
+        let pools = pool_terms(sets.iter().map(|set| set.id).zip(&drives));
+        let store = self.standby.begin_pools(&pools).await;
+        let (requests, formatting) = Default::default();
+        Ok((Arc::new(Primary { store, requests, drives, formatting, term: map.term, consensus, raft_term }), map))
+    }
+
+    /// Writes the map, and publishes it at once, so that every node knows a term's pools before it sees its primary.
+    async fn commit(&self, consensus: &Consensus, map: &ClusterMap) -> Result<(), TermError> {
+        consensus.write(serde_json::to_value(map)?).await?;
+        self.shared.update(|state| state.learn(map));
+        Ok(())
+    }
+
+    /// Names the Raft group that follows that of this leaving pool. No leader of this one begins a term afterwards.
+    async fn move_elections(&self, consensus: &Consensus, nodes: &Nodes, map: ClusterMap) -> Result<(), TermError> {
+        let own = nodes.own().group.as_ref().map(|group| group.id);
+        let own = own.filter(|own| own.pool == self.shared.pool().id && map.successor <= Some(*own));
+        let Some((own, pool)) = own.zip(pools::next_electing_pool(nodes)) else { return Ok(()) };
+        tracing::info!(pool, "Moving the elections to another pool.");
+        let successor = Some(GroupId { generation: own.generation + 1, pool, ..own });
+        self.commit(consensus, &ClusterMap { successor, ..map }).await
+    }
+
+    /// Lets the nodes of new pools format their drives, and returns once a pool can be attached or released.
+    async fn watch_pools(&self, primary: &Primary, map: &ClusterMap) -> End {
+        let objects = primary.store.objects();
+        while self.shared.topology.pools.len() > 1 && map.stage == Stage::Running {
+            sleep(POOLS_INTERVAL).await;
+            let stored = objects.load_pools().await;
+            let plan = stored.map(|stored| pools::plan(&self.shared.nodes(), &map.pools, &stored)).unwrap_or_default();
+            *lock(&primary.formatting) = plan.format;
+            if let Some((pool, stage)) = plan.change {
+                return End::PoolChanges(pool, stage);
+            }
+        }
+        std::future::pending().await
     }
 
     /// Offers the primary to requests until its term has to end.
@@ -193,8 +264,8 @@ impl Leader {
                 leased_at = Instant::now();
             }
             let leads = self.leadership().is_some_and(|(_, term)| term == primary.raft_term);
-            if !leads || leased_at.elapsed() > LEASE_GAP_MAX || primary.drives.check_fence().is_err() || !self.is_fit()
-            {
+            let is_fenced = primary.drives.iter().any(|drives| drives.check_fence().is_err());
+            if !leads || leased_at.elapsed() > LEASE_GAP_MAX || is_fenced || !self.is_fit() {
                 return End::Deposed;
             }
             if primary.store.objects().has_stale_caches() {
@@ -216,9 +287,19 @@ impl Leader {
     }
 }
 
+/// Checks that the takeover of a set could succeed, so that hopeless attempts do not use up terms.
+fn check_set(nodes: &Nodes, set: NodeSet, map: &ClusterMap) -> Result<(), TakeoverError> {
+    let (found, needed) = (set.nodes().filter_map(|node| nodes.state(node)).count(), set.layout.nodes / 2 + 1);
+    if found < needed {
+        return Err(TakeoverError::TooFewNodes { found, needed });
+    }
+    let (found, needed) = (nodes.voting_drives(set), map.quorum(set.layout).read());
+    if found < needed { Err(TakeoverError::TooFewDrives { found, needed }) } else { Ok(()) }
+}
+
 /// Raises the write quorum for the next term, if every write is on every drive. The smaller read quorum could miss any other.
 async fn finish_conversion(primary: &Primary, map: ClusterMap) -> Result<(), TermError> {
-    primary.drives.close();
+    primary.drives.iter().for_each(ClusterDrives::close);
     // The writes that were cut off record their misses.
     sleep(SETTLE_MAX).await;
     primary.store.objects().settle().await;

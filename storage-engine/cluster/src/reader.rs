@@ -1,8 +1,10 @@
 //! [`Readers`]: the store from which a node without a primary serves reads (commit protocol rule 40).
 //!
 //! Other nodes may still have a primary and change buckets or users. The whole store is therefore replaced every second.
-use crate::drives::{ClusterDrives, Placement};
+use crate::drives::{ClusterDrives, pool_terms};
+use crate::hosts::Hosts;
 use crate::shared::Shared;
+use futures::future::join_all;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_engine::node::{Standby, TermStore};
@@ -20,14 +22,14 @@ pub struct Reader {
     /// Why it cannot answer S3 requests.
     pub problem: Option<String>,
     created: Instant,
-    _drives: ClusterDrives,
+    _drives: Vec<ClusterDrives>,
 }
 
 pub struct Readers {
     pub shared: Arc<Shared>,
     pub standby: Arc<Standby>,
     /// Set once the node has opened its drives.
-    pub placement: OnceLock<Placement>,
+    pub hosts: OnceLock<Hosts>,
     pub current: Mutex<Option<Arc<Reader>>>,
 }
 
@@ -51,9 +53,14 @@ impl Readers {
 
     async fn create(&self) -> Option<Reader> {
         let nodes = self.shared.nodes();
-        let quorum = nodes.latest_group()?.map.quorum(self.shared.layout);
-        let drives = ClusterDrives::for_reading(self.placement.get()?.clone(), quorum).await;
-        let (store, created) = (self.standby.begin_reading(&drives.term), Instant::now());
+        let map = nodes.latest_group()?.map;
+        let sets = nodes.attached_sets().ok()?;
+        let hosts = self.hosts.get()?;
+        let attaching =
+            sets.iter().map(|set| ClusterDrives::for_reading(hosts.placement(*set), map.quorum(set.layout)));
+        let drives = join_all(attaching.collect::<Vec<_>>()).await;
+        let pools = pool_terms(sets.iter().map(|set| set.id).zip(&drives));
+        let (store, created) = (self.standby.begin_reading_pools(&pools), Instant::now());
         let problem = match timeout(LOAD_MAX, self.standby.load_for_reading(&store)).await {
             // Signatures and keys expire by the clock.
             _ if nodes.clock_error(nodes.own).is_some() => Some("this node's clock differs from the others".to_owned()),

@@ -1,9 +1,12 @@
 //! Describes the nodes for operators, and decides whether this one is ready for requests. Pure.
-use crate::Member;
+use crate::layout::pool_of;
 use crate::state::founding;
+use crate::state::pools::{self, PoolStage, Unconfigured};
 use crate::state::{NodeState, Nodes, Peer, Stage};
+use crate::{Member, NodePool, NodeSet};
 use std::collections::BTreeSet;
 use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
+use uuid::Uuid;
 
 /// Why a node should not get requests, and no other node should be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -18,17 +21,28 @@ pub enum NotReady {
     DriveMissing,
     #[error("waiting for the other nodes")]
     NoPrimary,
+    #[error("waiting for this node's pool to be attached; see `isthmus store nodes`")]
+    PoolNotAttached,
+    #[error("this node's pool has been removed from the store")]
+    PoolRemoved,
+    #[error("this node's configuration lacks a pool that the store still uses")]
+    PoolUnconfigured,
 }
 
 pub fn readiness(nodes: &Nodes) -> Result<(), NotReady> {
     let own = nodes.own();
     // After a restart of all nodes, waiting would protect nothing and would keep the store unavailable.
-    let has_caught_up = own.has_caught_up || nodes.up().all(|(_, state)| !state.has_caught_up);
+    let has_caught_up = own.has_caught_up || nodes.serving().all(|(_, state)| !state.has_caught_up);
     let is_cut_off = nodes.up().any(|(_, state)| state.role == NodeRole::Follower);
-    let can_read = nodes.voting_drives() >= nodes.layout.quorum().k && nodes.clock_error(nodes.own).is_none();
+    let can_read = nodes.has_readable_sets() && nodes.clock_error(nodes.own).is_none();
     let drives = if uses_up_redundancy(nodes) { Err(NotReady::DriveMissing) } else { Ok(()) };
+    let stage = nodes.stages().of(pool_of(nodes.own));
     match nodes.primary() {
         _ if own.is_stopping => Err(NotReady::Stopping),
+        None if own.store.is_none() => Err(NotReady::NoPrimary),
+        _ if stage.is_none() => Err(NotReady::PoolNotAttached),
+        _ if stage == Some(PoolStage::Removed) => Err(NotReady::PoolRemoved),
+        _ if nodes.attached_sets().is_err() => Err(NotReady::PoolUnconfigured),
         Some((_, primacy)) if primacy.is_unchecked => Err(NotReady::Unchecked),
         Some(_) if !has_caught_up => Err(NotReady::CatchingUp),
         Some(_) => drives,
@@ -42,10 +56,14 @@ pub fn readiness(nodes: &Nodes) -> Result<(), NotReady> {
 /// Whether this node must count as the one that may be down, which keeps a PodDisruptionBudget from evicting another.
 /// It stays ready if no intact node is left to take the requests.
 fn uses_up_redundancy(nodes: &Nodes) -> bool {
-    let is_intact = |state: &NodeState| state.voting_drives == nodes.layout.drives_per_node;
-    !is_intact(nodes.own())
-        && nodes.voting_drives() < nodes.layout.quorum().write() + nodes.layout.drives_per_node
-        && nodes.up().any(|(_, state)| is_intact(state) && state.has_caught_up && !state.is_stopping)
+    let is_intact =
+        |node, state: &NodeState| state.voting_drives == nodes.topology.pool_with(node).layout.drives_per_node;
+    let is_short = |set: NodeSet| {
+        nodes.own().voting_in(set) < set.layout.drives_per_node
+            && nodes.voting_drives(set) < set.layout.quorum().write() + set.layout.drives_per_node
+    };
+    nodes.topology.sets_of(nodes.own).any(is_short)
+        && nodes.serving().any(|(node, state)| is_intact(node, state) && state.has_caught_up && !state.is_stopping)
 }
 
 /// Whether the store has ever had a primary.
@@ -53,17 +71,22 @@ pub fn has_served(nodes: &Nodes) -> bool {
     nodes.up().any(|(_, state)| state.fenced_term > 0)
 }
 
-pub fn describe(nodes: &Nodes, members: &[Member]) -> ClusterReport {
-    let node = |(node, Member { name, address }): (usize, Member)| {
-        let (role, problems) = match &nodes.peers[node] {
-            Peer::Up { state, .. } => (state.role, node_problems(nodes, members, node, state)),
+pub fn describe(nodes: &Nodes) -> ClusterReport {
+    let topology = &nodes.topology;
+    let stages = nodes.stages();
+    let node = |(node, member): (usize, &Member)| {
+        let Member { name, address } = member.clone();
+        let (role, problems) = match &nodes.peers[&node] {
+            _ if stages.of(pool_of(node)) == Some(PoolStage::Removed) => (NodeRole::Removed, Vec::new()),
+            Peer::Up { state, .. } => (state.role, node_problems(nodes, node, state)),
             Peer::Down(why) => (NodeRole::Down, vec![why.clone()]),
             Peer::Refused(why) => (NodeRole::Refused, vec![why.clone()]),
         };
         let release = nodes.state(node).map(|state| state.release.clone());
-        let slots = nodes.layout.slots_of(node).map(|slot| slot as u32).collect();
+        let slots = topology.drives_of(node).map(|(set, slot)| set.drive_number(slot) as u32).collect();
+        let pool = topology.has_added_pools().then_some(pool_of(node));
         let started_millis = nodes.state(node).map(|state| state.started_millis);
-        NodeReport { name, address, role, release, started_millis, slots, problems }
+        NodeReport { name, address, pool, role, release, started_millis, slots, problems }
     };
     let mut problems = Vec::from_iter(nodes.primary().is_none().then(|| why_no_primary(nodes)));
     if nodes.latest_group().is_some_and(|group| group.map.stage == Stage::Converting) {
@@ -71,29 +94,52 @@ pub fn describe(nodes: &Nodes, members: &[Member]) -> ClusterReport {
             "the conversion ends once every drive is in sync; until then, losing a node may lose recent writes".into(),
         );
     }
+    if nodes.own().group.is_some() {
+        problems.extend(topology.pools.iter().filter_map(|pool| pool_problem(nodes, pool)));
+    }
     ClusterReport {
-        reporter: members[nodes.own].name.clone(),
-        primary: nodes.primary().map(|(node, _)| members[node].name.clone()),
+        reporter: topology.member(nodes.own).name.clone(),
+        primary: nodes.primary().map(|(node, _)| topology.member(node).name.clone()),
         term: nodes.up().map(|(_, state)| state.fenced_term).max().unwrap_or_default(),
-        nodes: members.iter().cloned().enumerate().map(node).collect(),
+        nodes: topology.members().map(node).collect(),
         problems,
     }
 }
 
-fn node_problems(nodes: &Nodes, members: &[Member], node: usize, state: &NodeState) -> Vec<String> {
+/// Says what a pool that joins or leaves is waiting for.
+fn pool_problem(nodes: &Nodes, pool: &NodePool) -> Option<String> {
+    let id = pool.id;
+    match nodes.stages().of(id) {
+        None => Some(match pools::check_new(nodes, pool) {
+            Err(obstacle) => format!("pool {id} is not attached yet: {obstacle}"),
+            Ok(()) => format!("pool {id} is not attached yet: it waits for the primary to set up its drives"),
+        }),
+        Some(PoolStage::Leaving) => Some(format!("pool {id} is handing the elections over; keep its nodes running")),
+        Some(PoolStage::Attached | PoolStage::Removed) => None,
+    }
+}
+
+fn node_problems(nodes: &Nodes, node: usize, state: &NodeState) -> Vec<String> {
     let mut problems = Vec::from_iter(state.raft_problem.clone());
+    let attached = nodes.stages().all_in(PoolStage::Attached);
+    if nodes.own().group.is_some() && !state.pools.is_empty() {
+        let lacking = attached.iter().filter(|pool| !state.pools.contains(pool));
+        problems.extend(lacking.map(|pool| Unconfigured(*pool).to_string()));
+    }
     let expected = nodes.own().store.or_else(|| founding::usual_store(nodes));
     let has_several = founding::first_group(nodes) == Err(founding::Obstacle::SeveralStores);
     for directory in &state.directories {
         match directory.store.filter(|store| has_several && Some(*store) != expected) {
+            Some(store) if expected.is_some_and(|own| is_in_other_set(nodes, node, own, store)) => problems
+                .push(format!("{} belongs to another erasure set of this store, and is not used", directory.path)),
             Some(store) => {
                 problems.push(format!("{} belongs to another store, {store}, and is not used", directory.path))
             }
             None => problems.extend(directory.problem.clone()),
         }
     }
-    let (voting, all) = (state.voting_drives, nodes.layout.drives_per_node);
-    if voting < all && problems.is_empty() && has_served(nodes) {
+    let (voting, all) = (state.voting_drives, nodes.topology.pool_with(node).layout.drives_per_node);
+    if voting < all && problems.is_empty() && has_served(nodes) && attached.contains(&pool_of(node)) {
         problems.push(format!("drives offline or being rebuilt: {} of {all}", all - voting));
     }
     if let Some(seconds) = nodes.clock_error(node) {
@@ -108,22 +154,36 @@ fn node_problems(nodes: &Nodes, members: &[Member], node: usize, state: &NodeSta
     for name in lacking.collect::<BTreeSet<_>>() {
         problems.push(format!("its master key {name} is missing, or differs from that of another node"));
     }
-    for other in state.unreachable.iter().filter(|other| nodes.state(**other).is_some()) {
-        problems.push(format!("it cannot connect to {}", members[*other].name));
+    let is_needed =
+        |other| nodes.state(other).is_some() && nodes.stages().of(pool_of(other)) != Some(PoolStage::Removed);
+    for other in state.unreachable.iter().filter(|other| is_needed(**other)) {
+        problems.push(format!("it cannot connect to {}", nodes.topology.member(*other).name));
     }
     problems
 }
 
+/// Whether a drive on `node` that seems to be of the store `found` is one of the store `own`, but in the wrong directory.
+fn is_in_other_set(nodes: &Nodes, node: usize, own: Uuid, found: Uuid) -> bool {
+    let is_own = |on_disk| nodes.topology.sets().any(|set| set.id.store_id(own) == on_disk);
+    nodes.topology.sets_of(node).any(|set| is_own(set.id.store_id(found)))
+}
+
 pub fn why_no_primary(nodes: &Nodes) -> String {
-    let (voters, needed) = (nodes.layout.voters(), nodes.layout.voters() / 2 + 1);
+    let (voters, needed) = (nodes.voters().len(), nodes.voters().len() / 2 + 1);
     let why = if nodes.own().store.is_none() {
         founding::first_group(nodes).map_or_else(|obstacle| obstacle.to_string(), |_| "it is being set up".into())
+    } else if let Err(unconfigured) = nodes.attached_sets() {
+        return unconfigured.to_string();
     } else if nodes.up().any(|(node, state)| node != nodes.own && state.role == NodeRole::Follower) {
         return "this node cannot reach the primary".into();
     } else if !nodes.has_majority(|_| true) {
-        format!("an election needs {needed} of the {voters} voting nodes")
+        let pool = nodes.electing_pool().filter(|_| nodes.topology.has_added_pools());
+        let of_pool = pool.map(|pool| format!(" of pool {}", pool.id)).unwrap_or_default();
+        format!("an election needs {needed} of the {voters} voting nodes{of_pool}")
     } else if let Some(problem) = nodes.up().find_map(|(_, state)| state.takeover_problem.clone()) {
         problem
+    } else if !nodes.stages().all_in(PoolStage::Leaving).is_empty() {
+        "the elections are moving to another pool".into()
     } else if has_served(nodes) && !nodes.has_majority(|state| state.is_voter || state.group.is_none()) {
         "too many nodes have lost their drives; if those cannot be brought back, run `isthmus store recover`".into()
     } else {
@@ -135,16 +195,23 @@ pub fn why_no_primary(nodes: &Nodes) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Layout;
+    use crate::Topology;
 
     #[test]
     fn during_an_election_only_a_node_with_a_failed_drive_is_unready() {
         let up = |voting_drives| {
-            let state =
-                NodeState { role: NodeRole::Waiting, voting_drives, has_caught_up: true, ..NodeState::default() };
+            let state = NodeState {
+                role: NodeRole::Waiting,
+                voting_drives,
+                has_caught_up: true,
+                store: Some(Uuid::nil()),
+                ..NodeState::default()
+            };
             Peer::Up { state: state.into(), clock_ahead_seconds: 0 }
         };
-        let seen_by = |own| Nodes { layout: Layout::new(4, 2, None).unwrap(), own, peers: [1, 2, 2, 2].map(up).into() };
+        let members = ["a", "b", "c", "d"].map(|name| Member { name: name.into(), address: format!("{name}:1") });
+        let topology = || Topology::new(&members, 2, None, &[]).unwrap().into();
+        let seen_by = |own| Nodes { topology: topology(), own, peers: (0..).zip([1, 2, 2, 2].map(up)).collect() };
         assert_eq!(readiness(&seen_by(0)), Err(NotReady::DriveMissing));
         assert_eq!(readiness(&seen_by(1)), Ok(()));
     }

@@ -82,15 +82,17 @@ pub async fn follow(
             readers.release();
         }
         route.send_if_modified(|route| std::mem::replace(route, next) != *route);
-        let drives = readers.placement.get().map(|placement| {
-            let host = &placement.host;
-            let has_caught_up = nodes.primary().is_some_and(|(_, primacy)| host.has_caught_up(&primacy.in_sync));
-            (host.fence().term, host.voting_drives(), has_caught_up)
-        });
-        let (fenced_term, voting_drives, has_caught_up) = drives.unwrap_or_default();
+        let hosts = || readers.hosts.get().into_iter().flat_map(|hosts| hosts.by_set.values());
+        let fenced_term = hosts().map(|host| host.fence().term).max().unwrap_or_default();
+        let voting_by_set: Vec<usize> = hosts().map(|host| host.voting_drives()).collect();
+        // Missing directories have nothing to catch up with, but those of a new pool are about to be created.
+        let has_caught_up = !voting_by_set.is_empty()
+            && nodes.stages().of(shared.pool().id).is_some()
+            && nodes.primary().is_some_and(|(_, primacy)| hosts().all(|host| host.has_caught_up(&primacy.in_sync)));
         shared.update(|state| {
             (state.role, state.primacy) = (role, primacy);
-            (state.fenced_term, state.voting_drives) = (fenced_term, voting_drives);
+            (state.fenced_term, state.voting_drives) = (fenced_term, voting_by_set.iter().sum());
+            state.voting_by_set = voting_by_set;
             state.has_caught_up |= has_caught_up;
         });
         tokio::select! {
@@ -114,8 +116,9 @@ pub async fn review(shared: &Shared, standby: &Standby) {
     loop {
         sleep(REVIEW_INTERVAL).await;
         publish_configuration(shared, standby);
-        let mut report = shared.report();
-        let problems = [report.nodes.swap_remove(shared.node).problems, report.problems].concat();
+        let report = shared.report();
+        let own = report.nodes.into_iter().filter(|node| node.name == report.reporter);
+        let problems: Vec<String> = own.flat_map(|node| node.problems).chain(report.problems).collect();
         logged.retain(|problem| problems.contains(problem));
         for problem in problems.iter().filter(|problem| previous.contains(*problem)) {
             if !logged.contains(problem) {

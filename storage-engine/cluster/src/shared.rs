@@ -1,9 +1,7 @@
 //! [`Shared`]: the settings and the state that the control thread and the request tasks of a node both use.
-use crate::drives::DriveNetwork;
 use crate::net::{self, Agreement, Hello, NodeTls, Protocols, Purpose, RELEASE, Socket};
 use crate::state::{GroupId, NodeState, Nodes, Peer, key_id};
-use crate::{Layout, Member, report};
-use async_trait::async_trait;
+use crate::{NodePool, Topology, report};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -13,10 +11,9 @@ use storage_engine::object::cluster::{ClusterReport, ClusterView};
 use tokio::sync::{Notify, watch};
 
 pub struct Shared {
-    pub layout: Layout,
-    /// This node's position in `members`.
+    pub topology: Arc<Topology>,
+    /// This node's ID.
     pub node: usize,
-    pub members: Vec<Member>,
     pub site: String,
     pub protocols: Protocols,
     pub tls: NodeTls,
@@ -33,6 +30,16 @@ pub struct Shared {
 }
 
 impl Shared {
+    /// Returns this node's pool.
+    pub fn pool(&self) -> &NodePool {
+        self.topology.pool_with(self.node)
+    }
+
+    /// Returns the name of a configured node.
+    pub fn name(&self, node: usize) -> &str {
+        &self.topology.member(node).name
+    }
+
     /// Returns the current state of all nodes.
     pub fn nodes(&self) -> Nodes {
         self.nodes.borrow().clone()
@@ -45,7 +52,7 @@ impl Shared {
             change(&mut state);
             let is_changed = state != **nodes.own();
             if is_changed {
-                nodes.peers[self.node] = Peer::Up { state: Arc::new(state), clock_ahead_seconds: 0 };
+                nodes.peers.insert(self.node, Peer::Up { state: Arc::new(state), clock_ahead_seconds: 0 });
             }
             is_changed
         });
@@ -72,18 +79,15 @@ impl Shared {
 
     /// Returns the hello for a connection to the node `called`.
     pub fn hello(&self, called: usize) -> Hello {
-        let agreement = Agreement {
-            site: self.site.clone(),
-            names: self.members.iter().map(|member| member.name.clone()).collect(),
-            layout: self.layout,
-            called: self.members[called].name.clone(),
-            store: self.nodes.borrow().own().store,
-        };
+        let store = self.nodes.borrow().own().store;
+        let agreement = Agreement::new(self.site.clone(), &self.topology, self.node, called, store);
         Hello { protocols: self.protocols, release: RELEASE.into(), agreement: Some(agreement), purpose: None }
     }
 
     pub async fn dial(&self, node: usize, purpose: Purpose) -> io::Result<Socket> {
-        Box::pin(net::connect(&self.members[node].address, &self.tls, self.hello(node), purpose)).await
+        // A request can come from a node whose pool is not configured here.
+        let (_, member) = self.topology.members().find(|(id, _)| *id == node).ok_or(io::ErrorKind::NotFound)?;
+        Box::pin(net::connect(&member.address, &self.tls, self.hello(node), purpose)).await
     }
 
     /// Connects to a node, but gives up as soon as it is known to be down.
@@ -96,30 +100,14 @@ impl Shared {
     }
 }
 
-#[async_trait]
-impl DriveNetwork for Shared {
-    async fn connect(&self, node: usize) -> io::Result<Socket> {
-        self.dial_while_up(node, Purpose::Drives).await
-    }
-
-    fn is_up(&self, node: usize) -> bool {
-        let nodes = self.nodes.borrow();
-        nodes.state(node).is_some_and(|state| state.store == nodes.own().store)
-    }
-
-    fn name(&self, node: usize) -> String {
-        self.members[node].name.clone()
-    }
-}
-
 impl ClusterView for Shared {
     fn report(&self) -> ClusterReport {
-        report::describe(&self.nodes(), &self.members)
+        report::describe(&self.nodes())
     }
 
     fn nodes_without_key(&self, name: &str, fingerprint: &str) -> Vec<String> {
         let (nodes, key) = (self.nodes(), key_id(name, fingerprint));
-        let lacking = nodes.up().filter(|(node, state)| *node != self.node && !state.master_keys.contains(&key));
-        lacking.map(|(node, _)| self.name(node)).collect()
+        let lacking = nodes.serving().filter(|(node, state)| *node != self.node && !state.master_keys.contains(&key));
+        lacking.map(|(node, _)| self.name(node).to_owned()).collect()
     }
 }

@@ -2,22 +2,31 @@
 //!
 //! These types are sent and saved as JSON. Adjacent releases ignore the fields that they do not know.
 pub mod founding;
+pub mod pools;
 
-use crate::Layout;
+use crate::layout::{FIRST_POOL, pool_of};
+use crate::{Layout, NodePool, NodeSet, Topology};
+use pools::{PoolStage, PoolStages};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_engine::clock::SKEW_MAX_MILLIS;
 use storage_engine::object::cluster::NodeRole;
+use storage_engine::object::pools::PoolId;
 use storage_engine::quorum::SetQuorum;
 use uuid::Uuid;
 
-/// The cluster map, which Raft replicates. Its term and its stage only ever increase.
+/// The cluster map, which Raft replicates. Each of its fields only ever increases, so any two copies can be merged.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ClusterMap {
     /// The last term that was given to a primary.
     pub term: u64,
     pub stage: Stage,
+    #[serde(default, skip_serializing_if = "PoolStages::is_empty")]
+    pub pools: PoolStages,
+    /// The Raft group to which a leaving pool has last handed the elections.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor: Option<GroupId>,
     /// The fields of a later release, which are preserved.
     #[serde(flatten)]
     pub unknown: serde_json::Map<String, serde_json::Value>,
@@ -35,25 +44,41 @@ pub enum Stage {
 }
 
 impl ClusterMap {
+    pub fn new(stage: Stage) -> ClusterMap {
+        ClusterMap { term: 0, stage, pools: PoolStages::default(), successor: None, unknown: Default::default() }
+    }
+
     pub fn quorum(&self, layout: Layout) -> SetQuorum {
         if self.stage == Stage::Converting { layout.on_one_machine().into() } else { layout.quorum() }
     }
 
-    /// Returns the later of two maps.
+    /// Returns the later of two maps, with everything that either knows about pools.
     pub fn later(self, other: ClusterMap) -> ClusterMap {
-        if (other.stage, other.term) > (self.stage, self.term) { other } else { self }
+        let (mut later, earlier) =
+            if (other.stage, other.term) > (self.stage, self.term) { (other, self) } else { (self, other) };
+        later.pools.merge(&earlier.pools);
+        later.successor = later.successor.max(earlier.successor);
+        later
     }
 }
 
 /// Identifies a Raft group. A node leaves its group for a greater one of the same store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct GroupId {
-    /// The number of times that the store was recovered.
+    /// The number of times that the store was recovered, or has moved its elections to another pool.
     pub generation: u64,
     pub id: Uuid,
+    /// The pool whose nodes form the group.
+    #[serde(default = "first_pool")]
+    pub pool: PoolId,
 }
 
-/// A node's Raft group, and the last map that the node knows.
+/// Returns the pool that is meant by a release that names none.
+pub fn first_pool() -> PoolId {
+    FIRST_POOL
+}
+
+/// The Raft group that a node belongs to or follows, and the last map that the node knows.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Group {
     pub store: Uuid,
@@ -83,6 +108,8 @@ pub struct Primacy {
     pub in_sync: Vec<u64>,
     /// Whether the store refuses S3 requests until its replicator has checked it.
     pub is_unchecked: bool,
+    /// The new pools whose nodes may format their empty directories.
+    pub formatting: Vec<PoolId>,
 }
 
 /// What a node tells the others.
@@ -107,6 +134,10 @@ pub struct NodeState {
     /// The highest term that has fenced the node's drives.
     pub fenced_term: u64,
     pub voting_drives: usize,
+    /// The voting drives in each of the node's sets. A release that knows only one set leaves it empty.
+    pub voting_by_set: Vec<usize>,
+    /// The pools in the node's configuration. A release that knows only one pool leaves it empty.
+    pub pools: Vec<PoolId>,
     /// Whether the node's drives have been in sync at some time since it started.
     pub has_caught_up: bool,
     pub primacy: Option<Primacy>,
@@ -115,6 +146,18 @@ pub struct NodeState {
     pub accounts_digest: String,
     pub raft_problem: Option<String>,
     pub takeover_problem: Option<String>,
+}
+
+impl NodeState {
+    /// Returns the node's voting drives in one of its sets.
+    pub fn voting_in(&self, set: NodeSet) -> usize {
+        self.voting_by_set.get(set.index_on_node).copied().unwrap_or(self.voting_drives)
+    }
+
+    /// Adds what `map` says to the map that the node publishes.
+    pub fn learn(&mut self, map: &ClusterMap) {
+        self.group = self.group.take().map(|group| Group { map: group.map.later(map.clone()), ..group });
+    }
 }
 
 /// What is known about one node.
@@ -132,16 +175,16 @@ pub enum Peer {
 /// All nodes, as one of them sees them.
 #[derive(Clone, Debug)]
 pub struct Nodes {
-    pub layout: Layout,
+    pub topology: Arc<Topology>,
     pub own: usize,
-    /// Indexed by node. This node is always up.
-    pub peers: Vec<Peer>,
+    /// By node ID. This node is always up.
+    pub peers: BTreeMap<usize, Peer>,
 }
 
 impl Nodes {
     /// Returns the state of a node that is up.
     pub fn state(&self, node: usize) -> Option<&Arc<NodeState>> {
-        match self.peers.get(node)? {
+        match self.peers.get(&node)? {
             Peer::Up { state, .. } => Some(state),
             Peer::Down(_) | Peer::Refused(_) => None,
         }
@@ -153,13 +196,54 @@ impl Nodes {
 
     /// Iterates over the nodes that are up, including this one.
     pub fn up(&self) -> impl Iterator<Item = (usize, &NodeState)> {
-        (0..self.peers.len()).filter_map(|node| Some((node, &**self.state(node)?)))
+        self.peers.keys().filter_map(|&node| Some((node, &**self.state(node)?)))
+    }
+
+    /// Iterates over the nodes of the attached pools that are up. Nodes that join or leave must not outvote them.
+    pub fn serving(&self) -> impl Iterator<Item = (usize, &NodeState)> {
+        let stages = self.stages();
+        self.up().filter(move |(node, _)| stages.of(pool_of(*node)) == Some(PoolStage::Attached))
+    }
+
+    fn groups(&self) -> impl Iterator<Item = &Group> {
+        self.up().filter_map(|(_, state)| state.group.as_ref()).filter(|group| Some(group.store) == self.own().store)
+    }
+
+    fn latest_group_id(&self) -> Option<GroupId> {
+        self.groups().flat_map(|group| [Some(group.id), group.map.successor]).flatten().max()
+    }
+
+    /// Returns the latest stage that any node knows of each pool.
+    pub fn stages(&self) -> PoolStages {
+        let mut stages = PoolStages::default();
+        self.groups().for_each(|group| stages.merge(&group.map.pools));
+        stages
+    }
+
+    /// Returns the sets of the attached pools, unless this node cannot know where all of them are.
+    pub fn attached_sets(&self) -> Result<Vec<NodeSet>, pools::Unconfigured> {
+        self.stages().attached_sets(&self.topology)
+    }
+
+    /// Returns the pool that holds the elections, if it is configured.
+    pub fn electing_pool(&self) -> Option<&NodePool> {
+        self.topology.pool(self.latest_group_id().map_or(FIRST_POOL, |group| group.pool))
+    }
+
+    /// Returns the nodes that elect the primary.
+    pub fn voters(&self) -> std::ops::Range<usize> {
+        self.electing_pool().map(NodePool::voters).unwrap_or_default()
     }
 
     /// Whether a majority of the voting positions is up and satisfies `counts`.
     pub fn has_majority(&self, counts: impl Fn(&NodeState) -> bool) -> bool {
-        self.up().filter(|(node, state)| *node < self.layout.voters() && counts(state)).count() * 2
-            > self.layout.voters()
+        self.electing_pool().is_some_and(|pool| self.has_majority_in(pool, |_, state| counts(state)))
+    }
+
+    /// Whether a majority of a pool's voting positions is up and satisfies `counts`.
+    pub fn has_majority_in(&self, pool: &NodePool, counts: impl Fn(usize, &NodeState) -> bool) -> bool {
+        let counted = pool.voters().filter(|node| self.state(*node).is_some_and(|state| counts(*node, state)));
+        counted.count() * 2 > pool.voters().len()
     }
 
     /// Returns the node that claims the latest term.
@@ -171,13 +255,22 @@ impl Nodes {
 
     /// Returns the latest group of this node's store, with the latest map that any node knows.
     pub fn latest_group(&self) -> Option<Group> {
-        let groups = self.up().filter_map(|(_, state)| state.group.clone());
-        let groups = groups.filter(|group| Some(group.store) == self.own().store);
-        groups.reduce(|a, b| Group { store: a.store, id: a.id.max(b.id), map: a.map.later(b.map) })
+        let map = self.groups().map(|group| group.map.clone()).reduce(ClusterMap::later)?;
+        Some(Group { store: self.own().store?, id: self.latest_group_id()?, map })
     }
 
-    pub fn voting_drives(&self) -> usize {
-        self.up().map(|(_, state)| state.voting_drives).sum()
+    pub fn voting_drives(&self, set: NodeSet) -> usize {
+        set.nodes().filter_map(|node| self.state(node)).map(|state| state.voting_in(set)).sum()
+    }
+
+    /// Whether every attached set has enough voting drives to decode its objects.
+    pub fn has_readable_sets(&self) -> bool {
+        self.attached_sets().is_ok_and(|sets| sets.iter().all(|set| self.voting_drives(*set) >= set.layout.quorum().k))
+    }
+
+    /// Whether this node's clock and configuration allow it to be the primary.
+    pub fn is_fit(&self) -> bool {
+        self.clock_error(self.own).is_none() && self.attached_sets().is_ok()
     }
 
     /// Returns by how many seconds a node's clock is ahead of the median, if it disagrees with at least half of the nodes.
@@ -186,29 +279,34 @@ impl Nodes {
             Peer::Up { clock_ahead_seconds, .. } => Some(*clock_ahead_seconds),
             Peer::Down(_) | Peer::Refused(_) => None,
         };
-        let own = ahead(&self.peers[node])?;
-        let differences = self.peers.iter().filter_map(ahead).map(|other| own.saturating_sub(other));
+        let own = ahead(&self.peers[&node])?;
+        let differences =
+            self.serving().filter_map(|(other, _)| ahead(&self.peers[&other])).map(|other| own.saturating_sub(other));
         let mut large: Vec<i64> =
             differences.filter(|seconds| seconds.unsigned_abs() > SKEW_MAX_MILLIS / 1000).collect();
         large.sort_unstable();
-        (large.len() * 2 >= self.up().count()).then(|| large[large.len() / 2])
+        large.get(large.len() / 2).copied().filter(|_| large.len() * 2 >= self.serving().count())
     }
 
     /// Whether this node lacks a master key that most nodes have, so that it could not decrypt their objects.
     pub fn lacks_usual_key(&self) -> bool {
-        let holders = |key: &String| self.up().filter(|(_, state)| state.master_keys.contains(key)).count();
-        self.missing_keys(self.own()).into_iter().any(|key| holders(key) * 2 > self.up().count())
+        let holders = |key: &String| self.serving().filter(|(_, state)| state.master_keys.contains(key)).count();
+        self.missing_keys(self.own()).into_iter().any(|key| holders(key) * 2 > self.serving().count())
     }
 
     /// Returns the master keys that some node has, but not the one in `state`.
     pub fn missing_keys(&self, state: &NodeState) -> BTreeSet<&String> {
-        self.up().flat_map(|(_, other)| &other.master_keys).filter(|key| !state.master_keys.contains(key)).collect()
+        self.serving()
+            .flat_map(|(_, other)| &other.master_keys)
+            .filter(|key| !state.master_keys.contains(key))
+            .collect()
     }
 
     /// Returns the node that should be the next primary. During a rollout, the one that started last is already updated.
     pub fn successor(&self) -> Option<usize> {
         let candidates =
             self.up().filter(|(node, state)| *node != self.own && state.is_candidate && !state.is_stopping);
+        let candidates = candidates.filter(|(node, _)| pool_of(*node) == pool_of(self.own));
         candidates.max_by_key(|(_, state)| (state.has_caught_up, state.started_millis)).map(|(node, _)| node)
     }
 }

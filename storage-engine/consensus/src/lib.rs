@@ -113,7 +113,8 @@ impl Consensus {
         })
     }
 
-    /// Initialises the group. Only one node may call this. It does nothing on a node that has a log or a vote.
+    /// Initialises the group. It does nothing on a node that has a log or a vote. If several voters call it, they write the
+    /// same first entry and compete in the election.
     ///
     /// # Errors
     /// Fails on a learner, or if the state cannot be saved.

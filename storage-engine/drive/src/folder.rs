@@ -69,9 +69,9 @@ impl DriveFolder {
         DriveFolder { dirs, index: slot, slot, layout, shared, late: Mutex::default() }
     }
 
-    /// Shifts the slot, for a node whose first directory belongs to `first_slot`.
-    pub fn starting_at(self, first_slot: usize) -> Self {
-        DriveFolder { slot: first_slot + self.index, ..self }
+    /// Sets the slot, for a node whose directories are only a part of a set, or belong to several.
+    pub fn in_slot(self, slot: usize) -> Self {
+        DriveFolder { slot, ..self }
     }
 
     fn late(&self) -> MutexGuard<'_, Option<LateStep>> {
@@ -267,7 +267,7 @@ pub fn top_level_paths(dir: &Path) -> Vec<PathBuf> {
     if holds_drive(dir) { names.map(|name| dir.join(name)).collect() } else { Vec::new() }
 }
 
-fn holds_drive(dir: &Path) -> bool {
+pub(crate) fn holds_drive(dir: &Path) -> bool {
     FILES[3..].iter().any(|name| dir.join(name).exists())
 }
 

@@ -31,12 +31,15 @@ pub struct ClusterReport {
 pub struct NodeReport {
     pub name: String,
     pub address: String,
+    /// The node's pool. It is absent while the store has only pool 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pool: Option<u8>,
     pub role: NodeRole,
     /// The node's release, or `None` if it cannot be reached.
     pub release: Option<String>,
     /// When the node started, in Unix milliseconds, or `None` if it cannot be reached.
     pub started_millis: Option<u64>,
-    /// The slots of the node's drives.
+    /// The store-wide numbers of the node's drives.
     pub slots: Vec<u32>,
     /// Why the node is down or refused, or what an operator must fix there.
     pub problems: Vec<String>,
@@ -58,6 +61,8 @@ pub enum NodeRole {
     Refused,
     /// It does not answer.
     Down,
+    /// Its pool has been removed, and nothing depends on it. It can be switched off.
+    Removed,
     /// A later release has reported a role that this one does not know.
     #[default]
     #[serde(other)]
@@ -74,6 +79,7 @@ impl NodeRole {
             NodeRole::Waiting => "waiting",
             NodeRole::Refused => "refused",
             NodeRole::Down => "down",
+            NodeRole::Removed => "removed",
             NodeRole::Unknown => "unknown",
         }
     }

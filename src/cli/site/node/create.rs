@@ -22,6 +22,7 @@ pub(super) fn first(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<(V
     let members = members_from_here(args)?;
     let drives_per_node = site::given_drives(args).map_err(Error::msg)?.len().max(1);
     members::check(&members, drives_per_node, None).context("--drives")?;
+    members::check(&members, drives_per_node, args.cluster.parity).context("--parity")?;
     let (access_key, secret_key) = site::credentials().map_err(Error::msg)?;
     let users = json!([{ "access_key": access_key, "secret_key_file": "secret-key" }]);
     let buckets = args.bucket.iter().map(|name| json!({ "name": name, "versioning": true })).collect();
@@ -32,6 +33,7 @@ pub(super) fn first(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<(V
         drives_per_node,
         settings: [("users".to_owned(), users), ("buckets".to_owned(), buckets), ("console".to_owned(), json!({}))]
             .into_iter()
+            .chain(args.cluster.parity.map(|parity| ("parity".to_owned(), parity.into())))
             .collect(),
         files: [("secret-key".to_owned(), secret_key)].into(),
         ..NodeToken::default()
@@ -58,7 +60,7 @@ pub(super) fn join(args: &Args, dir: &Path, token: &NodeToken, typed: &Typed) ->
     for path in token.named_files().iter().map(Path::new).filter(|path| path.is_absolute()) {
         ensure!(path.is_file(), "the site needs the file {}; copy it from another node", path.display());
     }
-    let position = members::position(&token.members, args.cluster.node.as_deref())?;
+    let position = members::position(&token.all_members(), args.cluster.node.as_deref())?;
     Ok(create(args, dir, token, position, typed)?.1)
 }
 
@@ -69,6 +71,11 @@ pub(super) fn convert(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
     again::check(args, dir, &file, typed).map_err(Error::msg)?;
     let members = members_from_here(args)?;
     let all = &settings.store.drives;
+    let is_one_set = settings.store.pools.is_empty() && all.len() <= storage_engine::drive::open::DRIVES_MAX;
+    ensure!(
+        is_one_set,
+        "cannot convert a site that has store.pools or several erasure sets; replicate it to a new site"
+    );
     let (drives, nodes) = (all.len(), members.len());
     ensure!(drives.is_multiple_of(nodes), "the site's {drives} drives cannot be divided equally among {nodes} nodes");
     let drives_per_node = drives / nodes;
@@ -131,7 +138,8 @@ fn create<'a>(
 ) -> anyhow::Result<(NewNode<'a>, Vec<TcpListener>)> {
     let full = site::absolute_dir(dir).map_err(Error::msg)?;
     let drives = drives(args, &full, token, position)?;
-    let member = &token.members[position];
+    let all = token.all_members();
+    let member = &all[position];
     let host = match &args.address {
         Some(host) => site::checked_host(host, typed).map_err(Error::msg)?,
         None => members::host(member).into(),
@@ -139,14 +147,15 @@ fn create<'a>(
     let _node_port = bind_node_port(member)?;
     let [s3, peer, admin, console] = site::ports(args, typed).map_err(Error::msg)?;
     let replicator = NewReplicator { peer_listen: peer.local_addr()?, admin_listen: admin.local_addr()? };
-    let probes = bind_probes(args, replicator.admin_listen, &token.members)?;
+    let probes = bind_probes(args, replicator.admin_listen, &all)?;
     let (s3_listen, admin_listen) = (s3.local_addr()?, probes.local_addr()?);
     let console = token.settings.get("console").is_some_and(|section| section.is_object()).then_some(console);
     let console_listen = console.as_ref().map(TcpListener::local_addr).transpose()?;
     let node = NewNode { dir, token, position, drives, s3_listen, console_listen, admin_listen, host };
     validate(&node)?;
-    node.write((position == 0).then_some(replicator))?;
-    let mut reserved = if position == 0 { vec![s3, probes, peer, admin] } else { vec![s3, probes] };
+    let is_first = token.members.first() == Some(member);
+    node.write(is_first.then_some(replicator))?;
+    let mut reserved = if is_first { vec![s3, probes, peer, admin] } else { vec![s3, probes] };
     reserved.extend(console);
     Ok((node, reserved))
 }
@@ -163,16 +172,21 @@ fn drives(args: &Args, dir: &Path, token: &NodeToken, position: usize) -> anyhow
     if paths.is_empty() {
         paths.push(dir.join(format!("drives/{position}")));
     }
-    let (given, each) = (paths.len(), token.drives_per_node);
+    let topology = token.topology()?;
+    let own = &token.all_members()[position];
+    let (node, _) = topology.members().find(|(_, member)| *member == own).context("the node is in no pool")?;
+    let (given, each) = (paths.len(), topology.drives_of(node).count());
+    let nodes = if token.pools.is_empty() { "all nodes" } else { "all nodes of a pool" };
     ensure!(
         given == each,
-        "--drives: all nodes need the same number of drives, which is {each}, but this one has {given}"
+        "--drives: {nodes} need the same number of drives, which is {each}, but this one has {given}"
     );
-    for (path, slot) in paths.iter().zip(position * each..) {
+    for (path, (set, slot)) in paths.iter().zip(topology.drives_of(node)) {
+        let slot = set.drive_number(slot);
         let drive = path.display();
         match folder::inspect(path) {
-            Ok(block) if token.store == Some(block.store.to_string()) => {
-                let found = usize::from(block.slot);
+            Ok(block) if token.store == Some(set.id.store_id(block.store).to_string()) => {
+                let found = set.drive_number(block.slot.into());
                 ensure!(
                     found == slot,
                     "--drives: {drive} is drive {found} of the store, but drive {slot} belongs here"

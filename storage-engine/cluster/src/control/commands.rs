@@ -29,14 +29,14 @@ pub async fn execute(shared: &Shared, command: Command) -> Answer {
 }
 
 async fn move_primary(shared: &Shared, to: Option<String>) -> Answer {
-    let names: Vec<&str> = shared.members.iter().map(|member| member.name.as_str()).collect();
+    let names: Vec<&str> = shared.topology.members().map(|(_, member)| member.name.as_str()).collect();
     if let Some(unknown) = to.as_deref().filter(|to| !names.contains(to)) {
         return Answer::Failed(format!("no node is named {unknown:?}; the nodes are {}", names.join(", ")));
     }
     let candidates = |nodes: &Nodes| -> Vec<usize> {
         nodes.up().filter(|(_, state)| state.is_candidate).map(|(node, _)| node).collect()
     };
-    let name = |node: usize| shared.members[node].name.as_str();
+    let name = |node: usize| shared.name(node);
     let target = |nodes: &Nodes| match &to {
         Some(to) => candidates(nodes).into_iter().find(|node| name(*node) == to),
         None => nodes.successor(),
@@ -71,7 +71,7 @@ async fn move_primary(shared: &Shared, to: Option<String>) -> Answer {
 }
 
 fn is_settled(nodes: &Nodes) -> bool {
-    nodes.up().all(|(_, state)| state.role != NodeRole::Waiting)
+    nodes.serving().all(|(_, state)| state.role != NodeRole::Waiting)
 }
 
 async fn recover(shared: &Shared) -> Answer {
@@ -84,24 +84,27 @@ async fn recover(shared: &Shared) -> Answer {
         .until(&|nodes| nodes.primary().is_some() && nodes.own().role != NodeRole::ReadOnly && is_settled(nodes))
         .await;
     let all_follow =
-        |nodes: &Nodes| nodes.up().all(|(_, state)| matches!(state.role, NodeRole::Primary | NodeRole::Follower));
+        |nodes: &Nodes| nodes.serving().all(|(_, state)| matches!(state.role, NodeRole::Primary | NodeRole::Follower));
     drop(timeout(FOLLOW_MAX, shared.until(&all_follow)).await);
     Answer::Done(shared.report())
 }
 
 fn recovery_obstacle(nodes: &Nodes, is_running: bool) -> Option<String> {
-    let (found, needed) = (nodes.voting_drives(), nodes.layout.quorum().k);
+    let sets = match nodes.attached_sets() {
+        Ok(sets) => sets,
+        Err(unconfigured) => return Some(unconfigured.to_string()),
+    };
+    let mut drives = sets.into_iter().map(|set| (nodes.voting_drives(set), set.layout.quorum().k));
     Some(if nodes.up().any(|(_, state)| matches!(state.role, NodeRole::Primary | NodeRole::Follower)) {
         "the store has a primary, and needs no recovery".into()
     } else if !nodes.has_majority(|state| state.store.is_some()) {
         "too few nodes are up; start a replacement with empty drives for each lost node first".into()
-    } else if found < needed {
+    } else if let Some((found, needed)) = drives.find(|(found, needed)| found < needed) {
         format!("only {found} of the {needed} drives needed to rebuild the data are left")
-    } else if !is_running || nodes.own >= nodes.layout.voters() || nodes.clock_error(nodes.own).is_some() {
-        format!(
-            "this node cannot become the primary; run the command on another of the first {}",
-            nodes.layout.voters()
-        )
+    } else if !is_running || !nodes.voters().contains(&nodes.own) || nodes.clock_error(nodes.own).is_some() {
+        let others = nodes.voters().filter(|node| *node != nodes.own);
+        let names: Vec<&str> = others.map(|node| nodes.topology.member(node).name.as_str()).collect();
+        format!("this node cannot become the primary; run the command on one of {}", names.join(", "))
     } else {
         return None;
     })

@@ -1,9 +1,9 @@
-//! [`Directories`]: surveys a node's drive directories, formats those of a new store, and keeps the Raft state in each.
+//! [`Directories`]: surveys a node's drive directories, formats those of a new pool, and keeps the Raft state in each.
 //!
 //! The state is `cluster/state.json`. Of its copies, the one with the latest group and the highest serial number counts.
-use crate::lock;
 use crate::shared::Shared;
 use crate::state::{Directory, Group};
+use crate::{NodeSet, lock};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -31,10 +31,10 @@ const COPIES_GRACE: Duration = Duration::from_millis(20);
 /// The content of the state file.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Saved {
-    /// The node's position in the member list. The state of another node is never used.
+    /// The node's ID. The state of another node is never used.
     pub node: usize,
     pub serial: u64,
-    /// The group, with the map that it had when this node joined.
+    /// The group, with the map that it had when this node joined. A node outside the group keeps the map current.
     pub group: Group,
     pub is_founder: bool,
     pub raft: Option<serde_json::Value>,
@@ -44,8 +44,7 @@ pub struct Saved {
 struct Place {
     path: PathBuf,
     slot: usize,
-    /// The layout of the store, apart from its ID.
-    layout: SetLayout,
+    set: NodeSet,
     /// Held while a thread uses the directory, so that a hung one takes only one thread.
     turn: Arc<tokio::sync::Mutex<()>>,
     saved: Mutex<Option<Saved>>,
@@ -68,8 +67,8 @@ impl Place {
         let saved = parsed.and_then(Result::ok);
         let (drive_of, usable) = match folder::inspect(&self.path) {
             Ok(block) => {
-                let layout = SetLayout { store: block.store, ..self.layout };
-                (Some(block.store), layout.check(&block, self.slot, &self.path))
+                let store = self.set.id.store_id(block.store);
+                (Some(store), self.set.on_disk(store).check(&block, self.slot, &self.path))
             }
             Err(OpenError::Empty { .. } | OpenError::Missing { .. }) => (None, mounts::check(&self.path)),
             Err(error) => (None, Err(error)),
@@ -117,7 +116,7 @@ impl Place {
         }
         fs::create_dir_all(&self.path)?;
         let _lock = folder::lock(&self.path).map_err(io::Error::other)?;
-        let SetLayout { drives, parity, .. } = self.layout;
+        let SetLayout { store, drives, parity } = self.set.on_disk(store);
         let mut block = Superblock::new(store, entropy::id(), entropy::id(), self.slot as u8, drives, parity);
         block.store(&disk::Directory::new(&self.path))
     }
@@ -137,12 +136,10 @@ pub struct Directories {
 
 impl Directories {
     pub fn new(shared: Arc<Shared>, paths: Vec<PathBuf>) -> Directories {
-        let layout =
-            SetLayout { store: Uuid::nil(), drives: shared.layout.drives() as u8, parity: shared.layout.parity as u8 };
-        let place = |(path, slot)| {
-            Arc::new(Place { path, slot, layout, turn: Arc::default(), saved: Mutex::default(), warning: Once::new() })
+        let place = |(path, (set, slot))| {
+            Arc::new(Place { path, slot, set, turn: Arc::default(), saved: Mutex::default(), warning: Once::new() })
         };
-        let places = paths.into_iter().zip(shared.layout.slots_of(shared.node)).map(place).collect();
+        let places = paths.into_iter().zip(shared.topology.drives_of(shared.node)).map(place).collect();
         Directories { shared, places, latest: Arc::default() }
     }
 
@@ -206,7 +203,7 @@ impl Directories {
         result
     }
 
-    /// Formats the empty directories as drives of a new store.
+    /// Formats the empty directories as drives of a new store or pool.
     pub async fn format(&self, store: Uuid) -> io::Result<()> {
         for place in &self.places {
             timeout(SAVE_MAX, place.blocking(move |place| place.format(store)))

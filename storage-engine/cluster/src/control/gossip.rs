@@ -74,16 +74,16 @@ async fn next_heartbeat(socket: &mut Socket) -> io::Result<Heartbeat> {
 }
 
 fn set(shared: &Shared, index: usize, peer: Peer) {
-    let before = shared.nodes.borrow().peers[index].clone();
+    let before = shared.nodes.borrow().peers[&index].clone();
     if before == peer {
         return;
     }
-    let node = &shared.members[index].name;
+    let node = shared.name(index);
     match (&before, &peer) {
         (Peer::Up { .. }, Peer::Down(error)) => tracing::warn!(node, error, "A node is down."),
         (Peer::Down(_) | Peer::Refused(_), Peer::Up { .. }) => tracing::info!(node, "A node is up."),
         (_, Peer::Refused(error)) => tracing::error!(node, error, "A node does not match this one, and is refused."),
         _ => {}
     }
-    shared.nodes.send_modify(|nodes| nodes.peers[index] = peer);
+    shared.nodes.send_modify(|nodes| drop(nodes.peers.insert(index, peer)));
 }

@@ -1,10 +1,14 @@
 //! Runs this node's part of the Raft group: joins or founds it, restarts it after a failure, and leaves it for a later one.
+//!
+//! The group consists of the nodes of one pool. Those of the other pools only observe it.
 use super::directories::{Directories, Saved};
 use super::transport::RaftClient;
+use crate::layout::{FIRST_POOL, position_of};
 use crate::lock;
 use crate::shared::Shared;
 use crate::state::founding;
-use crate::state::{ClusterMap, Group, GroupId, Stage};
+use crate::state::pools::{self, PoolStage};
+use crate::state::{ClusterMap, Group, GroupId, Nodes, Stage};
 use async_trait::async_trait;
 use std::io;
 use std::sync::atomic::Ordering;
@@ -21,13 +25,16 @@ const RESTART_PAUSE: Duration = Duration::from_secs(2);
 const STUCK_TICKS: u32 = 200;
 /// A node that lacks a master key is a candidate only after this many ticks without a primary.
 const LAST_RESORT_TICKS: u32 = 100;
+/// When a pool takes over the elections, each voter gives the one before it this many ticks to found the group.
+const FOUNDER_TICKS: usize = 10;
 
 /// Takes part in the store's Raft group until the future is dropped.
 pub async fn run(shared: &Arc<Shared>, directories: &Arc<Directories>) {
     let mut saved = first_state(shared, directories).await;
     loop {
+        let is_member = saved.group.id.pool == shared.pool().id;
         let file = Arc::new(StateFile { directories: directories.clone(), saved: Mutex::new(saved) });
-        let ended = take_part(shared, &file).await;
+        let ended = if is_member { take_part(shared, &file).await } else { observe(shared, &file).await };
         shared.update(|state| (state.is_voter, state.is_candidate) = (false, false));
         if let Some((_, consensus)) = shared.consensus.send_replace(None) {
             consensus.shutdown().await;
@@ -35,7 +42,8 @@ pub async fn run(shared: &Arc<Shared>, directories: &Arc<Directories>) {
         saved = match ended {
             Ok(next) => next,
             Err(error) => {
-                shared.update(|state| state.raft_problem = Some(format!("it cannot take part in elections: {error}")));
+                let task = if is_member { "take part in elections" } else { "prepare its drive directories" };
+                shared.update(|state| state.raft_problem = Some(format!("it cannot {task}: {error}")));
                 sleep(RESTART_PAUSE).await;
                 let saved = lock(&file.saved).clone();
                 later_group(shared, saved.group.id).unwrap_or(saved)
@@ -66,11 +74,61 @@ async fn first_state(shared: &Shared, directories: &Directories) -> Saved {
             let store = store.unwrap_or_else(entropy::id);
             tracing::info!(%store, ?stage, "Setting up the store on all nodes.");
             shared.update(|state| state.store = Some(store));
-            let map = ClusterMap { term: 0, stage, unknown: Default::default() };
-            return blank(shared, Group { store, id: GroupId { generation: 0, id: entropy::id() }, map }, true);
+            let id = GroupId { generation: 0, id: entropy::id(), pool: FIRST_POOL };
+            return blank(shared, Group { store, id, map: ClusterMap::new(stage) }, true);
         }
         sleep(TICK).await;
     }
+}
+
+/// Tells the other nodes which group and map this one knows, and whom it cannot reach.
+fn publish(shared: &Shared, nodes: &Nodes, group: &Group) {
+    shared.update(|state| {
+        // The primary publishes its changes itself, and may be ahead.
+        if let Some(previous) = state.group.replace(group.clone()) {
+            state.learn(&previous.map);
+        }
+        state.raft_problem = None;
+        state.unreachable = nodes.peers.keys().copied().filter(|node| nodes.state(*node).is_none()).collect();
+    });
+}
+
+/// Follows the map of another pool's group until a later group replaces that, and returns this node's state for it.
+async fn observe(shared: &Shared, file: &StateFile) -> io::Result<Saved> {
+    let mut saved = lock(&file.saved).clone();
+    let mut written = None;
+    loop {
+        let nodes = shared.nodes();
+        if let Some(latest) = nodes.latest_group() {
+            saved.group.map = saved.group.map.later(latest.map);
+        }
+        publish(shared, &nodes, &saved.group);
+        if let Some(later) = later_group(shared, saved.group.id) {
+            return Ok(later);
+        }
+        // The node of a new pool writes nothing until the primary asks for it.
+        if saved.group.map.pools.of(shared.pool().id).is_none() {
+            let lacks_drive = nodes.own().directories.iter().any(|directory| !directory.has_drive);
+            if lacks_drive && pools::may_format(&nodes, shared.pool().id) {
+                tracing::info!(pool = shared.pool().id, "Formatting this node's drives for a new pool.");
+                file.directories.format(saved.group.store).await?;
+                file.directories.survey().await;
+            }
+        } else if written.as_ref() != Some(&saved.group) {
+            saved.serial += 1;
+            *lock(&file.saved) = saved.clone();
+            file.directories.save(saved.clone(), false).await?;
+            written = Some(saved.group.clone());
+        }
+        sleep(TICK).await;
+    }
+}
+
+/// Whether a leaving pool has handed the elections to `group`, which has had no term yet and could elect a leader now.
+fn awaits_founder(nodes: &Nodes, group: &Group) -> bool {
+    group.map.successor == Some(group.id)
+        && !nodes.stages().all_in(PoolStage::Leaving).is_empty()
+        && nodes.has_majority(|state| state.group.as_ref().is_some_and(|joined| joined.id == group.id))
 }
 
 /// Runs Raft until this node has to change to another group, and returns its state for that one.
@@ -88,13 +146,16 @@ async fn take_part(shared: &Arc<Shared>, file: &Arc<StateFile>) -> io::Result<Sa
         file.directories.survey().await;
     }
     let transport = Arc::new(RaftClient::new(shared.clone(), group.id));
-    let options = Options { id: shared.node, nodes: shared.layout.nodes, saved: raft, transport, store: file.clone() };
+    let position = position_of(shared.node);
+    let options =
+        Options { id: position, nodes: shared.pool().members.len(), saved: raft, transport, store: file.clone() };
     let consensus = Consensus::start(options).await.map_err(io::Error::other)?;
     shared.consensus.send_replace(Some((group.id, consensus.clone())));
     if is_founder {
         consensus.found().await.map_err(io::Error::other)?;
     }
     let mut stuck_ticks = 0;
+    let mut unfounded_ticks = 0;
     let mut vacant_ticks = 0u32;
     loop {
         let view = consensus.view().borrow().clone();
@@ -106,30 +167,35 @@ async fn take_part(shared: &Arc<Shared>, file: &Arc<StateFile>) -> io::Result<Sa
         }
         stuck_ticks = if shared.is_responsive.swap(false, Ordering::Relaxed) { 0 } else { stuck_ticks + 1 };
         let nodes = shared.nodes();
-        let is_fit = nodes.clock_error(shared.node).is_none() && stuck_ticks < STUCK_TICKS;
+        if !view.is_voter && nodes.voters().contains(&shared.node) && awaits_founder(&nodes, &group) {
+            unfounded_ticks += 1;
+            if unfounded_ticks > position * FOUNDER_TICKS {
+                consensus.found().await.map_err(io::Error::other)?;
+            }
+        }
+        let is_fit = nodes.is_fit() && stuck_ticks < STUCK_TICKS;
         // A node whose new address the others do not know yet could win an election, but nobody could forward to it.
         let is_reachable = nodes.has_majority(|state| !state.unreachable.contains(&shared.node));
         vacant_ticks = if nodes.primary().is_some() { 0 } else { vacant_ticks.saturating_add(1) };
         let yields = nodes.lacks_usual_key() && vacant_ticks < LAST_RESORT_TICKS;
         let is_candidate = is_fit && is_reachable && !yields && !nodes.own().is_stopping;
         consensus.set_candidate(is_candidate);
-        shared.update(|state| {
-            (state.group, state.raft_problem) = (Some(group.clone()), None);
-            (state.is_voter, state.is_candidate) = (view.is_voter, view.is_voter && is_candidate);
-            state.unreachable = (0..nodes.peers.len()).filter(|node| nodes.state(*node).is_none()).collect();
-        });
-        if let Some(successor) = nodes.successor().filter(|_| !is_fit && view.leader == Some(shared.node)) {
+        shared.update(|state| (state.is_voter, state.is_candidate) = (view.is_voter, view.is_voter && is_candidate));
+        publish(shared, &nodes, &group);
+        if let Some(successor) = nodes.successor().filter(|_| !is_fit && view.leader == Some(position)) {
             // If this fails, the next tick tries again.
-            drop(consensus.transfer(successor).await);
+            drop(consensus.transfer(position_of(successor)).await);
         }
         if let Some(later) = later_group(shared, group.id) {
-            tracing::warn!("The store has been recovered. This node joins its new Raft group.");
+            if later.group.id.pool == group.id.pool {
+                tracing::warn!("The store has been recovered. This node joins its new Raft group.");
+            }
             return Ok(later);
         }
         if timeout(TICK, shared.recover.notified()).await.is_ok() {
             tracing::warn!("Recovering the store with a new Raft group.");
             let latest = shared.nodes().latest_group().unwrap_or(group);
-            let id = GroupId { generation: latest.id.generation + 1, id: entropy::id() };
+            let id = GroupId { generation: latest.id.generation + 1, id: entropy::id(), pool: shared.pool().id };
             return Ok(blank(shared, Group { id, ..latest }, true));
         }
     }

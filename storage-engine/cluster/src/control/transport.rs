@@ -31,10 +31,10 @@ pub async fn serve(shared: &Shared, group: GroupId, mut socket: Socket) -> io::R
 }
 
 /// Sends the Raft messages of one group.
-pub struct RaftClient(Vec<Arc<Pool>>);
+pub struct RaftClient(Vec<Arc<Connections>>);
 
 /// The connections to one node.
-struct Pool {
+struct Connections {
     shared: Arc<Shared>,
     group: GroupId,
     node: usize,
@@ -49,13 +49,18 @@ enum Turn {
 
 impl RaftClient {
     pub fn new(shared: Arc<Shared>, group: GroupId) -> RaftClient {
-        let pool =
-            |node| Pool { shared: shared.clone(), group, node, idle: Mutex::default(), dialling: Arc::default() };
-        RaftClient((0..shared.layout.nodes).map(pool).map(Arc::new).collect())
+        let peer = |node| Connections {
+            shared: shared.clone(),
+            group,
+            node,
+            idle: Mutex::default(),
+            dialling: Arc::default(),
+        };
+        RaftClient(shared.pool().nodes().map(peer).map(Arc::new).collect())
     }
 }
 
-impl Pool {
+impl Connections {
     fn take_idle(&self) -> Option<Turn> {
         let mut idle = lock(&self.idle);
         idle.retain(|(since, _)| since.elapsed() < IDLE_MAX);
@@ -89,14 +94,14 @@ impl Pool {
 #[async_trait]
 impl Transport for RaftClient {
     async fn call(&self, node: usize, request: Vec<u8>) -> io::Result<Vec<u8>> {
-        let pool = self.0.get(node).ok_or(io::ErrorKind::NotFound)?.clone();
-        let turn = pool.turn().await;
+        let peer = self.0.get(node).ok_or(io::ErrorKind::NotFound)?.clone();
+        let turn = peer.turn().await;
         let (answer, reply) = oneshot::channel();
         let exchange = crate::spawn(async move {
             let result = tokio::select! {
                 biased;
-                () = pool.shared.until_down(node) => Err(io::ErrorKind::NotConnected.into()),
-                result = pool.exchange(turn, &request, || answer.is_closed()) => result,
+                () = peer.shared.until_down(peer.node) => Err(io::ErrorKind::NotConnected.into()),
+                result = peer.exchange(turn, &request, || answer.is_closed()) => result,
             };
             drop(answer.send(result));
         });

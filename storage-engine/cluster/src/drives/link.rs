@@ -124,8 +124,8 @@ impl Links {
     }
 
     pub fn nodes_up(&self) -> usize {
-        let Placement { layout, node, network, .. } = &self.placement;
-        (0..layout.nodes).filter(|other| other == node || network.is_up(*other)).count()
+        let Placement { layout, network, .. } = &self.placement;
+        (0..layout.nodes).filter(|node| self.placement.host_of(*node).is_some() || network.is_up(*node)).count()
     }
 
     /// Returns the sessions that exist now.
@@ -160,7 +160,7 @@ impl Links {
     }
 
     async fn begin(&self, node: usize) -> io::Result<Arc<Link>> {
-        let Placement { network, host, .. } = &self.placement;
+        let network = &self.placement.network;
         let resumes = self.members.list().is_some();
         let greeting = self.fence.map_or(Greeting::Read, |fence| Greeting::Lead { fence, resumes });
         let begun = |reply| match reply {
@@ -170,7 +170,7 @@ impl Links {
             }
             refusal => Err(io::Error::other(self.note_refusal(refusal))),
         };
-        let route = if node == self.placement.node {
+        let route = if let Some(host) = self.placement.host_of(node) {
             let (reply, session) = host.greet(greeting).await;
             begun(reply)?;
             Route::Local(session.ok_or(io::ErrorKind::ConnectionRefused)?)

@@ -22,7 +22,7 @@ const JOIN_BITS: u32 = 24;
 pub struct Fence {
     /// A counter that starts at 1, and increases with every takeover.
     pub term: u64,
-    /// The primary's position in the member list. It orders two primaries that got the same term from different Raft groups.
+    /// A number for the primary's node. It orders two primaries that got the same term from different Raft groups.
     pub node: u8,
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use storage_engine::drive::DriveSlot;
 use storage_engine::drive::interface::DriveMirror;
 use storage_engine::drive::slot::SlotState;
+use storage_engine::object::pools::{Pool, SetId};
 use storage_engine::object::{Term, Watchdog};
 use storage_engine::quorum::SetQuorum;
 use tokio::runtime::Handle;
@@ -24,13 +25,32 @@ const GRACE: Duration = Duration::from_millis(250);
 /// How often a slot without a drive is tried again for direct transfers.
 const REATTACH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// One node's position in a store, and its ways to all drives.
+/// One node's ways to the drives of an erasure set.
 #[derive(Clone)]
 pub struct Placement {
     pub layout: Layout,
-    pub node: usize,
-    pub host: Arc<DriveHost>,
+    /// The node's position among those of the set, and its drives there. `None` if it has none in this set.
+    pub local: Option<(usize, Arc<DriveHost>)>,
     pub network: Arc<dyn DriveNetwork>,
+}
+
+impl Placement {
+    /// Returns this node's drives if it is the set's node `node`.
+    pub(super) fn host_of(&self, node: usize) -> Option<&Arc<DriveHost>> {
+        self.local.as_ref().filter(|(own, _)| *own == node).map(|(_, host)| host)
+    }
+}
+
+/// Groups the drives of several sets, which must be in order, into the pools that the object layer expects.
+pub fn pool_terms<'a>(sets: impl IntoIterator<Item = (SetId, &'a ClusterDrives)>) -> Vec<Pool<Term>> {
+    let mut pools: Vec<Pool<Term>> = Vec::new();
+    for (set, drives) in sets {
+        match pools.last_mut().filter(|pool| pool.id == set.pool) {
+            Some(pool) => pool.sets.push(drives.term.clone()),
+            None => pools.push(Pool { id: set.pool, sets: vec![drives.term.clone()] }),
+        }
+    }
+    pools
 }
 
 /// Why a node has not become the primary.
@@ -44,7 +64,7 @@ pub enum TakeoverError {
     TooFewDrives { found: usize, needed: usize },
 }
 
-/// The drives of all nodes, for one term. When it is dropped, heartbeats stop and lost sessions are not renewed.
+/// The drives of one erasure set, for one term. When it is dropped, heartbeats stop and lost sessions are not renewed.
 pub struct ClusterDrives {
     pub term: Term,
     links: Arc<Links>,
@@ -83,6 +103,8 @@ impl ClusterDrives {
 
     /// Attaches the drives that can be reached, without changing them.
     pub async fn for_reading(placement: Placement, quorum: SetQuorum) -> ClusterDrives {
+        // This node may not know that a conversion has ended, which raises the read quorum if the parity is low.
+        let quorum = std::cmp::max_by_key(placement.layout.quorum(), quorum, |quorum| quorum.read());
         let needed = quorum.read().max(quorum.k).div_ceil(placement.layout.drives_per_node);
         let mut drives = ClusterDrives::connect(Links::new(placement, None), quorum, needed).await;
         drives.attach().await;
@@ -118,7 +140,8 @@ impl ClusterDrives {
     /// Begins the sessions, and waits for `needed` of them unless fewer nodes are up.
     async fn connect(links: Links, quorum: SetQuorum, needed: usize) -> ClusterDrives {
         let Links { ref placement, fence, .. } = links;
-        let Placement { layout, node, .. } = *placement;
+        let layout = placement.layout;
+        let local_slots = placement.local.as_ref().map(|(node, _)| layout.slots_of(*node)).unwrap_or_default();
         let up = links.nodes_up();
         let links = Arc::new(links);
         let keepers = (0..layout.nodes).map(|node| crate::spawn(links.clone().keep(node))).collect();
@@ -127,8 +150,7 @@ impl ClusterDrives {
             let is_deposed = || links.deposed_by.borrow().is_some();
             drop(timeout(limit, current.wait_for(|all| all.iter().flatten().count() >= wanted || is_deposed())).await);
         }
-        let term =
-            Term { slots: Vec::new(), quorum, epoch: fence.map(Fence::epoch), local_slots: layout.slots_of(node) };
+        let term = Term { slots: Vec::new(), quorum, epoch: fence.map(Fence::epoch), local_slots };
         ClusterDrives { term, links, keepers }
     }
 

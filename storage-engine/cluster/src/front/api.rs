@@ -53,6 +53,8 @@ impl Front {
                     () = self.shared.until_down(node) => {}
                 }
             }
+            // The replicator should look for a node that is part of the store.
+            Route::ReadOnly if self.shared.nodes().serving().all(|(node, _)| node != self.shared.node) => {}
             Route::ReadOnly => {
                 let Some(reader) = self.readers.get().await else { return };
                 let ends = async { drop(timeout(READ_ONLY_MAX, self.until_changed(&Route::ReadOnly)).await) };

@@ -19,8 +19,7 @@ const TRANSFER_MAX: Duration = Duration::from_secs(120);
 impl AuditArchive for Front {
     async fn store(&self, file: ArchivedFile, mut body: Body) -> Result<(), Error> {
         // Two nodes can begin a file in the same second.
-        let file =
-            ArchivedFile { name: format!("{}/{}", self.shared.members[self.shared.node].name, file.name), ..file };
+        let file = ArchivedFile { name: format!("{}/{}", self.shared.name(self.shared.node), file.name), ..file };
         let Route::To(node) = self.usable_route(Instant::now()).await else { return self.store_here(file, body).await };
         let send = async {
             let mut socket = self.shared.dial_while_up(node, Purpose::Audit(file)).await?;

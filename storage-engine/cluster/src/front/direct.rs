@@ -6,10 +6,11 @@ mod delegate;
 
 use super::Front;
 use super::forward::{Forwarded, Origin, SharedBody};
-use crate::drives::ClusterDrives;
-use crate::lock;
+use crate::drives::{ClusterDrives, pool_terms};
 use crate::net::{self, HELLO_MAX, Socket};
+use crate::{Topology, lock};
 use delegate::{Failure, LENGTH, Order, Outcome};
+use futures::future::join_all;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Body as _, Incoming};
@@ -20,7 +21,9 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use storage_engine::entropy;
+use storage_engine::object::Objects;
 use storage_engine::object::direct::DIRECT_BYTES_MIN;
+use storage_engine::object::pools::SetId;
 use storage_engine::s3::direct;
 use tokio::sync::{OnceCell, oneshot};
 use tokio::time::timeout;
@@ -30,17 +33,16 @@ pub struct Transfers {
     /// It starts at random, so that an order for a request of an earlier process finds no ticket.
     next_ticket: AtomicU64,
     offered: Mutex<BTreeMap<u64, oneshot::Sender<Socket>>>,
-    drives: OnceCell<ClusterDrives>,
-}
-
-impl Default for Transfers {
-    fn default() -> Transfers {
-        let next_ticket = u64::from_le_bytes(entropy::secret()).into();
-        Transfers { next_ticket, offered: Mutex::default(), drives: OnceCell::new() }
-    }
+    drives: BTreeMap<SetId, OnceCell<ClusterDrives>>,
 }
 
 impl Transfers {
+    pub fn new(topology: &Topology) -> Transfers {
+        let next_ticket = u64::from_le_bytes(entropy::secret()).into();
+        let drives = topology.sets().map(|set| (set.id, OnceCell::new())).collect();
+        Transfers { next_ticket, offered: Mutex::default(), drives }
+    }
+
     /// Passes the primary's connection to the request with this ticket, if that is still waiting.
     pub fn deliver(&self, ticket: u64, socket: Socket) {
         drop(lock(&self.offered).remove(&ticket).map(|request| request.send(socket)));
@@ -109,6 +111,21 @@ impl Front {
         Forwarded::Answered(response)
     }
 
+    /// Returns an object layer for the shards of all attached sets, unless this node cannot use them yet.
+    async fn objects_for_shards(&self) -> Option<Objects> {
+        let hosts = self.readers.hosts.get()?;
+        let sets = self.shared.nodes.borrow().attached_sets().ok()?;
+        let mut attaching = Vec::new();
+        for set in sets {
+            let drives = self.transfers.drives.get(&set.id)?;
+            attaching.push(async move {
+                (set.id, drives.get_or_init(|| ClusterDrives::for_shards(hosts.placement(set))).await)
+            });
+        }
+        let pools = pool_terms(join_all(attaching).await);
+        Some(self.readers.standby.objects().for_pools(&pools))
+    }
+
     /// Carries out the primary's order. `transferred` is set before the primary learns of it, and so before it responds.
     async fn follow_order(
         &self,
@@ -117,11 +134,9 @@ impl Front {
         transferred: &mut Option<Transferred>,
     ) -> Option<()> {
         let order = net::receive::<Order>(&mut socket).await.ok()?;
-        let Some(placement) = self.readers.placement.get() else {
+        let Some(objects) = self.objects_for_shards().await else {
             return net::send(&mut socket, &Outcome::Declined).await.ok();
         };
-        let drives = self.transfers.drives.get_or_init(|| ClusterDrives::for_shards(placement.clone())).await;
-        let objects = self.readers.standby.objects().for_term(&drives.term);
         match order {
             Order::Read(order) => {
                 let body = direct::download(&objects, order).await?;

@@ -1,6 +1,7 @@
 //! Answers MinIO's health probes from what this node knows about the others, so that they need no primary. Pure.
+use crate::NodeSet;
 use crate::report::{self, NotReady};
-use crate::state::{Nodes, Peer, Stage};
+use crate::state::{NodeState, Nodes, Stage};
 use s3s::HttpResponse;
 use storage_engine::s3::{HealthCheck, HealthProbe};
 
@@ -22,23 +23,21 @@ pub fn answer(nodes: &Nodes, probe: HealthProbe) -> Option<HttpResponse> {
 }
 
 fn can_read(nodes: &Nodes) -> bool {
-    nodes.voting_drives() >= nodes.layout.quorum().k
+    nodes.has_readable_sets()
         && (nodes.primary().is_some() || report::has_served(nodes) && nodes.clock_error(nodes.own).is_none())
 }
 
 /// Whether the other nodes alone would pass `check`.
 fn can_stop(nodes: &Nodes, check: HealthCheck) -> bool {
-    let mut others = nodes.clone();
-    for (node, state) in nodes.up() {
-        if node == nodes.own || state.is_stopping || !state.has_caught_up {
-            others.peers[node] = Peer::Down(String::new());
-        }
-    }
-    let quorum = nodes.layout.quorum();
-    let is_enough = if check == HealthCheck::Write {
-        others.voting_drives() >= quorum.write() && others.has_majority(|state| state.is_voter)
-    } else {
-        others.voting_drives() >= quorum.k
+    let stays = |node, state: &NodeState| node != nodes.own && !state.is_stopping && state.has_caught_up;
+    let has_drives = |set: NodeSet| {
+        let staying = nodes.up().filter(|(node, state)| set.nodes().contains(node) && stays(*node, state));
+        let quorum = set.layout.quorum();
+        let needed = if check == HealthCheck::Write { quorum.write() } else { quorum.k };
+        staying.map(|(_, state)| state.voting_in(set)).sum::<usize>() >= needed
     };
+    let can_elect = |pool| nodes.has_majority_in(pool, |node, state| stays(node, state) && state.is_voter);
+    let is_enough = nodes.attached_sets().is_ok_and(|sets| sets.into_iter().all(has_drives))
+        && (check != HealthCheck::Write || nodes.electing_pool().is_some_and(can_elect));
     is_enough && nodes.latest_group().is_some_and(|group| group.map.stage == Stage::Running)
 }

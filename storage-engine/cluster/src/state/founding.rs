@@ -1,6 +1,7 @@
 //! Decides which store a starting node belongs to, and when a Raft group may be founded. Pure.
 //!
 //! A node writes nothing before it has decided, so a wrong disk or a wrong member list does no harm.
+use crate::layout::{FIRST_POOL, pool_of};
 use crate::state::{Directory, Nodes, Stage};
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -25,6 +26,10 @@ pub enum Obstacle {
          run every node once with --new-store"
     )]
     Vanished,
+    #[error("no drive of the store was found; mount its disks. A new store must begin with pool 1, in cluster.members")]
+    NoFirstPool,
+    #[error("the drives come from one machine, and only a store with one pool and one erasure set can be converted")]
+    SeveralSets,
 }
 
 fn directories(nodes: &Nodes) -> impl Iterator<Item = (usize, &Directory)> {
@@ -33,17 +38,29 @@ fn directories(nodes: &Nodes) -> impl Iterator<Item = (usize, &Directory)> {
 
 /// Returns the store that most directories belong to.
 pub fn usual_store(nodes: &Nodes) -> Option<Uuid> {
-    let stores: Vec<Uuid> = directories(nodes).filter_map(|(_, directory)| directory.store).collect();
+    usual_store_among(nodes, |_| true)
+}
+
+fn usual_store_among(nodes: &Nodes, counts: impl Fn(usize) -> bool) -> Option<Uuid> {
+    let counted = directories(nodes).filter(|(node, _)| counts(*node));
+    let stores: Vec<Uuid> = counted.filter_map(|(_, directory)| directory.store).collect();
     stores.iter().copied().find(|store| stores.iter().filter(|other| *other == store).count() * 2 > stores.len())
 }
 
 /// Returns the store whose Raft group this node should join. One node's word is only enough if all nodes are up.
+///
+/// The node's own pool is asked first, so that the disks of a new pool cannot outvote it.
 pub fn store_to_join(nodes: &Nodes) -> Option<Uuid> {
-    let store = usual_store(nodes)?;
-    let of_store = || directories(nodes).filter(|(_, directory)| directory.store == Some(store));
-    let witnesses: BTreeSet<usize> = of_store().map(|(node, _)| node).collect();
-    let is_certain = witnesses.len() >= 2 || nodes.up().count() == nodes.layout.nodes;
-    (is_certain && of_store().any(|(_, directory)| directory.has_raft_state)).then_some(store)
+    let is_witnessed = |store: &Uuid, needed: usize| {
+        let of_store = || directories(nodes).filter(|(_, directory)| directory.store == Some(*store));
+        let witnesses: BTreeSet<usize> = of_store().map(|(node, _)| node).collect();
+        witnesses.len() >= needed && of_store().any(|(_, directory)| directory.has_raft_state)
+    };
+    let needed = if nodes.up().count() == nodes.peers.len() { 1 } else { 2 };
+    let of_own_pool = usual_store_among(nodes, |node| pool_of(node) == pool_of(nodes.own));
+    of_own_pool
+        .filter(|store| is_witnessed(store, 2))
+        .or_else(|| usual_store(nodes).filter(|store| is_witnessed(store, needed)))
 }
 
 /// Returns the stage in which the first Raft group begins, and its store unless that is new.
@@ -56,7 +73,8 @@ pub fn first_group(nodes: &Nodes) -> Result<(Stage, Option<Uuid>), Obstacle> {
     if all().any(|directory| directory.has_raft_state) || nodes.up().any(|(_, state)| state.store.is_some()) {
         return Err(Obstacle::HasGroup);
     }
-    if all().count() < nodes.layout.drives() {
+    let first = nodes.topology.pool(FIRST_POOL).ok_or(Obstacle::NoFirstPool)?;
+    if all().count() < nodes.topology.sets().map(|set| set.layout.drives()).sum() {
         return Err(Obstacle::NodeMissing);
     }
     if all().any(|directory| directory.problem.is_some())
@@ -64,10 +82,11 @@ pub fn first_group(nodes: &Nodes) -> Result<(Stage, Option<Uuid>), Obstacle> {
     {
         return Err(Obstacle::NodeUnfit);
     }
-    let (found, needed) = (all().filter(|directory| directory.has_drive).count(), nodes.layout.quorum().k);
+    let (found, needed) = (all().filter(|directory| directory.has_drive).count(), first.layout.set.quorum().k);
     match stores.first() {
         None if nodes.up().any(|(_, state)| state.had_store) => Err(Obstacle::Vanished),
         None => Ok((Stage::Formatting, None)),
+        Some(_) if nodes.topology.sets().count() > 1 => Err(Obstacle::SeveralSets),
         Some(_) if found < needed => Err(Obstacle::TooFewDrives { found, needed }),
         Some(store) => Ok((Stage::Converting, Some(*store))),
     }

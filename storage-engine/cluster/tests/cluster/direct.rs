@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use storage_test_support::s3::{Answer, Call, Payload, crc32, etag, md5};
 
 /// Sends a request, and checks that the primary has handled no more than its own two shards, which are half of the body.
-async fn directly(cluster: &Cluster, [primary, follower]: [usize; 2], request: &[u8]) -> Answer {
+pub async fn directly(cluster: &Cluster, [primary, follower]: [usize; 2], request: &[u8]) -> Answer {
     cluster.take_traffic(primary);
     let answer = send(cluster.s3(follower), request).await.expect(200);
     let share = cluster.take_traffic(primary) as f64 / content("large").len() as f64;

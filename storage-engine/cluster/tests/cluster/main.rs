@@ -4,5 +4,7 @@
 mod direct;
 mod failures;
 mod forwarding;
+mod low_parity;
+mod pools;
 mod rig;
 mod setup;

@@ -1,4 +1,4 @@
-//! [`Cluster`]: four nodes with two drives each. Every connection between two nodes passes a relay that can fall silent.
+//! [`Cluster`]: by default, four nodes with two drives each. Every connection between two nodes passes a relay that can fall silent.
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use storage_cluster::admin::{self, Command, CommandError};
-use storage_cluster::{ClusterHandle, ClusterNode, ClusterSettings, Member, PROTOCOLS, Protocols};
+use storage_cluster::{ClusterHandle, ClusterNode, ClusterSettings, Member, PROTOCOLS, PoolSettings, Protocols};
 use storage_engine::api::serve::ApiSettings;
 use storage_engine::clock::{Clock, SystemClock};
 use storage_engine::config::{BucketSettings, Settings, User};
 use storage_engine::identity::IdentityFiles;
 use storage_engine::node::{OpenOptions, Standby, StoreNode};
+use storage_engine::object::Objects;
 use storage_engine::object::cluster::{ClusterReport, NodeRole};
 use storage_engine::version::Origin;
 use storage_test_support::s3::{ACCESS_KEY, Answer, Call, PLAIN_KEY, SECRET_KEY};
@@ -25,6 +26,8 @@ use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 
 pub const NODES: usize = 4;
+/// The most nodes that a test has in all pools.
+const NODES_MAX: usize = 8;
 const DEADLINE: Duration = Duration::from_secs(60);
 /// Limits the clusters that run at once, because starved nodes hold elections.
 static CLUSTERS: Semaphore = Semaphore::const_new(3);
@@ -57,17 +60,17 @@ struct Running {
 
 #[derive(Default)]
 struct Network {
-    ports: [Option<SocketAddr>; NODES],
+    ports: [Option<SocketAddr>; NODES_MAX],
     /// The nodes on one side of a partition.
     apart: Vec<usize>,
     /// The bytes that each node has sent to and received from the others.
-    traffic: Arc<[AtomicUsize; NODES]>,
+    traffic: Arc<[AtomicUsize; NODES_MAX]>,
 }
 
 pub struct Cluster {
     pub dir: TempDir,
     pub configurations: Vec<Configuration>,
-    running: [Option<Running>; NODES],
+    running: [Option<Running>; NODES_MAX],
     network: watch::Sender<Network>,
     _turn: SemaphorePermit<'static>,
 }
@@ -133,6 +136,10 @@ pub async fn send(s3: SocketAddr, request: &[u8]) -> Answer {
 impl Cluster {
     /// Configures the nodes with the bucket `box`, and starts none.
     pub async fn configured() -> Cluster {
+        Cluster::configured_as(NODES, 2).await
+    }
+
+    pub async fn configured_as(nodes: usize, drives: usize) -> Cluster {
         let _turn = CLUSTERS.acquire().await.unwrap();
         if let Ok(filter) = std::env::var("RUST_LOG") {
             drop(tracing_subscriber::fmt().with_env_filter(filter).with_thread_names(true).try_init());
@@ -140,26 +147,52 @@ impl Cluster {
         let (dir, network) = (tempfile::tempdir().unwrap(), watch::Sender::default());
         issue_certificates(dir.path());
         std::fs::write(dir.path().join("secret"), SECRET_KEY).unwrap();
-        let users = [ACCESS_KEY, PLAIN_KEY].map(|key| User::with_key(key, dir.path().join("secret")));
-        let mut configurations = Vec::new();
-        for node in 0..NODES {
-            let mut members = Vec::new();
-            for other in 0..NODES {
-                let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-                members.push(Member { name: format!("n{other}"), address: listener.local_addr().unwrap().to_string() });
-                tokio::spawn(relay(listener, node, other, network.subscribe()));
-            }
-            let drives = (0..2).map(|drive| dir.path().join(format!("n{node}/d{drive}"))).collect();
-            let buckets = vec![BucketSettings { name: "box".into(), ..BucketSettings::default() }];
-            configurations.push(Configuration {
-                store: Settings { users: users.to_vec(), buckets, ..Settings::new(drives, ([127, 0, 0, 1], 0).into()) },
-                cluster: ClusterSettings { node: format!("n{node}"), members, listen: ([127, 0, 0, 1], 0).into() },
-                files: IdentityFiles::in_folder(&dir.path().join("store")),
-                protocols: PROTOCOLS,
-                clock_ahead_millis: 0,
-            });
+        let mut cluster = Cluster { dir, configurations: Vec::new(), running: Default::default(), network, _turn };
+        for _ in 0..nodes {
+            cluster.configure_node(nodes, drives).await;
         }
-        Cluster { dir, configurations, running: Default::default(), network, _turn }
+        cluster
+    }
+
+    /// Configures one more node, whose pool 1 has `members` nodes.
+    async fn configure_node(&mut self, members: usize, drives: usize) {
+        let (node, dir) = (self.configurations.len(), self.dir.path());
+        let users = [ACCESS_KEY, PLAIN_KEY].map(|key| User::with_key(key, dir.join("secret"))).into();
+        let drives = (0..drives).map(|drive| dir.join(format!("n{node}/d{drive}"))).collect();
+        let buckets = vec![BucketSettings { name: "box".into(), ..BucketSettings::default() }];
+        let members = self.members_for(node, 0..members).await;
+        self.configurations.push(Configuration {
+            store: Settings { users, buckets, ..Settings::new(drives, ([127, 0, 0, 1], 0).into()) },
+            cluster: ClusterSettings::new(format!("n{node}"), members, ([127, 0, 0, 1], 0).into()),
+            files: IdentityFiles::in_folder(&dir.join("store")),
+            protocols: PROTOCOLS,
+            clock_ahead_millis: 0,
+        });
+    }
+
+    /// Starts the relays from `node` to `others`, and returns a member list with their addresses.
+    async fn members_for(&self, node: usize, others: std::ops::Range<usize>) -> Vec<Member> {
+        let mut members = Vec::new();
+        for other in others {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            members.push(Member { name: format!("n{other}"), address: listener.local_addr().unwrap().to_string() });
+            tokio::spawn(relay(listener, node, other, self.network.subscribe()));
+        }
+        members
+    }
+
+    /// Configures the nodes 4 to 7 as pool 2. A running node learns of them when it is restarted.
+    pub async fn configure_second_pool(&mut self, drives_per_node: usize) {
+        for _ in NODES..NODES_MAX {
+            self.configure_node(NODES, drives_per_node).await;
+        }
+        let in_first_pool = self.configurations[0].store.drives.len();
+        for node in 0..NODES_MAX {
+            let members = self.members_for(node, NODES..NODES_MAX).await;
+            let cluster = &mut self.configurations[node].cluster;
+            cluster.drives_per_node = Some(in_first_pool);
+            cluster.pools.push(PoolSettings { id: 2, members, drives_per_node, parity: None });
+        }
     }
 
     pub async fn healthy() -> Cluster {
@@ -171,7 +204,7 @@ impl Cluster {
 
     /// Starts the nodes that are not running.
     pub async fn start_all(&mut self) {
-        for node in 0..NODES {
+        for node in 0..self.configurations.len() {
             if self.running[node].is_none() {
                 self.start(node).await;
             }
@@ -270,11 +303,11 @@ impl Cluster {
         self.running.iter().flatten().map(|running| &running.handle)
     }
 
-    /// Waits until every write is on every drive and no node reports a problem. Returns the nodes, the primary first.
+    /// Waits until every write is on every drive and no node reports a problem. Returns four nodes, the primary first.
     pub async fn until_healthy(&self) -> [usize; NODES] {
         let is_well = |handle: &ClusterHandle| {
             let ClusterReport { nodes, problems, .. } = handle.report();
-            let serves = |role| matches!(role, NodeRole::Primary | NodeRole::Follower);
+            let serves = |role| matches!(role, NodeRole::Primary | NodeRole::Follower | NodeRole::Removed);
             handle.readiness().is_ok()
                 && problems.is_empty()
                 && nodes.iter().all(|node| serves(node.role) && node.problems.is_empty())
@@ -284,8 +317,28 @@ impl Cluster {
             objects.any(|objects| objects.redundancy_apart_from(Duration::ZERO).is_full())
         };
         self.until("the store is healthy", || self.handles().all(is_well) && is_full()).await;
-        let primary = (0..NODES).find(|node| self.handle(*node).primary_objects().is_some()).unwrap();
-        std::array::from_fn(|offset| (primary + offset) % NODES)
+        let (primary, _) = self.primary().await;
+        std::array::from_fn(|offset| primary / NODES * NODES + (primary + offset) % NODES)
+    }
+
+    /// Waits for a primary, and returns its node and its object layer.
+    pub async fn primary(&self) -> (usize, Objects) {
+        let of = |node: usize| Some((node, self.running[node].as_ref()?.handle.primary_objects()?));
+        loop {
+            self.until("a node is the primary", || (0..NODES_MAX).any(|node| of(node).is_some())).await;
+            if let Some(primary) = (0..NODES_MAX).find_map(of) {
+                return primary;
+            }
+        }
+    }
+
+    /// Repeats a step on the current primary until it succeeds.
+    pub async fn until_primary(&self, what: &str, succeeds: impl AsyncFn(Objects) -> bool) {
+        let begun = Instant::now();
+        while !succeeds(self.primary().await.1).await {
+            assert!(begun.elapsed() < DEADLINE, "{what}: {:?}", self.primary().await.1.store_health());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
     }
 
     /// Waits until a node's report contains `text`.

@@ -23,11 +23,11 @@ fn a_layout_must_write_with_one_node_down() {
     }
     assert_eq!(Layout::new(3, 2, None), Err(LayoutError::TooFewNodes(3)));
     assert_eq!(Layout::new(5, 4, None), Err(LayoutError::Drives { nodes: 5, each: 4 }));
-    assert_eq!(Layout::new(4, 4, Some(4)), Err(LayoutError::Parity { parity: 4, nodes: 4, each: 4 }));
+    assert_eq!(Layout::new(4, 4, Some(3)), Err(LayoutError::Parity { parity: 3, nodes: 4, each: 4 }));
 }
 
 /// Writes an object to a store on one machine, stops it, and returns the end of its change feed.
-async fn put_on_one_machine(cluster: &Cluster, drives: &[PathBuf], key: &str) -> Cursor {
+pub async fn put_on_one_machine(cluster: &Cluster, drives: &[PathBuf], key: &str) -> Cursor {
     let settings = Settings { drives: drives.to_vec(), ..cluster.configurations[0].store.clone() };
     let mut node = StoreNode::open(&settings, Arc::new(SystemClock), Origin::new("a")).await.unwrap();
     node.bind().await.unwrap();

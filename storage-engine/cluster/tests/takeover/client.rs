@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use storage_engine::feed::Cursor;
-use storage_engine::object::{Conditions, Error, NewObject, Objects};
+use storage_engine::object::{Conditions, Error, ListQuery, NewObject, Objects};
 use storage_engine::version::VersionId;
 
 pub const VERSIONED: &str = "versioned";
@@ -183,6 +183,30 @@ impl Clients {
             }
         }
         Ok(())
+    }
+
+    /// Checks that a listing has every version that was acknowledged before it began, and has it once.
+    pub async fn check_listing(&self, objects: &Objects) -> Verdict {
+        let versions = self.known().versions.clone();
+        let query = ListQuery { versions: true, limit: 1_000, ..ListQuery::default() };
+        let page = objects.list(VERSIONED, query).boxed().await;
+        let page = page.map_err(|error| Violation::Unreadable(format!("the listing: {error}")))?;
+        for (id, put) in versions {
+            let times = page.entries.iter().filter(|entry| entry.version.id == id).count();
+            if times > 1 || (times == 0 && page.next.is_none()) {
+                return Err(Violation::NotLinearizable(format!("{put:?} is listed {times} times")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes drains wait for these clients, and tells the store how far they have followed the change feed.
+    pub async fn confirm_feed(&self, objects: &Objects) -> Result<(), Error> {
+        let cursor = self.known().cursor.clone();
+        match cursor {
+            None => objects.register(VERSIONED, "clients", false).boxed().await.map(drop),
+            Some(cursor) => objects.commit(VERSIONED, "clients", &cursor, &cursor).boxed().await,
+        }
     }
 
     pub fn check_histories(&self) -> Verdict {

@@ -1,25 +1,30 @@
 //! [`Cluster`]: four nodes with in-memory disks and clocks of their own, which can lose power, pause and take over.
+//!
+//! A second pool has its drives on the same nodes, so that every fault affects both.
 use crate::client::{Clients, Key, UNVERSIONED, VERSIONED};
 use crate::network::{Endpoint, NODES, Network, OBSERVER};
 use crate::{DEADLINE, within};
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use storage_cluster::Layout;
-use storage_cluster::drives::{ClusterDrives, DriveHost, Fence, Placement};
+use storage_cluster::drives::{ClusterDrives, DriveHost, Fence, Placement, pool_terms};
 use storage_engine::clock::{Clock, SystemClock};
 use storage_engine::drive::folder::SetLayout;
 use storage_engine::drive::interface::{DriveMirror, DriveRequests, LocalSource};
 use storage_engine::drive::local::SharedByDrives;
 use storage_engine::drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_engine::drive::superblock::Superblock;
+use storage_engine::entropy;
+use storage_engine::object::pools::{PoolKeeper, SetId};
 use storage_engine::object::{Healer, Objects, Versioning, Watchdog};
 use storage_engine::quorum::SetQuorum;
 use storage_engine::quorum::participant::KeyView;
 use storage_engine::version::Origin;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// A wall clock that runs ahead of the real one, and stands still until it has reached `least_millis`.
@@ -41,28 +46,43 @@ pub struct Server {
     pub objects: Objects,
     pub drives: ClusterDrives,
     pub healer: Healer,
+    /// The drives of pool 2 and their healer, if it is attached.
+    added: Option<(ClusterDrives, Healer)>,
     /// Cancelled when the server stops, or its node loses power.
     pub stop: CancellationToken,
+    pub created: Instant,
 }
 
 impl Server {
-    /// Runs the healer and the watchdog until the future is dropped.
+    /// Iterates over the set of each attached pool.
+    pub fn sets(&self) -> impl Iterator<Item = (&ClusterDrives, &Healer)> {
+        [(&self.drives, &self.healer)].into_iter().chain(self.added.as_ref().map(|(drives, healer)| (drives, healer)))
+    }
+
+    /// Runs the healers, the watchdogs and the pool keeper until the future is dropped.
     pub fn workers(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let term = &self.drives.term;
-            let watchdog = Watchdog::new(term.slots.clone(), term.quorum.n - term.quorum.k).with_quorum(term.quorum);
-            tokio::join!(self.healer.run(&self.stop), watchdog.run());
+            let keeper = PoolKeeper::new(self.objects.clone());
+            let mut workers = vec![keeper.run(&self.stop).boxed()];
+            for (ClusterDrives { term, .. }, healer) in self.sets() {
+                let watchdog =
+                    Watchdog::new(term.slots.clone(), term.quorum.n - term.quorum.k).with_quorum(term.quorum);
+                workers.extend([healer.run(&self.stop).boxed(), watchdog.run().boxed()]);
+            }
+            join_all(workers).await;
         })
     }
 
-    /// Waits until the drive in `slot` is attached again, without healing it.
+    /// Waits until the drive in `slot` of each pool is attached again, without healing it.
     pub async fn attach(&self, slot: usize) {
-        let slot = &self.drives.term.slots[slot];
-        let is_attached = async || {
-            self.healer.look_at(slot).await;
-            slot.takes_writes()
-        };
-        assert!(within(DEADLINE, is_attached).await, "drive {}: {:?}", slot.slot(), slot.health().offline);
+        for (drives, healer) in self.sets() {
+            let slot = &drives.term.slots[slot];
+            let is_attached = async || {
+                healer.look_at(slot).await;
+                slot.takes_writes()
+            };
+            assert!(within(DEADLINE, is_attached).await, "drive {}: {:?}", slot.slot(), slot.health().offline);
+        }
     }
 }
 
@@ -72,25 +92,46 @@ pub struct Cluster {
     pub network: Network,
     pub clients: Clients,
     pub clocks: [Arc<SkewedClock>; NODES],
-    /// By slot. While a node is off, its bays hold the disks with which it will start.
+    /// By pool and slot. While a node is off, its bays hold the disks with which it will start.
     pub bays: Vec<Arc<MemoryBay>>,
     pub has_panicked: Arc<AtomicBool>,
-    set: SetLayout,
+    /// The number of pools that new servers attach.
+    pub attached_pools: usize,
+    /// The set of each pool.
+    sets: Vec<SetLayout>,
     term: u64,
 }
 
 impl Cluster {
     /// Starts a store with two empty buckets, and returns it with its primary on node 0.
     pub async fn new(drives_per_node: usize) -> (Cluster, Arc<Server>) {
-        let layout = Layout::new(NODES, drives_per_node, None).unwrap();
-        let disks = MemoryBay::format(layout.drives() as u8, layout.parity as u8);
-        let store = Superblock::load(&*disks[0]).ok().flatten().unwrap().store;
-        let set = SetLayout { store, drives: layout.drives() as u8, parity: layout.parity as u8 };
-        let bay = |(slot, disk)| Arc::new(MemoryBay::new(slot, set, SharedByDrives::default(), disk));
-        let bays = disks.into_iter().enumerate().map(bay).collect();
+        Cluster::with_layout(Layout::new(NODES, drives_per_node, None).unwrap(), 1).await
+    }
+
+    /// Starts a store like [`Cluster::new`], with the drives for one or two pools. Only the first is attached.
+    pub async fn with_layout(layout: Layout, pools: u8) -> (Cluster, Arc<Server>) {
+        let (store, drives, parity) = (entropy::id(), layout.drives() as u8, layout.parity as u8);
+        let set = |pool| SetLayout { store: SetId { pool, index: 0 }.store_id(store), drives, parity };
+        let sets: Vec<_> = (1..=pools).map(set).collect();
+        let bay = |set: SetLayout, slot| {
+            let disk = MemoryDisk::default();
+            Superblock::new(set.store, entropy::id(), entropy::id(), slot, drives, parity).store(&disk).unwrap();
+            Arc::new(MemoryBay::new(slot.into(), set, SharedByDrives::default(), Arc::new(disk)))
+        };
+        let bays = sets.iter().flat_map(|set| (0..drives).map(move |slot| bay(*set, slot))).collect();
         let (network, clients, clocks, has_panicked) = Default::default();
-        let mut cluster =
-            Cluster { layout, quorum: layout.quorum(), network, clients, clocks, bays, has_panicked, set, term: 0 };
+        let mut cluster = Cluster {
+            layout,
+            quorum: layout.quorum(),
+            network,
+            clients,
+            clocks,
+            bays,
+            has_panicked,
+            attached_pools: 1,
+            sets,
+            term: 0,
+        };
         for node in 0..NODES {
             cluster.start(node).await;
         }
@@ -110,32 +151,44 @@ impl Cluster {
         if self.is_running(node) {
             return;
         }
-        let shared = SharedByDrives { segment_bytes: 64 << 10, ..SharedByDrives::default() };
-        let mut sources = Vec::<Arc<dyn LocalSource>>::new();
-        for slot in self.layout.slots_of(node) {
-            self.bays[slot] = Arc::new(MemoryBay::new(slot, self.set, shared.clone(), self.bays[slot].disk()));
-            sources.push(self.bays[slot].clone());
+        let (mut hosts, power) = (Vec::new(), CancellationToken::new());
+        for (pool, set) in self.sets.iter().enumerate() {
+            let shared = SharedByDrives { segment_bytes: 64 << 10, ..SharedByDrives::default() };
+            let mut sources = Vec::<Arc<dyn LocalSource>>::new();
+            for slot in self.layout.slots_of(node) {
+                let bay = &mut self.bays[pool * self.layout.drives() + slot];
+                *bay = Arc::new(MemoryBay::new(slot, *set, shared.clone(), bay.disk()));
+                sources.push(bay.clone());
+            }
+            let host = DriveHost::new(self.layout.slots_of(node).start, sources, shared.members).await;
+            self.spawn(node, &power, host.clone().keep_open().boxed());
+            hosts.push(host);
         }
-        let host = DriveHost::new(self.layout.slots_of(node).start, sources, shared.members).await;
-        let power = CancellationToken::new();
-        self.spawn(node, &power, host.clone().keep_open().boxed());
-        self.network.0.send_modify(|state| state.hosts[node] = Some((host, power)));
+        self.network.0.send_modify(|state| state.hosts[node] = Some((hosts, power)));
+    }
+
+    /// Returns the positions in `bays` of a node's drives in all pools.
+    pub fn bays_of(&self, node: usize) -> impl Iterator<Item = usize> {
+        (0..self.bays.len()).filter(move |bay| self.layout.slots_of(node).contains(&(bay % self.layout.drives())))
     }
 
     /// Cuts a node's power. Its frames in flight are lost.
     pub fn power_cut(&mut self, node: usize, loss: Loss) {
-        let Some((host, power)) = self.network.0.borrow().hosts[node].clone() else { return };
+        let Some((hosts, power)) = self.network.0.borrow().hosts[node].clone() else { return };
         power.cancel();
         self.network.0.send_modify(|state| state.hosts[node] = None);
-        let disks: Vec<_> = self.layout.slots_of(node).map(|slot| (slot, self.bays[slot].disk())).collect();
+        let disks: Vec<_> = self.bays_of(node).map(|bay| (bay, self.bays[bay].disk())).collect();
         // All disks stop before any is copied, because each superblock names the log positions of the others.
         disks.iter().for_each(|(_, disk)| disk.set_fault(Some(std::io::ErrorKind::Other)));
-        for (slot, disk) in disks {
+        for (bay, disk) in disks {
             let left = Arc::new(disk.power_cut(loss));
-            self.bays[slot].replace(MemoryDisk::default());
-            self.bays[slot] = Arc::new(MemoryBay::new(slot, self.set, SharedByDrives::default(), left));
+            let (set, slot) = (self.sets[bay / self.layout.drives()], bay % self.layout.drives());
+            self.bays[bay].replace(MemoryDisk::default());
+            self.bays[bay] = Arc::new(MemoryBay::new(slot, set, SharedByDrives::default(), left));
         }
-        tokio::spawn(async move { host.close().await });
+        for host in hosts {
+            tokio::spawn(async move { host.close().await });
+        }
     }
 
     pub async fn restart(&mut self, node: usize) {
@@ -173,18 +226,29 @@ impl Cluster {
 
     /// Tries to make `node` a primary, or without a fence a node that only reads. It connects from `address`.
     pub fn serve(&self, node: usize, address: usize, fence: Option<Fence>) -> BoxFuture<'static, Option<Arc<Server>>> {
-        let (host, power) = self.network.0.borrow().hosts[node].clone().unwrap();
+        let (hosts, power) = self.network.0.borrow().hosts[node].clone().unwrap();
         let (quorum, clock, stop) = (self.quorum, self.clocks[node].clone(), power.child_token());
-        let network = Arc::new(Endpoint { network: self.network.clone(), node: address, power });
-        let placement = Placement { layout: self.layout, node, host, network };
+        let mut attaching = Vec::new();
+        for (pool, host) in hosts.into_iter().enumerate().take(self.attached_pools) {
+            let network =
+                Arc::new(Endpoint { network: self.network.clone(), node: address, pool, power: power.clone() });
+            let placement = Placement { layout: self.layout, local: Some((node, host)), network };
+            attaching.push(async move {
+                match fence {
+                    Some(fence) => ClusterDrives::take_over(placement, fence, quorum).await.ok(),
+                    None => Some(ClusterDrives::for_reading(placement, quorum).await),
+                }
+            });
+        }
         Box::pin(async move {
-            let drives = match fence {
-                Some(fence) => ClusterDrives::take_over(placement, fence, quorum).await.ok()?,
-                None => ClusterDrives::for_reading(placement, quorum).await,
-            };
-            let objects = Objects::new(vec![], 0, clock, Origin::new("here")).for_term(&drives.term);
-            let healer = Healer::new(objects.clone(), drives.term.slots.clone(), 0);
-            Some(Arc::new(Server { node, objects, drives, healer, stop }))
+            let sets = join_all(attaching).await.into_iter().collect::<Option<Vec<_>>>()?;
+            let pools = pool_terms((1..).map(|pool| SetId { pool, index: 0 }).zip(&sets));
+            let objects = Objects::new(vec![], 0, clock, Origin::new("here")).for_pools(&pools);
+            let healers: Vec<_> =
+                sets.iter().map(|drives| Healer::new(objects.clone(), drives.term.slots.clone(), 0)).collect();
+            let mut sets = sets.into_iter().zip(healers);
+            let (drives, healer) = sets.next()?;
+            Some(Arc::new(Server { node, objects, drives, healer, added: sets.next(), stop, created: Instant::now() }))
         })
     }
 
@@ -210,7 +274,7 @@ impl Cluster {
         let observer = self.serve(node, OBSERVER, None).await.unwrap();
         let bucket = observer.objects.bucket(key.0).await.unwrap().id;
         let mut views = Vec::new();
-        for slot in &observer.drives.term.slots {
+        for slot in observer.sets().flat_map(|(drives, _)| &drives.term.slots) {
             views.push(slot.read_key(bucket, key.1).await.unwrap_or_default());
         }
         views

@@ -4,13 +4,16 @@
 //!
 //! - The reads, writes and conditional writes of each key are linearizable, whichever node serves them.
 //! - With any one node down, every acknowledged write is readable and the change feed delivers it.
+//! - Both also hold while a second pool is added, and while drains begin, are cancelled and end.
 //!
 //! `cluster` runs the nodes over `network`, and `client` records their answers in a `history`. `random` injects faults by a
 //! seed, and `directed` has fixed schedules that must expose injected bugs. `wire` tests the encoding of the drive protocol.
+//! `low_parity` has the schedules for a parity of one node's drives.
 mod client;
 mod cluster;
 mod directed;
 mod history;
+mod low_parity;
 mod network;
 mod random;
 mod wire;

@@ -57,12 +57,14 @@ pub struct Path {
     pub has_stalled: bool,
 }
 
+type Running = (Vec<Arc<DriveHost>>, CancellationToken);
+
 #[derive(Default)]
 pub struct State {
     pub paths: [[Path; NODES + 1]; NODES + 1],
     pub paused: [bool; NODES + 1],
-    /// The running nodes, each with the token that its power cut cancels.
-    pub hosts: [Option<(Arc<DriveHost>, CancellationToken)>; NODES],
+    /// The running nodes, each with its drives by pool, and the token that its power cut cancels.
+    pub hosts: [Option<Running>; NODES],
 }
 
 impl State {
@@ -137,13 +139,16 @@ impl Network {
 pub struct Endpoint {
     pub network: Network,
     pub node: usize,
+    /// The pool whose drives are called, counted from 0.
+    pub pool: usize,
     pub power: CancellationToken,
 }
 
 #[async_trait]
 impl DriveNetwork for Endpoint {
     async fn connect(&self, to: usize) -> io::Result<Box<dyn Stream>> {
-        let (host, far_power) = self.network.0.borrow().hosts[to].clone().ok_or(io::ErrorKind::ConnectionRefused)?;
+        let (hosts, far_power) = self.network.0.borrow().hosts[to].clone().ok_or(io::ErrorKind::ConnectionRefused)?;
+        let host = hosts[self.pool].clone();
         let (network, from, power) = (self.network.clone(), self.node, self.power.clone());
         let ((client, near), (far, server)) = (duplex(PIPE_BYTES), duplex(PIPE_BYTES));
         tokio::spawn(async move {

@@ -1,6 +1,9 @@
 //! Random faults and takeovers under load. A seed reproduces the choices of a run, but not its timing.
 //!
 //! `TAKEOVER_SEEDS=100` runs more seeds, and `SEED=7` runs one. Even seeds have one drive per node, and odd seeds two.
+//! Seeds 2 and 3 of every four have the lowest parity.
+mod pools;
+
 use crate::client::{Key, LARGE, SMALL, UNVERSIONED, VERSIONED};
 use crate::cluster::{Cluster, Server};
 use crate::network::{NODES, Path, Step};
@@ -9,6 +12,7 @@ use futures::FutureExt;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use storage_cluster::Layout;
 use storage_engine::drive::interface::DriveMirror;
 use storage_engine::drive::memory::{Loss, MemoryDisk};
 use storage_engine::object::Collector;
@@ -20,6 +24,8 @@ const SHORT_TERMS: usize = 24;
 const ROUNDS: usize = 3;
 const FAULTS_PER_ROUND: usize = 20;
 const REQUESTS_PER_FAULT: usize = 6;
+/// A node without a primary replaces its object layer after this time. Changes to the pool map rely on that.
+const READER_AGE_MAX: Duration = Duration::from_secs(1);
 
 struct Rng(u64);
 
@@ -52,7 +58,10 @@ impl Simulation {
         let size = if self.rng.below(60) == 0 { LARGE } else { SMALL };
         let limit = Duration::from_millis(self.rng.pick(&[3, 50, 2_000, 2_000, 2_000]));
         let mut servers = self.servers.lock().unwrap();
-        servers.retain(|server| !server.stop.is_cancelled());
+        let has_pools = self.cluster.bays.len() > self.cluster.layout.drives();
+        let is_expired =
+            |server: &Server| server.drives.term.epoch.is_none() && server.created.elapsed() > READER_AGE_MAX;
+        servers.retain(|server| !(server.stop.is_cancelled() || has_pools && is_expired(server)));
         let latest = servers.iter().max_by_key(|server| server.drives.term.epoch);
         let Some(server) = latest.map(|latest| if choice < 100 { &servers[choice % servers.len()] } else { latest })
         else {
@@ -304,14 +313,16 @@ impl Simulation {
     }
 }
 
-async fn heal(primary: &Server) {
+pub async fn heal(primary: &Server) {
     let slots = &primary.drives.term.slots;
     for slot in 0..slots.len() {
         primary.attach(slot).await;
     }
     let is_healed = async || {
-        primary.healer.heal().await;
-        primary.healer.is_done()
+        for (_, healer) in primary.sets() {
+            healer.heal().await;
+        }
+        primary.sets().all(|(_, healer)| healer.is_done())
     };
     let states = || slots.iter().map(|slot| slot.health().offline).collect::<Vec<_>>();
     assert!(within(DEADLINE, is_healed).await, "healing does not end: {:?}", states());
@@ -319,11 +330,18 @@ async fn heal(primary: &Server) {
 
 /// Runs a schedule once for each seed.
 fn for_each_seed(schedule: impl AsyncFn(&mut Simulation, Arc<Server>) -> Verdict) -> Verdict {
+    for_each_seed_with(1, schedule)
+}
+
+/// Runs a schedule once for each seed, on nodes that have the drives for this many pools.
+fn for_each_seed_with(pools: u8, schedule: impl AsyncFn(&mut Simulation, Arc<Server>) -> Verdict) -> Verdict {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    for seed in number("SEED").map_or(0..number("TAKEOVER_SEEDS").unwrap_or(2), |seed| seed..seed + 1) {
+    for seed in number("SEED").map_or(0..number("TAKEOVER_SEEDS").unwrap_or(3), |seed| seed..seed + 1) {
         println!("seed {seed}");
         simulate(async {
-            let (cluster, primary) = Cluster::new(1 + seed as usize % 2).await;
+            let each = 1 + seed as u8 % 2;
+            let layout = Layout::new(NODES, each.into(), (seed % 4 >= 2).then_some(each)).unwrap();
+            let (cluster, primary) = Cluster::with_layout(layout, pools).await;
             let mut simulation =
                 Simulation { rng: Rng(seed), cluster, servers: Arc::default(), tasks: Vec::new(), leader: 0 };
             let verdict = schedule(&mut simulation, primary).await;

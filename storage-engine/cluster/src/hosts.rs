@@ -1,0 +1,78 @@
+//! [`Hosts`]: this node's drives in each of its erasure sets, and its way to the drives of any set.
+use crate::NodeSet;
+use crate::drives::{DriveHost, DriveNetwork, Placement};
+use crate::net::{Purpose, Socket};
+use crate::shared::Shared;
+use async_trait::async_trait;
+use futures::future::join_all;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use storage_engine::drive::folder::DriveFolder;
+use storage_engine::drive::interface::LocalSource;
+use storage_engine::drive::local::SharedByDrives;
+use storage_engine::object::pools::SetId;
+use uuid::Uuid;
+
+#[derive(Clone)]
+pub struct Hosts {
+    shared: Arc<Shared>,
+    pub by_set: BTreeMap<SetId, Arc<DriveHost>>,
+}
+
+impl Hosts {
+    /// Reads the superblocks in this node's directories.
+    pub async fn new(shared: Arc<Shared>, store: Uuid, paths: Arc<[PathBuf]>) -> Hosts {
+        let mut opening = Vec::new();
+        for set in shared.topology.sets_of(shared.node) {
+            let by_drives = SharedByDrives::default();
+            let slots = set.slots_of(shared.node);
+            let mut sources: Vec<Arc<dyn LocalSource>> = Vec::new();
+            for (slot, index) in slots.clone().zip(set.index_on_node * slots.len()..) {
+                let folder = DriveFolder::new(paths.clone(), index, set.on_disk(store), by_drives.clone());
+                sources.push(Arc::new(folder.in_slot(slot)));
+            }
+            opening.push(async move { (set.id, DriveHost::new(slots.start, sources, by_drives.members).await) });
+        }
+        Hosts { by_set: join_all(opening).await.into_iter().collect(), shared }
+    }
+
+    pub fn placement(&self, set: NodeSet) -> Placement {
+        let local = self.by_set.get(&set.id).map(|host| (self.shared.node - set.first_node, host.clone()));
+        Placement { layout: set.layout, local, network: Arc::new(SetNetwork { shared: self.shared.clone(), set }) }
+    }
+
+    /// Serves another node's connection to this node's drives in `set`.
+    pub async fn serve(&self, set: SetId, socket: Socket) -> io::Result<()> {
+        self.by_set.get(&set).ok_or(io::ErrorKind::NotFound)?.clone().serve(socket).await;
+        Ok(())
+    }
+
+    pub async fn close(&self) {
+        join_all(self.by_set.values().map(|host| host.close()).collect::<Vec<_>>()).await;
+    }
+}
+
+/// The network as the drives of one set use it. They number their nodes from 0.
+struct SetNetwork {
+    shared: Arc<Shared>,
+    set: NodeSet,
+}
+
+#[async_trait]
+impl DriveNetwork for SetNetwork {
+    async fn connect(&self, node: usize) -> io::Result<Socket> {
+        let purpose = if self.set.id == SetId::FIRST { Purpose::Drives } else { Purpose::SetDrives(self.set.id) };
+        self.shared.dial_while_up(self.set.first_node + node, purpose).await
+    }
+
+    fn is_up(&self, node: usize) -> bool {
+        let nodes = self.shared.nodes.borrow();
+        nodes.state(self.set.first_node + node).is_some_and(|state| state.store == nodes.own().store)
+    }
+
+    fn name(&self, node: usize) -> String {
+        self.shared.name(self.set.first_node + node).to_owned()
+    }
+}

@@ -1,0 +1,151 @@
+//! [`Topology`]: which nodes form each pool, and which of their directories form each erasure set.
+//!
+//! A node's ID follows from its pool and its position there, so nodes whose configurations list different pools agree on it.
+//! In pool 1, the ID is the position.
+use super::{FIRST_POOL, Layout, Member, PoolLayout};
+use std::ops::Range;
+use storage_engine::drive::folder::SetLayout;
+use storage_engine::object::pools::{PoolId, SetId};
+use uuid::Uuid;
+
+/// The node IDs that are reserved for each pool. IDs are sent and saved, so this must not change.
+const IDS_PER_POOL: usize = 256;
+/// The number of nodes, from the start of a pool's member list, that can elect the primary and become it.
+pub(super) const VOTERS_MAX: usize = 5;
+
+/// Returns the pool of the node with this ID.
+pub fn pool_of(node: usize) -> PoolId {
+    ((node / IDS_PER_POOL) as PoolId).wrapping_add(FIRST_POOL)
+}
+
+/// Returns a node's position in the member list of its pool, which is also its ID in Raft.
+pub fn position_of(node: usize) -> usize {
+    node % IDS_PER_POOL
+}
+
+/// The pools in one node's configuration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Topology {
+    /// Sorted by ID.
+    pub pools: Vec<NodePool>,
+}
+
+/// The nodes of one pool.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodePool {
+    pub id: PoolId,
+    pub members: Vec<Member>,
+    pub layout: PoolLayout,
+}
+
+/// Where the drives of one erasure set are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeSet {
+    pub id: SetId,
+    pub layout: Layout,
+    pub first_node: usize,
+    /// The position of this set among those of each of its nodes. The first one has a node's first directories.
+    pub index_on_node: usize,
+}
+
+impl Topology {
+    /// Returns a pool, if it is configured.
+    pub fn pool(&self, id: PoolId) -> Option<&NodePool> {
+        self.pools.iter().find(|pool| pool.id == id)
+    }
+
+    /// Returns the pool of a node.
+    ///
+    /// # Panics
+    /// The ID is not from this topology.
+    pub fn pool_with(&self, node: usize) -> &NodePool {
+        self.pool(pool_of(node)).expect("the node is in a configured pool")
+    }
+
+    /// Returns the name and address of a node whose ID is from this topology.
+    pub fn member(&self, node: usize) -> &Member {
+        &self.pool_with(node).members[position_of(node)]
+    }
+
+    /// Iterates over the nodes of all pools, with their IDs.
+    pub fn members(&self) -> impl Iterator<Item = (usize, &Member)> {
+        self.pools.iter().flat_map(|pool| pool.nodes().zip(&pool.members))
+    }
+
+    /// Iterates over the sets of all pools.
+    pub fn sets(&self) -> impl Iterator<Item = NodeSet> {
+        self.pools.iter().flat_map(NodePool::sets)
+    }
+
+    /// Iterates over the sets in which a node has drives.
+    pub fn sets_of(&self, node: usize) -> impl Iterator<Item = NodeSet> {
+        self.sets().filter(move |set| set.nodes().contains(&node))
+    }
+
+    /// Iterates over the set and the slot of each directory of a node.
+    pub fn drives_of(&self, node: usize) -> impl Iterator<Item = (NodeSet, usize)> {
+        self.sets_of(node).flat_map(move |set| set.slots_of(node).map(move |slot| (set, slot)))
+    }
+
+    /// Whether any pool other than the first is configured.
+    pub fn has_added_pools(&self) -> bool {
+        self.pools.iter().any(|pool| pool.id != FIRST_POOL)
+    }
+}
+
+impl NodePool {
+    /// Returns the IDs of the pool's nodes.
+    pub fn nodes(&self) -> Range<usize> {
+        let first = usize::from(self.id - FIRST_POOL) * IDS_PER_POOL;
+        first..first + self.members.len()
+    }
+
+    /// Returns the nodes that vote while this pool holds the elections.
+    pub fn voters(&self) -> Range<usize> {
+        let nodes = self.nodes();
+        nodes.start..nodes.end.min(nodes.start + VOTERS_MAX)
+    }
+
+    /// Returns the number that orders the fences of two voters with the same term. It is unique among 51 consecutive pools.
+    pub(crate) fn fence_rank(&self, node: usize) -> u8 {
+        (usize::from(self.id - FIRST_POOL) * VOTERS_MAX + position_of(node)) as u8
+    }
+
+    /// Iterates over the pool's sets. Drives are formatted for this assignment, so it must not change.
+    pub fn sets(&self) -> impl Iterator<Item = NodeSet> {
+        let PoolLayout { drives_per_node, sets, set: layout, .. } = self.layout;
+        let sets_per_node = drives_per_node / layout.drives_per_node;
+        (0..sets).map(move |index| NodeSet {
+            id: SetId { pool: self.id, index: index as u8 },
+            layout,
+            first_node: self.nodes().start + index / sets_per_node * layout.nodes,
+            index_on_node: index % sets_per_node,
+        })
+    }
+}
+
+impl NodeSet {
+    /// Returns the IDs of the set's nodes.
+    pub fn nodes(self) -> Range<usize> {
+        self.first_node..self.first_node + self.layout.nodes
+    }
+
+    /// Returns the slots of one of the set's nodes.
+    pub fn slots_of(self, node: usize) -> Range<usize> {
+        self.layout.slots_of(node - self.first_node)
+    }
+
+    /// Returns the store-wide number of the drive in `slot`.
+    pub fn drive_number(self, slot: usize) -> usize {
+        self.id.first_drive(self.layout.drives()) + slot
+    }
+
+    /// Returns what the superblocks of this set say in the store with this ID.
+    pub fn on_disk(self, store: Uuid) -> SetLayout {
+        SetLayout {
+            store: self.id.store_id(store),
+            drives: self.layout.drives() as u8,
+            parity: self.layout.parity as u8,
+        }
+    }
+}

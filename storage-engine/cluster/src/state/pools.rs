@@ -1,0 +1,155 @@
+//! Decides when a pool of nodes is formatted, attached and released. Pure.
+//!
+//! The engine's pool map says which pools hold data, but it is on the drives. The stages here are part of the cluster map,
+//! and say which drives a primary must take over before it can read anything.
+use crate::layout::FIRST_POOL;
+use crate::state::{NodeState, Nodes};
+use crate::{NodePool, NodeSet, Topology};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use storage_engine::object::pools::{PoolId, PoolState};
+
+/// What the nodes of a pool do for the store. A pool without a stage is new, and has never held data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PoolStage {
+    /// Every primary takes its drives over. They are never formatted again.
+    Attached,
+    /// Its drives are no longer used, but no node of another pool has been elected since.
+    Leaving,
+    /// Nothing depends on its nodes.
+    Removed,
+}
+
+/// The stage of each pool. Pool 1 is attached unless it is listed.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct PoolStages(BTreeMap<PoolId, PoolStage>);
+
+/// An attached pool that a node's configuration lacks.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the store still uses pool {0}, but the node's configuration lacks it; add the pool and restart the node")]
+pub struct Unconfigured(pub PoolId);
+
+impl PoolStages {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn of(&self, pool: PoolId) -> Option<PoolStage> {
+        self.0.get(&pool).copied().or((pool == FIRST_POOL).then_some(PoolStage::Attached))
+    }
+
+    /// Returns the pools that are in `stage`, in order.
+    pub fn all_in(&self, stage: PoolStage) -> Vec<PoolId> {
+        let added = self.0.keys().copied().filter(|pool| *pool != FIRST_POOL);
+        [FIRST_POOL].into_iter().chain(added).filter(|pool| self.of(*pool) == Some(stage)).collect()
+    }
+
+    /// Moves a pool to `stage`, unless it is already further.
+    pub fn advance(&mut self, pool: PoolId, stage: PoolStage) {
+        if self.of(pool) < Some(stage) {
+            self.0.insert(pool, stage);
+        }
+    }
+
+    pub fn merge(&mut self, other: &PoolStages) {
+        other.0.iter().for_each(|(pool, stage)| self.advance(*pool, *stage));
+    }
+
+    /// Returns the sets of the attached pools, in order.
+    pub fn attached_sets(&self, topology: &Topology) -> Result<Vec<NodeSet>, Unconfigured> {
+        let mut sets = Vec::new();
+        for pool in self.all_in(PoolStage::Attached) {
+            sets.extend(topology.pool(pool).ok_or(Unconfigured(pool))?.sets());
+        }
+        Ok(sets)
+    }
+}
+
+/// Why a new pool is not formatted yet. Each variant has the names of the nodes concerned.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    #[error("these nodes must be restarted with the pool in their configuration: {0}")]
+    Unaware(String),
+    #[error("these nodes are down or refused: {0}")]
+    Down(String),
+    #[error("these nodes have an unusable drive directory or a wrong clock: {0}")]
+    Unfit(String),
+    #[error("these nodes are not connected to all others yet: {0}")]
+    Disconnected(String),
+}
+
+/// Checks that every node could serve the store with this new pool in it.
+pub fn check_new(nodes: &Nodes, pool: &NodePool) -> Result<(), Obstacle> {
+    let needed = [nodes.stages().all_in(PoolStage::Attached), vec![pool.id]].concat();
+    let all: Vec<usize> = needed.iter().filter_map(|id| nodes.topology.pool(*id)).flat_map(NodePool::nodes).collect();
+    let check = |obstacle: fn(String) -> Obstacle, applies: &dyn Fn(usize) -> bool| {
+        let names: Vec<&str> =
+            all.iter().filter(|node| applies(**node)).map(|node| nodes.topology.member(*node).name.as_str()).collect();
+        if names.is_empty() { Ok(()) } else { Err(obstacle(names.join(", "))) }
+    };
+    let is = |node, test: &dyn Fn(&NodeState) -> bool| nodes.state(node).is_some_and(|state| test(state));
+    let has_bad_directory = |state: &NodeState| {
+        let is_foreign = |store| nodes.own().store.is_some_and(|own| own != store);
+        state.directories.iter().any(|directory| directory.problem.is_some() || directory.store.is_some_and(is_foreign))
+    };
+    let is_disconnected =
+        |state: &NodeState| state.group.is_none() || state.unreachable.iter().any(|other| all.contains(other));
+    check(Obstacle::Unaware, &|node| is(node, &|state| needed.iter().any(|id| !state.pools.contains(id))))?;
+    check(Obstacle::Down, &|node| !is(node, &|state| !state.is_stopping))?;
+    check(Obstacle::Unfit, &|node| {
+        pool.nodes().contains(&node) && (is(node, &has_bad_directory) || nodes.clock_error(node).is_some())
+    })?;
+    check(Obstacle::Disconnected, &|node| is(node, &is_disconnected))
+}
+
+/// What the primary does about pools.
+#[derive(Default)]
+pub struct Plan {
+    /// The new pools whose nodes may format their directories.
+    pub format: Vec<PoolId>,
+    /// A change that needs a new term.
+    pub change: Option<(PoolId, PoolStage)>,
+}
+
+/// Compares the configured pools with the `stages` of the current term, and with the engine's `stored` map.
+pub fn plan(nodes: &Nodes, stages: &PoolStages, stored: &BTreeMap<PoolId, PoolState>) -> Plan {
+    let mut plan = Plan::default();
+    for pool in &nodes.topology.pools {
+        let stage = match (stages.of(pool.id), stored.get(&pool.id)) {
+            (None | Some(PoolStage::Attached), Some(PoolState::Removed)) => {
+                if pool.nodes().contains(&nodes.own) && next_electing_pool(nodes).is_none() {
+                    continue;
+                }
+                PoolStage::Leaving
+            }
+            // A recovery has lost the pool's stage. Its empty directories are lost drives, and must not be formatted.
+            (None, Some(state)) if state.holds_data() => PoolStage::Attached,
+            (None, None) if check_new(nodes, pool).is_ok() => {
+                if pool.sets().any(|set| nodes.voting_drives(set) < set.layout.drives()) {
+                    plan.format.push(pool.id);
+                    continue;
+                }
+                PoolStage::Attached
+            }
+            _ => continue,
+        };
+        plan.change.get_or_insert((pool.id, stage));
+    }
+    plan
+}
+
+/// Returns the pool to which this node's pool can hand the elections now. The newest is likely to stay longest.
+pub fn next_electing_pool(nodes: &Nodes) -> Option<PoolId> {
+    let attached = nodes.stages().all_in(PoolStage::Attached);
+    let others =
+        attached.iter().filter_map(|id| nodes.topology.pool(*id)).filter(|pool| !pool.nodes().contains(&nodes.own));
+    let can_vote = |_, state: &NodeState| state.group.is_some() && !state.is_stopping;
+    others.filter(|pool| nodes.has_majority_in(pool, can_vote)).map(|pool| pool.id).max()
+}
+
+/// Whether the nodes of a pool may format their empty directories. Only a primary knows that a pool has never held data.
+pub fn may_format(nodes: &Nodes, pool: PoolId) -> bool {
+    nodes.stages().of(pool).is_none() && nodes.primary().is_some_and(|(_, primacy)| primacy.formatting.contains(&pool))
+}
