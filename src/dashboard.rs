@@ -8,6 +8,7 @@ pub mod grafana;
 mod link;
 mod mesh;
 mod nodes;
+mod pools;
 mod slo;
 mod store;
 

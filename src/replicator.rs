@@ -32,6 +32,7 @@ mod link_status;
 mod links;
 mod measured_links;
 pub(crate) mod migration;
+mod observations;
 mod own_versions;
 pub mod read;
 pub mod receive;
@@ -172,6 +173,7 @@ impl Replicator {
         let links = Arc::new(links);
         let suspensions = Arc::new(SuspensionStore::new(journal.clone(), replan.clone()));
         let status = LinkStatus {
+            observations: refill.observations.clone(),
             store: store.clone(),
             site: name.clone(),
             rules: rules.clone(),
@@ -320,6 +322,7 @@ impl Replicator {
             stopping.run_until_cancelled(self.job_runner.run()),
             stopping.run_until_cancelled(destinations::publish(&*self.shared.store, self.destinations.subscribe())),
             stopping.run_until_cancelled(self.coordination.run()),
+            stopping.run_until_cancelled(self.status.share(&self.shared)),
             stopping.run_until_cancelled(self.own_versions.run()),
             stopping.run_until_cancelled(self.completeness.run()),
             stopping.run_until_cancelled(self.restorer.run(|| self.is_ready())),
@@ -342,7 +345,8 @@ impl Replicator {
         let planner = Worker::start("link-planner");
         let Replicator { shared, suspensions, jobs, refill, health, replan, .. } = self;
         let worker = Worker::start("journal-reload");
-        let reloader = reload::Reloader { worker, shared, suspensions, jobs, refill, health, replan };
+        let observations = &*self.status.observations;
+        let reloader = reload::Reloader { worker, shared, suspensions, jobs, observations, refill, health, replan };
         stop.run_until_cancelled(reloader.first_suspensions()).await;
         self.refill.judge_start().await;
         while !stop.is_cancelled() {
@@ -427,6 +431,7 @@ impl Replicator {
             site: self.site_id.clone(),
             peers,
             links,
+            blocked_incoming: self.status.observations.blocked_incoming(now),
             migrations: self.migrations.reports(&snapshot.rules),
             guarantees,
             problems: snapshot.problems.iter().map(ProblemReport::from).collect(),

@@ -3,6 +3,7 @@
 pub mod answer;
 pub mod cause;
 pub mod consumer;
+pub mod forecast;
 pub mod guarantee;
 pub mod health;
 pub mod job;
@@ -12,6 +13,7 @@ pub mod link;
 pub mod lock;
 pub mod lost;
 pub mod migration;
+pub mod pools;
 pub mod redundancy;
 pub mod resources;
 pub mod scan;
@@ -22,12 +24,13 @@ pub mod verification;
 pub mod workers;
 
 pub use consumer::{ConsumerReport, DroppedConsumer};
-pub use link::{ConditionReport, LinkReport, ProofReport};
+pub use link::{BlockedIncoming, ConditionReport, LinkReport, ProofReport};
 pub use redundancy::RedundancyReport;
 pub use scan::ScanReport;
 pub use site::{
     BucketReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, Leadership, OtherCertificate,
     OtherCertificates, PeerReport, ProblemReport, RefillReport, SiteReport, StoreReport, Validity,
 };
+pub use storage_engine::api::{DrainReport, PoolReport, SetReport};
 pub use verification::{LinkVerify, Sample, VerifyReport};
 pub use workers::WorkersReport;

@@ -9,6 +9,7 @@ mod log;
 pub mod metrics;
 mod nodes;
 pub mod peer_listener;
+mod pools;
 mod redundancy;
 pub mod report_gauges;
 mod scans;

@@ -64,6 +64,8 @@ struct World {
     /// Of `fra`.
     journal: Arc<dyn Journal>,
     replicator: Arc<Replicator>,
+    /// The replicator of `ams`.
+    receiving: Arc<Replicator>,
     rules: [watch::Sender<Snapshot>; 2],
 }
 
@@ -90,7 +92,7 @@ impl World {
         let receiving = replicator("ams", &ams, &folder, Arc::new(MemoryJournal::default()), at_ams.subscribe()).await;
         folder.listen(listener, receiving.receiver()).await;
         let replicator = replicator("fra", &fra, &folder, journal.clone(), at_fra.subscribe()).await;
-        World { folder, fra, ams, journal, replicator, rules: [at_fra, at_ams] }
+        World { folder, fra, ams, journal, replicator, receiving, rules: [at_fra, at_ams] }
     }
 
     fn run(&self) {
@@ -233,6 +235,20 @@ async fn every_bucket_that_does_not_fit_has_its_reason_and_stops_nothing_else() 
     world.ams.set_lock("locked", BucketLock::default()).await.unwrap();
     world.arrives("locked", &waiting).await;
     world.shows("locked", "it is mended", |l| l.conditions.is_empty() && l.parked_versions == 0).await;
+}
+
+#[tokio::test]
+async fn the_receiving_site_reports_a_link_that_its_own_bucket_blocks() {
+    let world = World::new(&["good"], "{bucket: good}").await;
+    let reported = || world.receiving.report().reasons().into_iter().find(|reason| reason.word == "IncomingBlocked");
+    world.ams.set_versioning("good", Versioning::Suspended).await.unwrap();
+    assert_eq!(reported(), None, "a grant that no link uses blocks nothing");
+    world.run();
+    world.shows("good", "both sites report it", |l| has("VersioningDisabled")(l) && reported().is_some()).await;
+    assert!(reported().unwrap().message.starts_with("fra cannot replicate to local bucket good: its versioning"));
+    world.ams.set_versioning("good", Versioning::Enabled).await.unwrap();
+    world.shows("good", "it runs again", |l| l.conditions.is_empty()).await;
+    assert_eq!(reported(), None);
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const TESTS: [&str; 3] = ["budget.yaml", "causes.yaml", "nodes.yaml"];
+const TESTS: [&str; 4] = ["budget.yaml", "causes.yaml", "nodes.yaml", "pools.yaml"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).to_path_buf()
@@ -50,7 +50,7 @@ fn promtool_takes_the_alerts_and_their_unit_tests() {
     for file in TESTS {
         fs::copy(root().join("tests/monitoring").join(file), dir.path().join(file)).expect("copy a test");
     }
-    for args in [&["check", "rules", "rules.yaml"][..], &["test", "rules", TESTS[0], TESTS[1], TESTS[2]]] {
+    for args in [&["check", "rules", "rules.yaml"][..], &["test", "rules", TESTS[0], TESTS[1], TESTS[2], TESTS[3]]] {
         let said = Command::new("promtool").args(args).current_dir(dir.path()).output().expect("run promtool");
         let text = String::from_utf8_lossy(&said.stdout) + String::from_utf8_lossy(&said.stderr);
         assert!(said.status.success(), "promtool {args:?}:\n{text}");

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use isthmus::journal::memory::MemoryJournal;
 use isthmus::journal::{Journal, postgres};
 use isthmus::link::{Reason, Why};
+use isthmus::peer::frame::bucket::BucketAsk;
 use isthmus::peer::frame::reconcile::{Answer, Question};
 use isthmus::peer::{Ack, Incoming, Receiver};
 use isthmus::replicator::Replicator;
@@ -17,9 +18,10 @@ use isthmus::rule::watch_directory::Snapshot;
 use isthmus::store::bundled::BundledStore;
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc as blocking};
 use std::time::Duration;
-use storage_engine::object::{ListQuery, NewObject, Objects};
+use storage_engine::object::{ListQuery, NewObject, Objects, Versioning};
 use test_support::pair;
 use test_support::pair::{Folder, body, document, job, objects_with};
 use test_support::postgres::Server;
@@ -45,6 +47,8 @@ struct Spy {
     heard: Mutex<Vec<(String, u64)>>,
     /// The answer to every version while it is set.
     answer: Mutex<Option<Ack>>,
+    /// Whether senders may check their destination buckets.
+    shows_buckets: AtomicBool,
 }
 
 #[async_trait]
@@ -58,6 +62,12 @@ impl Receiver for Spy {
     }
     async fn answer(&self, site: &str, peer: &str, question: Question) -> Answer {
         self.inner.answer(site, peer, question).await
+    }
+    async fn bucket(&self, site: &str, peer: &str, ask: BucketAsk) -> Answer {
+        if !self.shows_buckets.load(Ordering::Relaxed) {
+            return Answer::Refused("this site does not support bucket requests".into());
+        }
+        self.inner.bucket(site, peer, ask).await
     }
     async fn highest_epoch(&self, site: &str, link: &str) -> u64 {
         self.inner.highest_epoch(site, link).await
@@ -121,7 +131,12 @@ impl World {
         let claims = pair::claims("ams", &seen);
         let shared = pair::shared(Arc::new(BundledStore(ams.clone())), seen, claims, Pace::default());
         let receiving = folder.replicator("ams", shared, at_ams.subscribe()).await;
-        let spy = Arc::new(Spy { inner: receiving.receiver(), heard: Mutex::default(), answer: Mutex::default() });
+        let spy = Arc::new(Spy {
+            shows_buckets: false.into(),
+            inner: receiving.receiver(),
+            heard: Mutex::default(),
+            answer: Mutex::default(),
+        });
         folder.listen(listener, spy.clone()).await;
         World { folder: Arc::new(folder), fra, ams, spy, rules: at_fra, _ams_rules: at_ams, journal, written: 0 }
     }
@@ -276,6 +291,22 @@ async fn a_replicator_knows_how_far_the_others_links_are() {
         }
     };
     tokio::time::timeout(Duration::from_secs(60), stuck).await.expect("the other's failure is known");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_link_of_another_replicator_counts_as_running_only_while_it_runs_there() {
+    let mut world = World::new(in_memory()).await;
+    let one = world.start("one", Terms::default());
+    let _two = world.start("two", Terms::default());
+    world.spy.shows_buckets.store(true, Ordering::Relaxed);
+    let other = || one.replicator.report().links.into_iter().find(|link| link.state == "standby");
+    until(&mut world, "the other's link runs", || other().is_some_and(|link| link.is_running())).await;
+    for bucket in BUCKETS {
+        world.ams.set_versioning(bucket, Versioning::Suspended).await.unwrap();
+    }
+    let is_blocked = || other().is_some_and(|link| link.runs_at_owner == Some(false) && !link.is_running());
+    until(&mut world, "it is blocked while its peer is up", || is_blocked() && one.replicator.report().peers[0].is_up)
+        .await;
 }
 
 /// What the replicators of a site hold of jobs once all of them are over.

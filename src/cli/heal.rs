@@ -52,7 +52,10 @@ pub fn unknown(why: Option<String>) -> u8 {
 
 /// Returns the exit code and the first line of the output.
 fn verdict(store: &StoreReport) -> (u8, String) {
-    let (all, online, needed) = (store.drives.len(), store.online(), store.needed_to_read());
+    if let Some(problem) = &store.pools_problem {
+        return (exit::DEGRADED, format!("DEGRADED  {problem}"));
+    }
+    let all = store.drives.len();
     let healing = store.drives.iter().filter(|d| store.healing_of(d).is_some()).count();
     let in_sync = store.drives.iter().filter(|d| d.offline.is_none() && store.healing_of(d).is_none()).count();
     let slow = store.slow_drives().map_or(String::new(), |slow| format!("; {slow}"));
@@ -72,9 +75,13 @@ fn verdict(store: &StoreReport) -> (u8, String) {
         Safety::Full { .. } | Safety::NotReported if in_sync == all && !lacks_primary(store) => {
             return (exit::OK, format!("WHOLE  {all} drives in sync; {details}"));
         }
-        _ if online < needed => format!(
-            "DEGRADED  {online} of {all} drives online, and a rebuild needs {needed}: bring the original disks back, \
-             and do not erase them; {details}"
+        _ if let Some(set) = store.sets().iter().find(|set| !set.is_readable()) => format!(
+            "DEGRADED  {} of {} drives online{}, and a rebuild needs {}: bring the original disks back, and do not \
+             erase them; {details}",
+            set.online(),
+            set.drives.len(),
+            set.location,
+            set.needed_to_read
         ),
         safety if lacks_primary(store) => {
             // Only a primary compares the drives.
@@ -93,8 +100,9 @@ fn lacks_primary(store: &StoreReport) -> bool {
 
 fn row(store: &StoreReport, drive: &DriveReport) -> Vec<String> {
     let healing = store.healing_of(drive);
+    let lacks_sources = || store.sets().iter().any(|set| !set.is_readable() && set.drives.contains(&drive));
     let (state, error) = match (healing, &drive.offline, &drive.slow) {
-        (Some(_), ..) if lacks_primary(store) || store.online() < store.needed_to_read() => ("waiting", None),
+        (Some(_), ..) if lacks_primary(store) || lacks_sources() => ("waiting", None),
         (Some(healing), _, slow) => (healing.state(), slow.as_ref()),
         (None, Some(why), _) => ("offline", Some(why)),
         (None, None, Some(why)) => ("slow", Some(why)),
@@ -115,8 +123,10 @@ fn row(store: &StoreReport, drive: &DriveReport) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::report::HealingReport;
+    use crate::report::pools::tests::pooled;
     use crate::report::redundancy::tests::{store, with_lost_versions};
     use storage_engine::object::cluster::ClusterReport;
+    use storage_engine::object::pools::PoolState;
 
     fn word(store: &StoreReport) -> (u8, String) {
         let (code, headline) = verdict(store);
@@ -175,6 +185,13 @@ mod tests {
         assert!(headline.starts_with("DEGRADED  1 of 4 drives online, and a rebuild needs 2"), "{headline}");
         assert!(!headline.contains("replace it"), "{headline}");
         assert_eq!(row(&store, &store.drives[0])[1], "waiting");
+    }
+
+    #[test]
+    fn a_rebuild_depends_only_on_the_drives_of_its_own_set() {
+        let store = pooled(&[(PoolState::Active, "r... rxx.")]);
+        assert!(verdict(&store).1.starts_with("DEGRADED  1 of 4 drives online in set 1 of pool 1, and a rebuild"));
+        assert_eq!([0, 4].map(|drive| row(&store, &store.drives[drive]).remove(1)), ["rebuilding", "waiting"]);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! `report/health.rs` decides the verdict; this file only formats the report.
 mod access;
+pub(super) mod pools;
 mod scans;
 
 use super::output::{self, Format};
@@ -11,7 +12,7 @@ use crate::joining::access::PeerAccess;
 use crate::report::verdict::{verdict, why};
 use crate::report::{
     ConsumerReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, LinkReport, PeerReport,
-    SiteReport, StoreReport,
+    SiteReport, StoreReport, forecast,
 };
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -185,6 +186,9 @@ fn render(report: &SiteReport, is_wide: bool) -> String {
         if let Some(cluster) = &store.cluster {
             out += &format!("\n{}\n", super::nodes::table(cluster));
         }
+        if store.has_several_sets() {
+            out += &format!("\n{}\n", pools::table(&store.pools));
+        }
         out += &format!("\nSTORE  {}\n", store_line(store));
         out += &format!("\nSAFETY  {}\n", store.redundancy_details());
     }
@@ -194,6 +198,10 @@ fn render(report: &SiteReport, is_wide: bool) -> String {
     out += &scans::text(&report.scans);
     if let Some(line) = report.store.as_ref().and_then(space_line) {
         out += &format!("\nSPACE  {line}\n");
+    }
+    if let Some(capacity) = report.store.as_ref().and_then(|store| store.forecast) {
+        let (free, usable) = (output::bytes(capacity.free_bytes), output::bytes(capacity.usable_bytes));
+        out += &format!("\nCAPACITY  {free} free of {usable}; {}\n", forecast::outlook(&capacity));
     }
     if let Some(line) = consumers_line(&report.unneeded_consumers) {
         out += &format!("\nCONSUMERS  {line}\n");

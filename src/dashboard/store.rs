@@ -1,11 +1,11 @@
 //! The store dashboard: drives, quorum, requests and capacity. It has no bucket variable, because most store metrics
 //! have no bucket label.
-use super::{Board, Chart, Colour, Panel, Unit, nodes, quantile};
+use super::{Board, Chart, Colour, Panel, Unit, nodes, pools, quantile};
 
-const UNKNOWN: (f64, &str, Colour) = (-1.0, "unknown", Colour::Orange);
+pub(super) const UNKNOWN: (f64, &str, Colour) = (-1.0, "unknown", Colour::Orange);
 
 /// Extends a query by site with [`UNKNOWN`] for each store that has no value, such as one without a primary.
-fn or_unknown(query: &str) -> String {
+pub(super) fn or_unknown(query: &str) -> String {
     format!("{query} or max by (site) (isthmus_store_parity_drives or isthmus_store_has_primary) * 0 - 1")
 }
 
@@ -15,7 +15,7 @@ pub(super) fn board() -> Board {
         title: "isthmus / Store",
         about: "Drive health, quorum, request rates, latency, capacity and nodes of the stores.",
         choices: &[],
-        panels: [safety(), requests(), drives(), nodes::panels()].concat(),
+        panels: [safety(), requests(), drives(), pools::panels(), nodes::panels()].concat(),
     }
 }
 

@@ -1,6 +1,8 @@
 //! Builds the status of a site's links as users see it: each link's own report, plus its rule's recovery point objective
 //! and the reason why it is suspended.
 use super::links::Links;
+use super::observations::Observations;
+use super::resources::SiteResources;
 use super::scans;
 use super::suspensions::SuspensionStore;
 use crate::report::LinkReport;
@@ -9,8 +11,13 @@ use crate::rule::watch_directory::Snapshot;
 use crate::store::Store;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use storage_engine::clock::Clock;
+use storage_engine::worker::Worker;
 use tokio::sync::watch;
+
+/// How often a replicator checks whether it has news for the others.
+const SHARE_EVERY: Duration = Duration::from_secs(1);
 
 /// The source of link reports for the site's status, admin commands and the checks before a drill.
 #[derive(Clone)]
@@ -21,6 +28,7 @@ pub(super) struct LinkStatus {
     pub store: Arc<dyn Store>,
     pub links: Arc<Links>,
     pub suspensions: Arc<SuspensionStore>,
+    pub observations: Arc<Observations>,
     pub clock: Arc<dyn Clock>,
 }
 
@@ -29,6 +37,21 @@ impl LinkStatus {
     /// started, and for one whose last measurement is too old or was made before its rule changed.
     pub fn reports(&self) -> Vec<LinkReport> {
         scans::qualify(&*self.store, &self.links, self.measured())
+    }
+
+    /// Shares this process's observations while the site has other replicators, until the future is dropped.
+    pub async fn share(&self, shared: &SiteResources) {
+        let mut worker = None;
+        loop {
+            if shared.claims.has_other_holders() {
+                let worker = worker.get_or_insert_with(|| Worker::start("health/sharing"));
+                let links = self.measured();
+                let save =
+                    self.observations.save(&*shared.journal, shared.claims.holder(), &links, self.clock.now_millis());
+                worker.try_pass("Cannot save the state of the links for the other replicators.", save).await;
+            }
+            tokio::time::sleep(SHARE_EVERY).await;
+        }
     }
 
     fn measured(&self) -> Vec<LinkReport> {
@@ -45,7 +68,11 @@ impl LinkStatus {
             });
             let suspended = suspensions.why(set, rule, destination);
             let rpo_seconds = rule.rpo_millis.map(|ms| ms as f64 / 1000.0);
-            reports.insert(name, LinkReport { suspended, rpo_seconds, ..report.for_generation(rule.generation) });
+            let runs_at_owner = self.observations.runs_at_owner(&report, now);
+            reports.insert(
+                name,
+                LinkReport { suspended, rpo_seconds, runs_at_owner, ..report.for_generation(rule.generation) },
+            );
         }
         reports.into_values().collect()
     }

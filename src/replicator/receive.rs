@@ -220,7 +220,7 @@ impl SiteReceiver {
         let size = version.birth.as_ref().map_or(0, |b| b.sent_bytes());
         let is_encrypted = version.birth.as_ref().is_some_and(|birth| birth.is_sealed_by_store());
         let layout = PieceLayout::new(size, piece_bytes).filter(|_| !version.id.is_null());
-        let layout = layout.map(|layout| layout.encrypted(is_encrypted));
+        let layout = layout.map(|layout| layout.encrypted(is_encrypted).for_key(&version.key));
         let layout = layout
             .ok_or_else(|| Error::Invalid(format!("invalid chunk size {piece_bytes} for a version of {size} bytes")))?;
         let pieces = self

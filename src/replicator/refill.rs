@@ -10,10 +10,11 @@
 mod links;
 mod marks;
 
+use super::observations::Observations;
 pub use super::send::losses::{LinkLosses, Losses};
 use crate::journal::Journal;
 use crate::peer::frame::store::{StoreMark, StoreNews};
-use crate::report::RefillReport;
+use crate::report::{RefillReport, StoreReport};
 use crate::store::{self, Cursor, Store};
 use marks::{OwnStore, StoreEnds, is_newer, judge};
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,8 @@ pub struct Refill {
     is_started: watch::Sender<bool>,
     /// The last loss of the own store; see [`Refill::last_loss`].
     last_loss: Arc<AtomicU64>,
+    /// What else the bucket checks of incoming links reveal, for status reports.
+    pub(super) observations: Arc<Observations>,
 }
 
 #[derive(Default)]
@@ -105,7 +108,7 @@ impl Refill {
     /// Creates an empty tracker. [`Refill::learn`] loads the state from the journal.
     pub fn new(store: Arc<dyn Store>, journal: Arc<dyn Journal>, clock: Arc<dyn Clock>) -> Self {
         let (memory, judging, is_started, last_loss) = Default::default();
-        Refill { store, journal, clock, memory, judging, is_started, last_loss }
+        Refill { observations: Arc::default(), store, journal, clock, memory, judging, is_started, last_loss }
     }
 
     /// Records the position at which the local change feed ended before the store accepted writes. Data loss is detected from
@@ -362,8 +365,8 @@ impl Refill {
     async fn has_most_drives(&self) -> bool {
         match self.store.health().await {
             Ok(Some(health)) => {
-                let online = health.drives.iter().filter(|drive| drive.offline.is_none()).count();
-                online > health.drives.len() / 2
+                let store = StoreReport::from(health);
+                store.pools_problem.is_none() && store.sets().iter().all(|set| set.online() > set.drives.len() / 2)
             }
             Ok(None) => true,
             Err(_) => false,

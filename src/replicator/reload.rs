@@ -1,6 +1,7 @@
 //! Rereads the state that the replicators of a site share through the journal: suspensions, jobs and data loss.
 use super::health::Health;
 use super::jobs::Jobs;
+use super::observations::Observations;
 use super::refill::Refill;
 use super::resources::SiteResources;
 use super::suspensions::SuspensionStore;
@@ -20,6 +21,7 @@ pub(super) struct Reloader<'a> {
     pub shared: &'a SiteResources,
     pub suspensions: &'a SuspensionStore,
     pub jobs: &'a Jobs,
+    pub observations: &'a Observations,
     pub refill: &'a Refill,
     pub health: &'a Health,
     pub replan: &'a Notify,
@@ -58,6 +60,7 @@ impl Reloader<'_> {
         self.health.journal_failure.set(states.as_ref().err().and_then(journal::Error::failure));
         let states = states?;
         self.refill.learn(&states);
+        self.observations.learn(self.shared.claims.holder(), &states);
         jobs.finish(&states);
         Ok(suspensions.finish(&states))
     }

@@ -9,7 +9,6 @@ use super::{DriveReport, HealingReport, LinkReport, PeerReport, ScanReport, Site
 use crate::words::utc;
 use std::collections::BTreeSet;
 use storage_engine::clock::SKEW_MAX_MILLIS;
-use storage_engine::drive::Space;
 use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
 
 /// The largest harmless clock offset between two sites, in milliseconds. Up to it, the slower site's hybrid logical
@@ -46,10 +45,6 @@ impl Reasons {
     }
 }
 
-fn space(drive: &DriveReport) -> Space {
-    Space::from((drive.free_bytes, drive.total_bytes))
-}
-
 /// Returns the reasons why the nodes of a store are not healthy, the worst first.
 pub fn node_reasons(cluster: &ClusterReport) -> Vec<HealthReason> {
     let mut all = Reasons::default();
@@ -61,7 +56,8 @@ pub fn node_reasons(cluster: &ClusterReport) -> Vec<HealthReason> {
         problems.clear();
     }
     let mut down = Vec::new();
-    for NodeReport { name, role, problems: own, .. } in &cluster.nodes {
+    let nodes = || cluster.nodes.iter().filter(|node| node.role != NodeRole::Removed);
+    for NodeReport { name, role, problems: own, .. } in nodes() {
         // Without a primary, no node can be expected to follow one.
         let has_expected_role = cluster.primary.is_none() || matches!(role, NodeRole::Primary | NodeRole::Follower);
         if *role == NodeRole::Down {
@@ -72,7 +68,7 @@ pub fn node_reasons(cluster: &ClusterReport) -> Vec<HealthReason> {
             problems.push(format!("node {name} is {}", role.name()));
         }
     }
-    let message = format!("{} of {} nodes down ({})", down.len(), cluster.nodes.len(), down.join(", "));
+    let message = format!("{} of {} nodes down ({})", down.len(), nodes().count(), down.join(", "));
     all.add("NodeDown", down.len(), "nodes down", command, message);
     all.add("NodeProblem", problems.len(), "problems with the store's nodes", command, problems.join("; "));
     all.0
@@ -141,22 +137,12 @@ impl SiteReport {
 
     fn add_write_quorum(&self, all: &mut Reasons) {
         let Some(store) = &self.store else { return };
-        let (of, online) = (store.drives.len(), store.online());
-        let (to_read, to_write) = (store.needed_to_read(), store.write_quorum as usize);
-        let answering = store.drives.iter().filter(|d| d.offline.is_none() || d.is_rebuilding());
-        let writable = answering.clone().filter(|d| !space(d).is_full()).count();
-        let message = if online < to_read {
-            format!(
-                "the store is unavailable: {online} of {of} drives are online, and {to_read} are required to read \
-                 objects or rebuild a drive"
-            )
-        } else {
-            let except = if answering.count() >= to_write { " except for deletes" } else { "" };
-            format!(
-                "the store is read-only{except}: {writable} of {of} drives accept writes, and {to_write} are required"
-            )
-        };
-        let missing = to_write.saturating_sub(writable).max(to_read.saturating_sub(online));
+        if let Some(problem) = &store.pools_problem {
+            let message = format!("the store is unavailable: {problem}");
+            all.add("PoolMissing", 1, "stores that lack a pool", "isthmus status", message);
+        }
+        let (missing, messages): (Vec<usize>, Vec<String>) = store.shortages().into_iter().unzip();
+        let (missing, message) = (missing.iter().sum(), messages.join("; "));
         all.add("WritesRefused", missing, "drives short of write quorum", "isthmus status", message);
     }
 
@@ -190,9 +176,10 @@ impl SiteReport {
         let healing = count(&|d| store.healing_of(d).is_some_and(HealingReport::lacks_data));
         let message = format!("{healing} of {of} drives are rebuilding or catching up: {HEAL_STATUS}");
         all.add("DriveHealing", healing, "drives rebuilding or catching up", HEAL_STATUS, message);
-        // A rejected write frees its shards again, so a drive that rejects large objects stays just above its reserve.
-        let full = count(&|d| (d.offline.is_none() || d.is_rebuilding()) && space(d).is_nearly_full());
-        let message = format!("{full} of {of} drives are full or nearly full: delete objects or enlarge the disks");
+        let full = store.full_drives();
+        let message = format!(
+            "{full} of {of} drives are full or nearly full: delete objects or enlarge the disks, or add a pool"
+        );
         all.add("DriveFull", full, "drives full", status, message);
         if let Some(trouble) = &store.accounts_trouble {
             let message = format!("users, groups or policies are invalid: {trouble}");
@@ -271,6 +258,12 @@ impl SiteReport {
         let unfit = count(|l| l.conditions.iter().any(|c| c.reason != PEER_LOST_DATA));
         let message = format!("{unfit} of {of} links need manual action: see the WHY column");
         all.add("ConditionFailed", unfit, "links that need manual action", "isthmus status", message);
+
+        let blocked = self.blocked_incoming.iter();
+        let blocked: Vec<_> = blocked
+            .map(|l| format!("{} cannot replicate to local bucket {}: {}", l.peer, l.bucket, l.message))
+            .collect();
+        all.add("IncomingBlocked", blocked.len(), "blocked incoming links", "isthmus status", blocked.join("; "));
 
         let crowded: BTreeSet<_> = self.links.iter().filter(|l| l.waits_for_room()).map(|l| l.peer.as_str()).collect();
         let names = crowded.iter().copied().collect::<Vec<_>>().join(", ");
@@ -362,6 +355,7 @@ mod tests {
         let doubt = StoreReport { clock_doubt: Some("its clock was never set".into()), ..StoreReport::default() };
         let keyless = StoreReport { key_troubles: vec!["key a is not there".into()], ..StoreReport::default() };
         let accounts = StoreReport { accounts_trouble: Some("site.yaml:3: x".into()), ..StoreReport::default() };
+        let missing = StoreReport { pools_problem: Some("pool 2 is gone".into()), ..StoreReport::default() };
         let clock = |ms| PeerReport { is_up: true, clock_offset_ms: Some(ms), ..PeerReport::default() };
         let tier = StoreReport { tier_troubles: vec!["COLD fails".into()], ..StoreReport::default() };
         let inventory = StoreReport { inventory_troubles: vec!["no bucket".into()], ..StoreReport::default() };
@@ -386,6 +380,8 @@ mod tests {
             ("NodeProblem", nodes(|c| c.nodes[1].role = NodeRole::Unknown)),
             ("NodeProblem", nodes(|c| c.nodes[0].problems.push("its clock is ahead".into()))),
             ("NodeProblem", nodes(|c| c.problems.push("the conversion has not ended".into()))),
+            ("PoolMissing RedundancyUnknown", redundancy::site(missing)),
+            ("IncomingBlocked", SiteReport { blocked_incoming: vec![Default::default()], ..SiteReport::default() }),
             ("VersionsLost", redundancy::site(redundancy::with_lost_versions("....", 1))),
             ("RedundancyReduced", redundancy::site(redundancy::store("....", Some(1)))),
             ("RedundancyUnknown", redundancy::site(redundancy::store("....", None))),

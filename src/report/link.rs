@@ -112,6 +112,18 @@ pub struct LinkReport {
     pub requests_sent: Option<u64>,
     /// The process that owns the link, by its name in the journal; absent if it is this process or unknown.
     pub owner: Option<String>,
+    /// Whether the link is running at its `owner`; absent unless that process has reported on its links recently.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runs_at_owner: Option<bool>,
+}
+
+/// A link of a peer that is blocked by its destination bucket at this site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct BlockedIncoming {
+    pub peer: String,
+    pub bucket: String,
+    /// What is wrong with the bucket, and how to fix it.
+    pub message: String,
 }
 
 /// A problem with a link that needs manual action.
@@ -161,6 +173,14 @@ impl LinkReport {
     /// Whether this process owns the link and has measured it.
     pub fn is_pushed_here(&self) -> bool {
         self.measured_at > 0 && !matches!(self.state.as_str(), "standby" | "blocked")
+    }
+
+    /// Whether the link is known to send new versions to its peer, whichever process owns it.
+    pub fn is_running(&self) -> bool {
+        match self.state.as_str() {
+            "standby" => self.suspended.is_none() && self.runs_at_owner == Some(true),
+            state => matches!(state, "live" | "catching_up" | "braked"),
+        }
     }
 
     /// The maximum acceptable lag in seconds: the rule's recovery point objective, or the default if it has none.

@@ -98,6 +98,7 @@ impl StoreReport {
     pub(crate) fn safety(&self) -> Safety<'_> {
         let is_being_checked = self.drives.iter().filter_map(|drive| drive.healing.as_ref()).any(|h| !h.lacks_data());
         match &self.redundancy {
+            _ if self.pools_problem.is_some() => Safety::Unknown { why: "a pool is missing" },
             Some(redundancy) => redundancy.safety(),
             None if is_being_checked => Safety::Unknown { why: NOT_COMPARED },
             None => Safety::NotReported,

@@ -3,7 +3,7 @@
 //! The types are plain data, filled in by `replicator.rs`. They are the source for `isthmus status`, the status page,
 //! the metrics and the status of Kubernetes resources.
 use super::consumer::ConsumerReport;
-use super::link::LinkReport;
+use super::link::{BlockedIncoming, LinkReport};
 use super::migration::MigrationReport;
 use super::redundancy::RedundancyReport;
 use super::scan::ScanReport;
@@ -11,10 +11,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use storage_engine::api::{DeadBytes, DriveHealth, ShownCertificate, StoreHealth};
+use storage_engine::api::{DeadBytes, DriveHealth, PoolReport, ShownCertificate, StoreHealth};
 use storage_engine::drive::HealingStage;
-use storage_engine::object::BucketUsage;
 use storage_engine::object::cluster::ClusterReport;
+use storage_engine::object::{BucketUsage, CapacityForecast};
 
 /// The state of a peer at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -85,6 +85,9 @@ pub struct SiteReport {
     pub site: String,
     pub peers: Vec<PeerReport>,
     pub links: Vec<LinkReport>,
+    /// The links of peers that cannot replicate to this site because of a local bucket.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blocked_incoming: Vec<BlockedIncoming>,
     pub problems: Vec<ProblemReport>,
     /// The migrations from other stores.
     #[serde(default)]
@@ -140,8 +143,10 @@ pub struct SiteReport {
 /// The state of the local store.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StoreReport {
+    /// The drives of all pools that hold data.
     pub drives: Vec<DriveReport>,
-    /// The number of drives that must store a write before it is acknowledged; 0 if unknown.
+    /// The number of drives that must store a write before it is acknowledged; 0 if unknown. Each erasure set has
+    /// its own, and this is the largest.
     #[serde(default)]
     pub write_quorum: u32,
     /// Writes acknowledged before every drive had stored them, since the store started.
@@ -182,6 +187,15 @@ pub struct StoreReport {
     /// The state of the nodes; absent if the store runs on one machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterReport>,
+    /// All pools that the store has or had; empty if the store is too old to report them.
+    #[serde(default)]
+    pub pools: Vec<PoolReport>,
+    /// Why the store refuses all requests; absent unless a pool is missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pools_problem: Option<String>,
+    /// When the store will be full; absent if its space is unknown, or the store is too old to report it.
+    #[serde(default)]
+    pub forecast: Option<CapacityForecast>,
 }
 
 /// Bytes on all drives that no version uses but that are not reclaimed yet, by cause.
@@ -221,7 +235,7 @@ impl BucketReport {
 /// The state of one drive.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DriveReport {
-    /// The drive's index in its erasure set, starting at 0.
+    /// The drive's number in the store. Pool 1 counts from 0, pool 2 from 2000, and so on.
     pub drive: u32,
     /// Why the drive is offline; absent while it is online.
     pub offline: Option<String>,
@@ -282,20 +296,13 @@ impl StoreReport {
         self.drives.iter().filter(|d| d.offline.is_none()).count()
     }
 
-    /// How many drives must be online to read objects, and therefore to rebuild a drive. For an older store, this is the
-    /// read quorum, which is a lower bound.
-    pub(crate) fn needed_to_read(&self) -> usize {
-        match (&self.redundancy, self.write_quorum) {
-            (Some(redundancy), _) => self.drives.len().saturating_sub(redundancy.parity as usize),
-            (None, 0) => 0,
-            (None, write_quorum) => (self.drives.len() + 1).saturating_sub(write_quorum as usize),
-        }
-    }
-
     /// Returns the healing of a drive, unless it concerns only the writes of the last few seconds. A busy store has such
     /// drives all the time, and they do not reduce its redundancy.
     pub(crate) fn healing_of<'a>(&self, drive: &'a DriveReport) -> Option<&'a HealingReport> {
-        let is_full = self.redundancy.as_ref().is_some_and(RedundancyReport::is_full);
+        let is_full = match self.place_of(drive).filter(|_| self.has_several_sets()) {
+            Some((_, set)) => set.tolerated_failures == Some(set.parity),
+            None => self.redundancy.as_ref().is_some_and(RedundancyReport::is_full),
+        };
         drive.healing.as_ref().filter(|_| drive.offline.is_some() || !is_full)
     }
 
@@ -344,6 +351,9 @@ impl From<StoreHealth> for StoreReport {
             usage_error: health.usage_error,
             redundancy: health.redundancy.map(RedundancyReport::from),
             cluster: health.cluster,
+            pools: health.pools,
+            pools_problem: health.pools_problem,
+            forecast: health.forecast,
             dead: health.dead.map(|DeadBytes { in_logs, kept }| DeadReport {
                 log_bytes: in_logs,
                 lock_bytes: kept.for_locks,

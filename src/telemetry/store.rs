@@ -1,6 +1,6 @@
 //! Metrics of a store node, `isthmus_store_*`, read at each scrape. Registered by `role/site.rs` and `role/store.rs`.
 use super::metrics::{TraceLabels, add, counter};
-use super::{nodes, redundancy};
+use super::{nodes, pools, redundancy};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
@@ -10,11 +10,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use storage_cluster::ClusterHandle;
-use storage_engine::drive::{Drive, DriveStatus, HealingStage};
+use storage_engine::drive::{DriveStatus, HealingStage};
 use storage_engine::identity::{Identity, ServerCertificate};
 use storage_engine::metrics::{Distribution, Metrics, Times};
 use storage_engine::node::StoreNode;
 use storage_engine::object::Objects;
+use storage_engine::object::pools::PoolStatus;
 
 /// Upper bounds of the request histogram in seconds; the last bucket has none.
 const SECONDS: [f64; 12] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0];
@@ -73,7 +74,7 @@ impl StoreMetrics {
 
 impl fmt::Debug for StoreMetrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "StoreMetrics({} drives)", self.objects.drives().len())
+        write!(f, "StoreMetrics({})", self.objects.origin())
     }
 }
 
@@ -88,7 +89,7 @@ impl Collector for StoreMetrics {
         }
         let help = "Time until the response headers are sent";
         self.seconds.0.encode(to.encode_descriptor("store_request_seconds", help, None, MetricType::Histogram)?)?;
-        // A store has one set of drives, which is number 0.
+        // These counters cover all erasure sets. Their label stays, because queries rely on it.
         let mut failures =
             counter(&mut to, "store_quorum_failures", "Requests that failed to reach a quorum of drives")?;
         let kinds = [
@@ -148,8 +149,10 @@ impl Collector for StoreMetrics {
             None => Some(self.objects.clone()),
         };
         let Some(objects) = objects else { return Ok(()) };
-        redundancy::encode(&objects.store_health().into(), &mut to)?;
-        self.encode_drives(objects.drives(), &mut to)
+        let report = objects.store_health().into();
+        redundancy::encode(&report, &mut to)?;
+        pools::encode(&report, &mut to)?;
+        self.encode_drives(&objects.pools(), &mut to)
     }
 }
 
@@ -224,9 +227,11 @@ impl StoreMetrics {
         Ok(())
     }
 
-    fn encode_drives(&self, all: &[Arc<dyn Drive>], to: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    fn encode_drives(&self, pools: &[PoolStatus], to: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let sets = pools.iter().filter(|pool| pool.state.holds_data()).flat_map(|pool| &pool.sets);
+        let all: Vec<_> = sets.flat_map(|set| (set.first_drive..).zip(&set.drives)).collect();
         let drives: Vec<(String, DriveStatus, (u64, u64))> =
-            all.iter().map(|d| (d.slot().to_string(), d.health(), d.space())).collect();
+            all.iter().map(|(number, d)| (number.to_string(), d.health(), d.space())).collect();
         let help = "1 for the drive's current state; filled means rebuilding";
         let mut states = to.encode_descriptor("store_drive_state", help, None, MetricType::Gauge)?;
         for (drive, health, _) in &drives {
@@ -251,10 +256,10 @@ impl StoreMetrics {
         let help = "Start time of the drive's last complete scrub";
         let mut scrubbed =
             to.encode_descriptor("store_drive_scrubbed_timestamp_seconds", help, None, MetricType::Gauge)?;
-        for drive in all {
+        for (number, drive) in all {
             let at = drive.standing().scrub.whole_millis;
             if at > 0 {
-                let slot = drive.slot().to_string();
+                let slot = number.to_string();
                 scrubbed.encode_family(&[("drive", slot.as_str())])?.encode_gauge(&(at as f64 / 1000.0))?;
             }
         }

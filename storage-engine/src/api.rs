@@ -9,6 +9,8 @@ pub mod framing;
 pub mod health;
 pub mod lost;
 pub mod message;
+pub mod pool_admin;
+pub mod pools;
 pub mod remote;
 pub mod serve;
 
@@ -18,3 +20,5 @@ pub use lost::{LostEntry, LostList};
 pub use message::drill::{DrillReply, DrillRequest};
 pub use message::piece::PieceRequest;
 pub use message::remote::{RemoteAnswer, RemoteRead};
+pub use pool_admin::{PoolList, PoolRequest};
+pub use pools::{DrainReport, PoolReport, SetReport};

@@ -8,7 +8,7 @@ use storage_engine::api::message::{
     ApiAnswer, ApiCall, ApiReply, ApiRequest, error_from_bytes, error_to_bytes, event_from_bytes, event_to_bytes,
 };
 use storage_engine::api::{
-    BucketInfo, DeadBytes, DrillRequest, DriveHealth, LostList, PieceRequest, RemoteAnswer, RemoteRead,
+    BucketInfo, DeadBytes, DrillRequest, DriveHealth, LostList, PieceRequest, PoolReport, RemoteAnswer, RemoteRead,
     ShownCertificate, StoreHealth,
 };
 use storage_engine::drive::{Healing, HealingStage};
@@ -16,6 +16,7 @@ use storage_engine::feed::delivery::{Backfill, Progress, Start};
 use storage_engine::feed::{Backlog, Cursor, FeedEvent, Interest};
 use storage_engine::metrics::kept::KeptBytes;
 use storage_engine::object::migration::MigrationRequest;
+use storage_engine::object::pools::PoolState;
 use storage_engine::object::{
     Applied, BucketDocument, Completeness, ConsumerUsage, DocumentKind, Error, LifecycleQuestion, PieceLayout,
 };
@@ -257,6 +258,7 @@ fn answers() -> Vec<(&'static str, ApiAnswer)> {
             "health-usage-error",
             ApiAnswer::Health(StoreHealth { usage_error: Some("too few drives".into()), ..StoreHealth::default() }),
         ),
+        ("health-pools", ApiAnswer::Health(health_with_pools())),
         ("provision", ApiAnswer::Provision(Box::default())),
         ("accounts", ApiAnswer::Accounts(AccountAnswer { key: Some(new_key()), ..AccountAnswer::default() })),
         ("lifecycle", ApiAnswer::Lifecycle(Box::default())),
@@ -273,6 +275,19 @@ fn answers() -> Vec<(&'static str, ApiAnswer)> {
         ),
         ("wanted", ApiAnswer::Wanted(Some(remote_read(Some(8..16))))),
     ]
+}
+
+fn health_with_pools() -> StoreHealth {
+    let pool = PoolReport {
+        id: 2,
+        state: PoolState::Draining,
+        sets: vec![Default::default()],
+        usable_bytes: Some(1 << 40),
+        free_bytes: Some(1 << 30),
+        drain: Some(Default::default()),
+    };
+    let pools_problem = Some("pool 1 is missing".into());
+    StoreHealth { pools: vec![pool], pools_problem, forecast: Some(Default::default()), ..StoreHealth::default() }
 }
 
 fn failing_worker() -> WorkerStatus {

@@ -216,6 +216,7 @@ await run({
     await alice.go("/browse", { bucket: "private" });
     await alice.sees("You may not list this folder");
     await alice.go("/settings", { bucket });
+    await alice.sees("You may not see the settings of this bucket");
     assert.equal(await alice.page.locator("main form").count(), 0);
     for (const route of ["/attention", "/rules", "/sites", "/drills", "/users", "/groups", "/policies", "/access", "/storage"]) {
       assert.equal((await alice.go(route)).status(), 403, route);
@@ -235,5 +236,16 @@ await run({
     await alice.go("/buckets");
     await alice.sees("Log in to fra");
     assert.ok(!admin.site.log.includes(aliceKeys[1]));
+  },
+
+  async "the storage page shows the capacity and a second pool"() {
+    fs.mkdirSync(admin.site.file("more"));
+    await admin.site.restart({ pools: [{ id: 2, drives: ["more"] }] });
+    await admin.logIn();
+    await admin.go("/storage");
+    await admin.sees("Too little history to say when the store will be full");
+    await admin.sees("Drive 2000");
+    await admin.sees("2 active");
+    await admin.inspect("pools");
   },
 });

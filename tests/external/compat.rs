@@ -28,6 +28,8 @@ const ACCOUNTS: &str = r#"  encryption_keys_file: keys
     - {access_key: monitor, secret_key_file: secret-key, policies: [diagnostics]}
 "#;
 
+const SECOND_POOL: &str = "pools: [{id: 5, parity: 3, drives: [more/0, more/1, more/2, more/3, more/4, more/5]}]";
+
 /// A site with four drives and the versioned bucket `box`.
 struct Store {
     site: Site,
@@ -44,6 +46,9 @@ impl Store {
         let text = fs::read_to_string(&file).unwrap().replace("drives/0", "drives/0, drives/1, drives/2, drives/3");
         fs::write(file, text.replace("  users:\n", &format!("  {}\n{ACCOUNTS}", settings.join("\n  ")))).unwrap();
         fs::write(site.dir.join("keys"), "private:dGhlIGtleSB0aGF0IG9ubHkgYSBjbGllbnQgaGFzLi4=\n").unwrap();
+        if settings.contains(&SECOND_POOL) {
+            (0..6).for_each(|slot| fs::create_dir_all(site.dir.join(format!("more/{slot}"))).unwrap());
+        }
         site.start().await;
         Store { admin: Rest::new(&site.s3().settings()).await.unwrap(), site, _root: root }
     }

@@ -243,11 +243,31 @@ spec:
           labels: {severity: critical}
           annotations: {summary: "Corrupt data at site {{ $labels.site }} cannot be repaired: too few intact shards remain", runbook: docs/runbooks/IsthmusDataDamaged.md}
         - alert: IsthmusDriveFull
-          # The subquery joins a drive's history across changes of the primary.
+          # The subquery joins a drive's history across changes of the primary. One pool may fill while others have room.
           expr: >-
             predict_linear((min by (namespace, job, site, drive) (isthmus_store_drive_free_bytes))[6h:1m], 4 * 3600) < 0
+            unless on (site) (count by (site) (min by (site, pool) (isthmus_store_pool_free_bytes)) > 1
+            and predict_linear((sum by (site) (min by (site, pool) (isthmus_store_pool_free_bytes)))[6h:1m], 4 * 3600) > 0)
           labels: {severity: warning}
           annotations: {summary: "Drive {{ $labels.drive }} is predicted to be full within 4 hours", runbook: docs/runbooks/IsthmusDriveFull.md}
+        - alert: IsthmusStoreFillingUp
+          expr: >-
+            min by (site) (isthmus_store_until_full_seconds) < 14 * 86400
+          for: 1h
+          labels: {severity: warning}
+          annotations: {summary: "The store of site {{ $labels.site }} will be full in {{ $value | humanizeDuration }} at the current rate", runbook: docs/runbooks/IsthmusStoreFillingUp.md}
+        - alert: IsthmusDrainStalled
+          expr: >-
+            max by (site, pool) (isthmus_store_drain_left_versions) >= max by (site, pool) (isthmus_store_drain_left_versions offset 1h)
+          for: 5m
+          labels: {severity: warning}
+          annotations: {summary: "The drain of pool {{ $labels.pool }} at site {{ $labels.site }} has made no progress for an hour", runbook: docs/runbooks/IsthmusDrainStalled.md}
+        - alert: IsthmusPoolMissing
+          expr: >-
+            max by (site) (isthmus_store_pool_missing) == 1
+          for: 2m
+          labels: {severity: critical}
+          annotations: {summary: "The store of site {{ $labels.site }} refuses all requests because a pool is missing", runbook: docs/runbooks/IsthmusPoolMissing.md}
         - alert: IsthmusJournalFull
           expr: >-
             predict_linear(isthmus_journal_free_bytes[6h], 4 * 3600) < 0

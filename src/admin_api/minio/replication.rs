@@ -17,8 +17,7 @@ pub async fn targets(request: &Request) -> Answer {
     let target = |destination: &Destination| {
         let name = destination.name.rsplit('/').next().unwrap_or_default();
         let peer = site.peers.iter().find(|peer| peer.peer == name);
-        let is_running = link(&site, destination)
-            .is_some_and(|link| matches!(&*link.state, "live" | "catching_up" | "braked" | "standby"));
+        let is_running = link(&site, destination).is_some_and(LinkReport::is_running);
         json!({
             "arn": minio_arn(destination),
             "type": "replication",

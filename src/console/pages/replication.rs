@@ -36,6 +36,7 @@ pub async fn overview(visit: &Visit<'_>) -> Result<Reply> {
     let values = json!({
         "report": report,
         "reasons": report.reasons().into_iter().map(|reason| for_browser(&reason.message)).collect::<Vec<_>>(),
+        "outlook": report.store.as_ref().and_then(storage::outlook),
         "edges": report.peers.iter().map(|peer| lag::edge(peer, links)).collect::<Vec<_>>(),
         "rows": links.iter().take(shown).map(row).collect::<Vec<_>>(),
         "chart": lag::chart(&lag::worst(&histories)),
@@ -93,4 +94,24 @@ pub async fn release(visit: &Visit<'_>) -> Result<Reply> {
     let query = [("rule", visit.params.required("rule")?)];
     let report: ReleaseReport = visit.client.command(Method::POST, "/release", &query).await?;
     Ok(Reply::done("/attention", format!("Released {}.", count(report.deletes, "delete"))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The messages are read from their source, so that a new or reworded reference is noticed too.
+    #[test]
+    fn no_reason_refers_to_a_part_of_the_status_command() {
+        let refers_to_cli = |line: &str| {
+            let mut before = [" section", " column"].into_iter().filter_map(|part| line.split_once(part));
+            before.any(|(text, _)| text.ends_with(|last: char| last.is_ascii_uppercase()))
+        };
+        let source = include_str!("../../report/health.rs");
+        let messages: Vec<&str> = source.lines().filter(|line| line.contains('"') && refers_to_cli(line)).collect();
+        assert!(!messages.is_empty());
+        for message in messages {
+            assert!(!refers_to_cli(&for_browser(message)), "{message}");
+        }
+    }
 }

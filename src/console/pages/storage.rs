@@ -1,8 +1,9 @@
-//! The page for nodes, drives, healing and capacity. It works without the replicator, except for the list of lost versions.
+//! The page for pools, nodes, drives, healing and capacity. It works without the replicator, except for the list of lost versions.
 use super::{Reply, Visit};
 use crate::console::error::{Error, Result};
-use crate::report::{DriveReport, StoreReport};
+use crate::report::{DriveReport, PoolReport, StoreReport, forecast, pools};
 use serde_json::{Value as Json, json};
+use storage_engine::object::pools::PoolState;
 
 /// `replication_error` is set when this page takes the place of the overview.
 pub async fn show(visit: &Visit<'_>, replication_error: Option<Error>) -> Result<Reply> {
@@ -16,16 +17,32 @@ pub async fn show(visit: &Visit<'_>, replication_error: Option<Error>) -> Result
         json!({
             "drive": drive, "healing": healing, "stage": healing.map(|healing| healing.state()),
             "is_rebuilding": drive.is_rebuilding(), "node": node.map(|node| &node.name),
+            "place": store.place_of(drive).map(|(pool, set)| format!("Pool {}, set {}", pool.id, set.index)),
         })
     };
+    let pool = |pool: &PoolReport| {
+        let percent = pool.drain.as_ref().map(|drain| format!("{:.1}", drain.percent()));
+        json!({ "pool": pool, "layout": pools::layout(pool), "is_missing": pool.is_missing(), "percent": percent })
+    };
+    let shown = store.pools.iter().filter(|pool| store.has_several_sets() && pool.state != PoolState::Removed);
+    let outages = store.pools_problem.clone().into_iter().chain(store.shortages().into_iter().map(|(_, why)| why));
     let values = json!({
         "store": store,
         "safety": store.safety().to_string(),
-        "is_safe": store.redundancy.as_ref().is_some_and(|redundancy| redundancy.is_full()),
+        "is_safe": store.pools_problem.is_none() && store.redundancy.as_ref().is_some_and(|redundancy| redundancy.is_full()),
         "online": store.online(),
         "drives": store.drives.iter().map(drive).collect::<Vec<_>>(),
+        "pools": shown.map(pool).collect::<Vec<_>>(),
+        "outages": outages.collect::<Vec<_>>(),
+        "outlook": outlook(&store),
         "lost": lost,
         "replication_error": replication_error,
     });
     Ok(Reply::Page("storage.html", values))
+}
+
+/// Says when the store will be full, and whether that is soon.
+pub(super) fn outlook(store: &StoreReport) -> Option<Json> {
+    let capacity = store.forecast.as_ref()?;
+    Some(json!({ "text": forecast::outlook(capacity), "is_urgent": forecast::is_urgent(capacity) }))
 }

@@ -46,6 +46,9 @@ pub(super) fn drives_online(report: &SiteReport) -> ConditionDraft {
         let why = report.store_error.as_ref().or(report.store_unknown.as_ref());
         return verdict(kind, "Unknown", "NotReported", why.cloned().unwrap_or_default());
     };
+    if let Some(problem) = &store.pools_problem {
+        return verdict(kind, "False", "PoolMissing", problem.clone());
+    }
     let describe = |drive: &DriveReport| match &drive.healing {
         Some(healing) if drive.is_rebuilding() => {
             Some(format!("drive {} is being rebuilt ({:.0}%)", drive.drive, healing.percent))
@@ -60,7 +63,7 @@ pub(super) fn drives_online(report: &SiteReport) -> ConditionDraft {
     } else {
         ("True", if messages.is_empty() { "Online" } else { "DriveSlow" })
     };
-    verdict(kind, status, reason, messages.join("; "))
+    verdict(kind, status, reason, messages.join("; ").chars().take(MESSAGE_CHARS_MAX).collect::<String>())
 }
 
 /// Returns the condition FullyRedundant, and how many more drives may fail.

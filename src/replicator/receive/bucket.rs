@@ -35,11 +35,20 @@ pub(super) async fn answer(receive: &SiteReceiver, site: &str, peer: &str, ask: 
         receive.refill.hear(site, &ask.bucket, &ask.stores).await;
         receive.refill.hear_link(site, &ask.link, ask.stores.compared_after);
     }
+    let note = |problem| {
+        if !is_canary(&ask.bucket) {
+            receive.refill.observations.note_incoming(peer, &ask.bucket, problem);
+        }
+    };
     let info = match receive.store.bucket(&ask.bucket).await {
         Ok(info) => info,
-        Err(Error::NoSuchBucket(_)) => return Answer::Bucket(None),
+        Err(Error::NoSuchBucket(_)) => {
+            note(Some("the bucket does not exist, so create it with versioning enabled"));
+            return Answer::Bucket(None);
+        }
         Err(e) => return Answer::Unavailable(e.to_string()),
     };
+    note((!info.versioned).then_some("its versioning is suspended or off, so enable it"));
     let mut refused = None;
     for document in ask.documents {
         let origin = document.stamp.origin.as_str().to_owned();

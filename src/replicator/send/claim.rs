@@ -110,6 +110,16 @@ impl ClaimsState {
 }
 
 impl Claims {
+    /// Returns the name of this process in the journal.
+    pub(crate) fn holder(&self) -> &str {
+        &self.holder
+    }
+
+    /// Whether the site had another replicator at the last renewal.
+    pub(crate) fn has_other_holders(&self) -> bool {
+        self.state().holders > 1
+    }
+
     /// Creates an empty set of leases for `holder`.
     pub fn new(journal: Arc<dyn Journal>, holder: String, terms: Terms) -> Self {
         Claims { journal, holder, terms, began: Instant::now(), state: Mutex::default() }

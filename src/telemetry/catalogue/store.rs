@@ -20,7 +20,7 @@ pub(super) const STORE: Section = Section {
             &["store_quorum_failures"],
             &["set", "kind"],
             "Requests that reached too few drives to `read` or `write`, and write attempts whose outcome too few \
-             drives could `resolve`",
+             drives could `resolve`. This row and the next cover all erasure sets, and `set` is always 0",
         ),
         counter(
             &["store_commits_below_target"],
@@ -93,6 +93,32 @@ pub(super) const STORE: Section = Section {
             "Corruption found by scrubbing: shard blocks that were repaired (`mended`), and shards that could not \
              be repaired because too few intact shards remain (`failed`)",
         ),
+        gauge(
+            &["store_pool_state"],
+            &["pool", "state"],
+            "1 for the [pool's](operations/pools.md) current state: `joining`, `active`, `draining` or `drained`",
+        ),
+        gauge(&["store_pool_missing"], &[], "1 if the store refuses all requests because it lacks a pool"),
+        gauge(
+            &["store_pool_usable_bytes", "store_pool_free_bytes"],
+            &["pool"],
+            "Object data that the empty pool can hold, and that still fits; absent while unknown and after a drain",
+        ),
+        gauge(
+            &["store_drain_left_versions", "store_drain_left_bytes", "store_drain_left_seconds"],
+            &["pool"],
+            "What a draining pool has yet to move, and the estimated time for it, which is absent while nothing moves",
+        ),
+        gauge(
+            &["store_daily_growth_bytes"],
+            &[],
+            "[Current growth](operations/capacity.md) per day; 0 if there is none, and absent with too little history",
+        ),
+        gauge(
+            &["store_until_full_seconds"],
+            &[],
+            "Time until the active pools are full at the current rate; absent unless the store is growing or full",
+        ),
         gauge(&["store_drive_free_bytes"], &["drive"], "Free space on the drive; absent while unknown"),
         gauge(
             &["store_log_dead_bytes"],
@@ -150,7 +176,7 @@ pub(super) const STORE: Section = Section {
             &["member", "role"],
             "On [several nodes](operations/nodes.md), 1 for each member's role as this node sees it: \
              `primary`, `follower`, `read-only`, `waiting`, `refused`, \
-             `down` or `unknown`. Only the primary exports the drive and redundancy metrics",
+             `down`, `removed` or `unknown`. Only the primary exports the drive and redundancy metrics",
         ),
         gauge(&["store_node_problems"], &["member"], "Problems of a member, which `isthmus store nodes` lists"),
         gauge(

@@ -1,8 +1,9 @@
 //! The store's health report: drives, redundancy, certificates and clock. It is only used for monitoring.
+use super::PoolReport;
 use crate::drive::{DriveStatus, Healing};
 use crate::metrics::kept::KeptBytes;
 use crate::object::cluster::ClusterReport;
-use crate::object::{BucketUsage, Objects, Redundancy};
+use crate::object::{BucketUsage, CapacityForecast, Objects, Redundancy};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -13,9 +14,10 @@ const USAGE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// A snapshot of a store's health.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreHealth {
+    /// The drives of all pools that hold data.
     pub drives: Vec<DriveHealth>,
     /// The write quorum: how many drives must store a write before it is acknowledged. 0 if an older release did not
-    /// report it.
+    /// report it. Each erasure set has its own, and this is the largest.
     pub write_quorum: u32,
     /// The number of writes since startup that were acknowledged although at least one drive did not store their metadata or
     /// shard.
@@ -44,6 +46,12 @@ pub struct StoreHealth {
     pub redundancy: Option<Redundancy>,
     /// The state of the nodes, or `None` if the store runs on one machine.
     pub cluster: Option<ClusterReport>,
+    /// All pools that the store has or had. Empty if an older release did not report them.
+    pub pools: Vec<PoolReport>,
+    /// Why the store refuses all requests, if a pool is missing.
+    pub pools_problem: Option<String>,
+    /// When the store will be full. `None` if its space is unknown, or an older release did not report it.
+    pub forecast: Option<CapacityForecast>,
 }
 
 /// The approximate space, summed over all drives, taken by data that no version references any more. Data deleted within the
@@ -69,7 +77,7 @@ pub struct ShownCertificate {
 /// The health of one drive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DriveHealth {
-    /// The drive's zero-based index in the drive set.
+    /// The drive's number in the store. Pool 1 counts from 0, pool 2 from 2000, and so on.
     pub slot: u32,
     /// Why the drive is offline, or `None` if it is online.
     pub offline: Option<String>,
@@ -97,17 +105,18 @@ impl Objects {
 
     /// Returns the part of the store's health that is known without querying the drives.
     pub fn store_health(&self) -> StoreHealth {
-        let (mut drives, mut in_logs) = (Vec::with_capacity(self.store_drives().len()), 0);
-        for drive in self.store_drives() {
+        let pools = self.pools();
+        let sets = || pools.iter().filter(|pool| pool.state.holds_data()).flat_map(|pool| &pool.sets);
+        let (mut drives, mut in_logs) = (Vec::new(), 0);
+        for (slot, drive) in sets().flat_map(|set| (set.first_drive as u32..).zip(&set.drives)) {
             let (free_bytes, total_bytes) = drive.space();
-            let slot = u32::try_from(drive.slot()).unwrap_or(u32::MAX);
             let DriveStatus { offline, slow, healing, dead_log_bytes, .. } = drive.health();
             in_logs += dead_log_bytes;
             drives.push(DriveHealth { slot, offline, slow, healing, free_bytes, total_bytes });
         }
         StoreHealth {
             drives,
-            write_quorum: u32::try_from(self.0.set.quorum.write()).unwrap_or(u32::MAX),
+            write_quorum: sets().map(|set| set.quorum.write() as u32).max().unwrap_or_default(),
             below_target: self.metrics().snapshot().commits_below_target,
             certificates: Vec::new(),
             clock_doubt: self.clock_doubt().map(|doubt| doubt.to_string()),
@@ -121,6 +130,9 @@ impl Objects {
             dead: Some(DeadBytes { in_logs, kept: self.metrics().kept.sum() }),
             redundancy: Some(self.redundancy()),
             cluster: self.cluster_report(),
+            pools: pools.iter().map(PoolReport::from).collect(),
+            pools_problem: self.pools_problem(),
+            forecast: self.capacity_forecast(&pools),
         }
     }
 }

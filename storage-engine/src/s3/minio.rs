@@ -4,6 +4,7 @@
 //! `unsupported` refuses the other extensions. Listening for events is in `bucket/listen.rs`.
 //!
 //! Source: the requests that minio-go 7 and `mc` send, and the responses of MinIO 2025-01-20.
+mod availability;
 pub(super) mod endpoints;
 pub(super) mod health;
 pub(super) mod listing;

@@ -1,5 +1,5 @@
 //! MinIO's health and metrics URLs on one machine. `roles/nodes.rs` probes a store on several nodes.
-use super::{Store, assert_response, request, send};
+use super::{SECOND_POOL, Store, assert_response, request, send};
 use crate::external::rig::until;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -48,6 +48,34 @@ async fn probes_and_public_metrics_follow_the_drives() {
     let metrics = store.unsigned(METRICS).await;
     assert!(!metrics.1.contains("usage_total_bytes"), "unknown usage is absent: {}", metrics.1);
     assert_response(metrics, 200, "minio_cluster_health_status{server=\"fra\"} 0\n");
+}
+
+#[tokio::test]
+async fn one_set_without_a_quorum_fails_the_probe_although_most_drives_are_online() {
+    let store = Store::start(&["minio_public_metrics: true", SECOND_POOL]).await;
+    let info = async || store.ok("GET /minio/admin/v3/info", "").await;
+    let probe = async |name: &str| store.unsigned(&format!("GET /minio/health/{name}")).await.0;
+    until("all drives are online", async || info().await.contains(r#""onlineDisks":10"#)).await;
+    assert!(info().await.contains(r#""totalDrivesPerSet":[4,6]"#));
+    assert_eq!(probe("cluster").await, 200);
+    if let Some(mc) = store.mc() {
+        mc.expect(&[("admin info s", 0, "2nd")]).await;
+    }
+    for slot in 0..3 {
+        let drive = store.site.dir.join(format!("more/{slot}"));
+        fs::rename(&drive, drive.with_extension("removed")).unwrap();
+    }
+    until("the second pool is read-only", async || probe("cluster").await == 503).await;
+    assert_eq!(probe("cluster/read").await, 200);
+    assert!(info().await.contains(r#""mode":"offline""#));
+    let (_, metrics) = store.unsigned(METRICS).await;
+    for series in [
+        r#"drive_online_total{server="fra"} 7"#,
+        r#"erasure_set_status{pool="0",set="0",server="fra"} 1"#,
+        r#"erasure_set_status{pool="1",set="0",server="fra"} 0"#,
+    ] {
+        assert!(metrics.contains(series), "no {series} in\n{metrics}");
+    }
 }
 
 fn token(user: &str, secret: &str, expires_seconds: u64) -> String {

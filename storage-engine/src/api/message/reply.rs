@@ -117,8 +117,14 @@ impl ApiReply {
                 dead,
                 redundancy,
                 cluster,
+                pools,
+                pools_problem,
+                forecast,
             }) => {
-                f.put_some(tag::CLUSTER, &cluster.as_ref().map(|cluster| serde_json::json!(cluster).to_string()));
+                tag::put_some_json(&mut f, tag::CLUSTER, cluster.as_ref());
+                tag::put_some_json(&mut f, tag::POOLS, (!pools.is_empty()).then_some(pools));
+                f.put_some(tag::POOLS_PROBLEM, pools_problem);
+                tag::put_some_json(&mut f, tag::FORECAST, forecast.as_ref());
                 f.put_some(tag::REDUNDANCY, &redundancy.as_ref().map(redundancy_row));
                 f.put_some::<DeadRow>(
                     tag::DEAD_BYTES,
@@ -169,6 +175,10 @@ impl ApiReply {
             ApiAnswer::Accounts(answer) => {
                 tag::put_json(&mut f, answer);
                 20
+            }
+            ApiAnswer::Pools(list) => {
+                tag::put_json(&mut f, list);
+                37
             }
             ApiAnswer::Lifecycle(answer) => {
                 tag::put_json(&mut f, answer);
@@ -276,8 +286,10 @@ impl ApiReply {
                     tier_troubles: f.take(tag::TIER_TROUBLES)?.unwrap_or_default(),
                     inventory_troubles: f.take(tag::INVENTORY_TROUBLES)?.unwrap_or_default(),
                     buckets: f.take::<Vec<UsageRow>>(tag::USAGE)?.unwrap_or_default().into_iter().map(usage).collect(),
-                    cluster: (f.take::<String>(tag::CLUSTER)?.map(|json| serde_json::from_str(&json)).transpose())
-                        .map_err(|error| wire::Error::Malformed(error.to_string()))?,
+                    cluster: tag::take_some_json(&mut f, tag::CLUSTER)?,
+                    pools: tag::take_some_json(&mut f, tag::POOLS)?.unwrap_or_default(),
+                    pools_problem: f.take(tag::POOLS_PROBLEM)?,
+                    forecast: tag::take_some_json(&mut f, tag::FORECAST)?,
                     usage_error: f.take(tag::USAGE_ERROR)?,
                     redundancy: f.take::<RedundancyRow>(tag::REDUNDANCY)?.map(redundancy),
                     dead: f.take::<DeadRow>(tag::DEAD_BYTES)?.map(|(in_logs, for_locks, for_readers)| DeadBytes {
@@ -295,6 +307,7 @@ impl ApiReply {
             21 => ApiAnswer::Lifecycle(Box::new(tag::take_json(&mut f)?)),
             31 => ApiAnswer::Workers(tag::take_json(&mut f)?),
             32 => ApiAnswer::LostVersions(tag::take_json(&mut f)?),
+            37 => ApiAnswer::Pools(Box::new(tag::take_json(&mut f)?)),
             36 => ApiAnswer::Command(tag::take_json(&mut f)?),
             35 => ApiAnswer::Coordinated(tag::take_json(&mut f)?),
             34 => ApiAnswer::Migrations(tag::take_json(&mut f)?),

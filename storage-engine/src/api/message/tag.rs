@@ -63,6 +63,7 @@ pub const INCOMPLETE: u32 = 52;
 pub const USAGE: u32 = 53;
 pub const CONSUMERS: u32 = 58;
 pub const ENCRYPTED: u32 = 60;
+pub const KEY_HASH: u32 = 200;
 pub const KEY_TROUBLES: u32 = 61;
 pub const ACCOUNTS_TROUBLE: u32 = 70;
 pub const EVENT_TROUBLES: u32 = 80;
@@ -75,6 +76,11 @@ pub const USAGE_ERROR: u32 = 89;
 pub const CLUSTER: u32 = 111;
 /// The HTTP status of an admin command.
 pub const STATUS: u32 = 112;
+/// The store's pools, as JSON.
+pub const POOLS: u32 = 120;
+pub const POOLS_PROBLEM: u32 = 121;
+/// When the store will be full, as JSON.
+pub const FORECAST: u32 = 122;
 
 /// Stores a value in the text field, encoded as JSON.
 pub(super) fn put_json<T: Serialize>(f: &mut Fields, value: &T) {
@@ -82,6 +88,15 @@ pub(super) fn put_json<T: Serialize>(f: &mut Fields, value: &T) {
 }
 pub(super) fn take_json<T: DeserializeOwned>(f: &mut Fields) -> Result<T, wire::Error> {
     serde_json::from_str(&f.need::<String>(TEXT)?).map_err(|err| wire::Error::Malformed(err.to_string()))
+}
+
+/// Stores an optional value in a field of its own, encoded as JSON.
+pub(super) fn put_some_json<T: Serialize>(f: &mut Fields, number: u32, value: Option<&T>) {
+    f.put_some(number, &value.map(|value| serde_json::to_string(value).expect("all map keys are strings")));
+}
+pub(super) fn take_some_json<T: DeserializeOwned>(f: &mut Fields, number: u32) -> Result<Option<T>, wire::Error> {
+    let value = f.take::<String>(number)?.map(|json| serde_json::from_str(&json));
+    value.transpose().map_err(|error| wire::Error::Malformed(error.to_string()))
 }
 
 pub(super) fn put_cursor(f: &mut Fields, number: u32, cursor: Option<&Cursor>) {

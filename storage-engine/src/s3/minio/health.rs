@@ -1,4 +1,5 @@
 //! MinIO's health URLs, which probes, load balancers and `mc ready` request without credentials.
+use super::availability::Availability;
 use super::response;
 use crate::object::{Completeness, Objects};
 use crate::s3::request::text::has_parameter;
@@ -55,35 +56,36 @@ impl HealthProbe {
     /// Answers from the state of the drives. In a store on several nodes, the node that got the probe has already decided
     /// whether it may stop.
     pub(super) fn answer(self, objects: &Objects) -> HttpResponse {
+        let sets = Availability::of_sets(objects);
         let is_only_node = self.is_for_maintenance && objects.cluster_report().is_none();
-        let problem = problem(objects, self.check).or(is_only_node.then_some("this is the store's only node"));
+        let problem = problem(objects, &sets, self.check).or(is_only_node.then_some("this is the store's only node"));
         let mut response = self.response(problem);
-        let drives = objects.availability();
+        let largest = |of: fn(&Availability) -> usize| sets.iter().map(of).max().unwrap_or_default();
         let quorum = match self.check {
             HealthCheck::Live | HealthCheck::Ready => return response,
-            HealthCheck::Write => ("x-minio-write-quorum", drives.needed_to_write),
-            HealthCheck::Read => ("x-minio-read-quorum", drives.needed_to_read),
+            HealthCheck::Write => ("x-minio-write-quorum", largest(|set| set.needed_to_write)),
+            HealthCheck::Read => ("x-minio-read-quorum", largest(|set| set.needed_to_read)),
         };
-        for (name, count) in [quorum, ("x-minio-healing-drives", drives.rebuilding)] {
+        for (name, count) in [quorum, ("x-minio-healing-drives", sets.iter().map(|set| set.rebuilding).sum())] {
             response.headers_mut().insert(name, count.into());
         }
         response
     }
 }
 
-/// Returns why a check fails, or `None` if it passes. No drive is accessed.
-pub(super) fn problem(objects: &Objects, check: HealthCheck) -> Option<&'static str> {
-    let drives = objects.availability();
+/// Returns why a check fails for one of `sets`, or `None` if it passes. No drive is accessed.
+pub(super) fn problem(objects: &Objects, sets: &[Availability], check: HealthCheck) -> Option<&'static str> {
     match check {
         HealthCheck::Live => None,
         _ if objects.completeness() == Some(Completeness::Unchecked) => {
             Some("waiting for the replicator to check for data loss")
         }
         HealthCheck::Ready => None,
-        _ if drives.online < drives.needed_to_read => Some("too few drives are online to read"),
+        _ if objects.pools_problem().is_some() => Some("a pool is missing"),
+        _ if !sets.iter().all(Availability::can_read) => Some("too few drives are online to read"),
         HealthCheck::Read => None,
         _ if objects.cluster_report().is_some_and(|nodes| nodes.primary.is_none()) => Some("the store has no primary"),
-        _ if drives.writable < drives.needed_to_write => Some("too few drives are online to write"),
+        _ if !sets.iter().all(Availability::can_write) => Some("too few drives are online to write"),
         HealthCheck::Write => objects.writes_wait().map(|_| "writes are paused because the clock has jumped"),
     }
 }

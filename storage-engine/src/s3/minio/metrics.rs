@@ -1,6 +1,8 @@
 //! Renders the store's state under the names of MinIO's version 2 metrics. A value that is not known is left out.
+use super::availability::Availability;
 use super::health::{self, HealthCheck};
 use crate::object::cluster::NodeRole;
+use crate::object::pools::PoolState;
 use crate::object::{BucketUsage, Objects};
 use crate::s3::catalogue::operation_names;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,16 +10,8 @@ use std::sync::atomic::Ordering::Relaxed;
 /// Renders `/minio/v2/metrics/cluster`.
 pub async fn cluster(objects: &Objects) -> String {
     let health = objects.health().await;
-    let drives = objects.availability();
     let mut page = Page::new(objects);
-    let online = || health.drives.iter().filter(|drive| drive.offline.is_none());
-    let total: u64 = online().map(|drive| drive.total_bytes).sum();
-    let free: u64 = online().map(|drive| drive.free_bytes).sum();
-    let usable = |raw: u64| raw / drives.total.max(1) as u64 * drives.needed_to_read as u64;
-    page.gauge("cluster_capacity_raw_total_bytes", "Size of the online drives", total);
-    page.gauge("cluster_capacity_raw_free_bytes", "Free space of the online drives", free);
-    page.gauge("cluster_capacity_usable_total_bytes", "Size of the online drives without parity", usable(total));
-    page.gauge("cluster_capacity_usable_free_bytes", "Free space of the online drives without parity", usable(free));
+    add_capacity(&mut page, objects);
     if health.usage_error.is_none() {
         let versions = health.buckets.iter().map(|bucket| bucket.objects).sum();
         let bytes = health.buckets.iter().map(|bucket| bucket.bytes).sum();
@@ -46,32 +40,56 @@ pub async fn buckets(objects: &Objects) -> String {
     page.text
 }
 
+fn add_capacity(page: &mut Page, objects: &Objects) {
+    let (mut raw_total, mut raw_free, mut usable_total, mut usable_free) = (0, 0, 0, 0);
+    for pool in objects.pools().iter().filter(|pool| pool.state.holds_data()) {
+        for set in &pool.sets {
+            let online = set.drives.iter().filter(|drive| drive.health().offline.is_none()).map(|drive| drive.space());
+            let (free, total) = online.fold((0, 0), |sum, space| (sum.0 + space.0, sum.1 + space.1));
+            let usable = |raw: u64| raw / set.drives.len().max(1) as u64 * set.quorum.k as u64;
+            raw_total += total;
+            raw_free += free;
+            if pool.state == PoolState::Active {
+                usable_total += usable(total);
+                usable_free += usable(free);
+            }
+        }
+    }
+    page.gauge("cluster_capacity_raw_total_bytes", "Size of the online drives", raw_total);
+    page.gauge("cluster_capacity_raw_free_bytes", "Free space of the online drives", raw_free);
+    page.gauge("cluster_capacity_usable_total_bytes", "Size of the online drives without parity", usable_total);
+    page.gauge("cluster_capacity_usable_free_bytes", "Free space of the online drives without parity", usable_free);
+}
+
 fn add_health(page: &mut Page, objects: &Objects) {
-    let drives = objects.availability();
-    let status = usize::from(health::problem(objects, HealthCheck::Write).is_none());
-    let nodes = objects.cluster_report().map(|report| report.nodes).unwrap_or_default();
+    let sets = Availability::of_sets(objects);
+    let status = |sets: &[Availability]| usize::from(health::problem(objects, sets, HealthCheck::Write).is_none());
+    let total: usize = sets.iter().map(|set| set.total).sum();
+    let online: usize = sets.iter().map(|set| set.online).sum();
+    let write_quorum = sets.iter().map(|set| set.needed_to_write).max().unwrap_or_default();
+    let mut nodes = objects.cluster_report().map(|report| report.nodes).unwrap_or_default();
+    nodes.retain(|node| node.role != NodeRole::Removed);
     let nodes_down = nodes.iter().filter(|node| matches!(node.role, NodeRole::Down | NodeRole::Refused)).count();
     for (name, help, value) in [
-        ("drive_total", "Drives", drives.total),
-        ("drive_online_total", "Online drives", drives.online),
-        ("drive_offline_total", "Drives that are offline or being rebuilt", drives.total - drives.online),
+        ("drive_total", "Drives", total),
+        ("drive_online_total", "Online drives", online),
+        ("drive_offline_total", "Drives that are offline or being rebuilt", total - online),
         ("nodes_online_total", "Online nodes", nodes.len().max(1) - nodes_down),
         ("nodes_offline_total", "Offline nodes", nodes_down),
-        ("write_quorum", "Drives that a write needs", drives.needed_to_write),
-        ("health_status", "Whether the store accepts writes", status),
+        ("write_quorum", "Drives that a write needs", write_quorum),
+        ("health_status", "Whether the store accepts writes", status(&sets)),
     ] {
         page.gauge(&format!("cluster_{name}"), help, value as u64);
     }
-    for (name, help, value) in [
-        ("online_drives", "Online drives", drives.online),
-        ("healing_drives", "Drives that are being rebuilt", drives.rebuilding),
-        ("read_quorum", "Drives that a read needs", drives.needed_to_read),
-        ("write_quorum", "Drives that a write needs", drives.needed_to_write),
-        ("status", "Whether the store accepts writes", status),
-    ] {
-        let series = [(r#"pool="0",set="0","#.to_owned(), value as u64)];
+    let mut by_set = |name: &str, help: &str, value: &dyn Fn(&Availability) -> usize| {
+        let series = sets.iter().map(|set| (format!(r#"pool="{}",set="{}","#, set.pool, set.set), value(set) as u64));
         page.family("gauge", &format!("cluster_health_erasure_set_{name}"), help, series);
-    }
+    };
+    by_set("online_drives", "Online drives", &|set| set.online);
+    by_set("healing_drives", "Drives that are being rebuilt", &|set| set.rebuilding);
+    by_set("read_quorum", "Drives that a read needs", &|set| set.needed_to_read);
+    by_set("write_quorum", "Drives that a write needs", &|set| set.needed_to_write);
+    by_set("status", "Whether the set accepts writes", &|set| status(&[*set]));
 }
 
 fn add_requests(page: &mut Page, objects: &Objects) {
