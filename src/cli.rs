@@ -58,6 +58,8 @@ pub mod metrics;
 pub mod migrate;
 pub mod nodes;
 pub mod output;
+pub mod plan;
+pub mod pool;
 pub mod profile;
 pub mod release;
 mod remote;
@@ -259,6 +261,11 @@ pub enum StoreVerb {
     MovePrimary(nodes::MoveArgs),
     /// Elect a primary again after too many nodes have permanently lost their drives.
     Recover(nodes::Args),
+    /// Add, list, drain and remove pools of drives.
+    #[command(subcommand)]
+    Pool(pool::PoolVerb),
+    /// Show the usable space and fault tolerance of a layout, offline.
+    Plan(plan::Args),
     /// Show drive health and rebuild progress.
     #[command(name = "heal-status", visible_alias = "heal")]
     Heal(heal::Args),

@@ -4,6 +4,7 @@
 //! This module reads a file into plain values and reports all errors at once, before a drive is opened or a port is
 //! bound. Each role's keys are defined in a submodule, whose doc comments become `docs/reference/configuration.md`.
 pub mod address;
+pub(crate) mod edit;
 mod journal;
 mod kubernetes;
 mod no_effect;
@@ -135,7 +136,8 @@ fn reloader(
     }
 }
 
-fn listed(problems: &[Problem]) -> String {
+/// Joins problems into one message.
+pub(crate) fn listed(problems: &[Problem]) -> String {
     problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 
@@ -150,7 +152,7 @@ pub enum Role {
 impl Role {
     /// Guesses the role from a file's keys: only a store's file has `origin` and `api`, and only a replicator's lacks
     /// `store`.
-    fn guess(text: &str) -> Role {
+    pub(crate) fn guess(text: &str) -> Role {
         let nodes = document::parse(text).unwrap_or_default();
         let has = |key: &str| nodes.first().is_some_and(|root| root.get(key).is_some());
         match (has("origin") || has("api"), has("store")) {
@@ -307,7 +309,7 @@ fn parse<F: File>(path: &Path, text: &str) -> Result<(Node, F::Settings), Vec<Pr
     let nodes = document::parse(text).map_err(|e| vec![problem(e.line, "", e.message)])?;
     let many = |nodes: Vec<Node>| vec![problem(1, "", format!("expected one YAML document, found {}", nodes.len()))];
     let [root] = <[Node; 1]>::try_from(nodes).map_err(many)?;
-    let findings = schema::check(&file_schema::<F>(), &root, "");
+    let findings = schema::check(&store::pools::require_drives(file_schema::<F>(), &root), &root, "");
     if !findings.is_empty() {
         return Err(findings.into_iter().map(|f| problem(f.line, &f.path, f.message)).collect());
     }

@@ -93,6 +93,8 @@ async fn run(verb: Verb) -> u8 {
             StoreVerb::Run { config, new_store, volumes } => {
                 with_telemetry(role::store::run_with(&config, new_store, volumes.into())).await
             }
+            StoreVerb::Pool(verb) => Box::pin(cli::pool::run(&verb)).await,
+            StoreVerb::Plan(args) => cli::plan::run(&args),
             StoreVerb::Nodes(args) => cli::nodes::show(&args).await,
             StoreVerb::MovePrimary(args) => cli::nodes::move_primary(&args).await,
             StoreVerb::Recover(args) => cli::nodes::recover(&args).await,

@@ -97,7 +97,7 @@ impl NewSite {
             "\
 # The configuration of this site. After editing it, validate it with `isthmus check --config site.yaml`.
 store:
-  drives: {drives}   # the number of drives is fixed; each can be moved to its own disk
+  drives: {drives}   # each can be moved to its own disk; `isthmus store pool add` adds more
   s3_listen: \"{s3}\"
   # s3_tls_dir: s3-tls   # S3 over TLS; clients need s3-tls/ca.crt
 {console}  users:

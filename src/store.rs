@@ -17,6 +17,7 @@ pub use storage_engine::account::{AccountAnswer, AccountRequest, Accounts};
 pub use storage_engine::api::{
     BucketInfo, DrillReply, DrillRequest, LostEntry, LostList, RemoteAnswer, RemoteRead, StoreHealth,
 };
+use storage_engine::api::{PoolList, PoolRequest};
 pub use storage_engine::feed::delivery::{Destinations, Progress};
 pub use storage_engine::feed::{Backlog, Cursor, FeedBatch, Interest};
 use storage_engine::object::coordination;
@@ -150,6 +151,10 @@ pub trait Store: Send + Sync + 'static {
         _result: Option<(Completeness, Cursor)>,
     ) -> Result<Option<(Completeness, Cursor)>, Error> {
         Ok(None)
+    }
+    /// Lists or changes the store's pools, and returns them afterwards.
+    async fn administer_pools(&self, _request: PoolRequest) -> Result<PoolList, Error> {
+        Err(Error::Invalid("only the bundled store has pools".into()))
     }
     /// Lists the store's background workers, or returns `None` if the store does not report them.
     async fn workers(&self) -> Result<Option<Vec<WorkerStatus>>, Error> {

@@ -26,6 +26,7 @@ mod one_store;
 mod oracle;
 mod outside;
 mod page;
+mod pools;
 pub mod proxy;
 mod redundancy;
 mod refill;

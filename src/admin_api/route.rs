@@ -6,6 +6,8 @@ use hyper::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use storage_engine::api::PoolRequest;
+use storage_engine::object::pools::PoolId;
 
 /// Returns the schema of a Rust type.
 pub type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
@@ -52,6 +54,8 @@ pub enum Handler {
     Migrate,
     CreateRule,
     Store,
+    ListPools,
+    ChangePool(fn(PoolId) -> PoolRequest),
     ListAccounts,
     ChangeAccounts,
     CheckAccess,

@@ -26,17 +26,20 @@ use hyper::Method;
 use serde_json::Value;
 use std::sync::LazyLock;
 use storage_engine::account::{AccountAnswer, AccountList, AccountRequest};
+use storage_engine::api::{PoolList, PoolRequest};
 use storage_engine::object::{LifecycleAnswer, LifecycleQuestion};
 use storage_engine::s3::admin::{AccessQuestion, Decision};
 
 const INFO: &[&str] = &["admin:ServerInfo"];
 const INSPECT: &[&str] = &[INSPECT_OBJECTS];
+const DECOMMISSION: &[&str] = &["admin:Decommission"];
 const CONTROL: &[&str] = &["admin:ControlReplication"];
 const CONFIGURE: &[&str] = &["admin:ConfigureReplication"];
 
 /// All routes.
-pub static ROUTES: LazyLock<Vec<Route>> =
-    LazyLock::new(|| [store(), status(), inspection(), control(), setup(), failover()].into_iter().flatten().collect());
+pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
+    [store(), pools(), status(), inspection(), control(), setup(), failover()].into_iter().flatten().collect()
+});
 
 /// The routes that the store answers without a replicator.
 fn store() -> Vec<Route> {
@@ -65,6 +68,23 @@ fn store() -> Vec<Route> {
             .about("Replace a bucket's quota.")
             .required::<String>("bucket", "The bucket.")
             .body::<BucketQuota>(Handler::SetQuota),
+    ]
+}
+
+/// The routes for pools, which the store answers too.
+fn pools() -> Vec<Route> {
+    let change = |path, operation, request: fn(u8) -> PoolRequest| {
+        Route::new::<PoolList>(Method::POST, path, operation, DECOMMISSION)
+            .required::<u8>("id", "The pool.")
+            .handler(Handler::ChangePool(request))
+    };
+    vec![
+        Route::new::<PoolList>(Method::GET, "/pools", "ListPools", DECOMMISSION)
+            .about("List the pools, with the progress of drains.")
+            .handler(Handler::ListPools),
+        change("/pools/drain", "DrainPool", PoolRequest::Drain).about("Start moving a pool's data to the other pools."),
+        change("/pools/cancel", "CancelDrain", PoolRequest::Cancel).about("Stop the drain of a pool."),
+        change("/pools/remove", "RemovePool", PoolRequest::Remove).about("Remove a drained pool."),
     ]
 }
 

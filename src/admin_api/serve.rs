@@ -13,6 +13,7 @@ use crate::rule::migration::{DesiredPhase, IAM_EXPORT};
 use bytes::Bytes;
 use serde::Serialize;
 use storage_engine::account::AccountRequest;
+use storage_engine::api::PoolRequest;
 use storage_engine::config::redact_url;
 use storage_engine::object::LifecycleQuestion;
 use storage_engine::s3::admin::{AccessQuestion, AdminBody, AdminCall, Decision};
@@ -35,6 +36,7 @@ struct Plan {
 enum Work {
     Relay { query: String, body: Bytes },
     Store,
+    Pools(PoolRequest),
     ListAccounts,
     ChangeAccounts(AccountRequest),
     CheckAccess { user: Option<String>, question: AccessQuestion },
@@ -138,6 +140,11 @@ fn plan(call: &AdminCall, route: &Route, body: Bytes) -> Result<Plan, ApiError> 
             Work::CheckAccess { user: query.get("user").map(String::from), question: parse_body(&body)? }
         }
         Handler::Store => Work::Store,
+        Handler::ListPools => Work::Pools(PoolRequest::List),
+        Handler::ChangePool(request) => {
+            let id = query.get("id").and_then(|id| id.parse().ok());
+            Work::Pools(request(id.ok_or_else(|| ApiError::invalid("id must be a pool's number, from 1 to 255"))?))
+        }
         Handler::GetQuota => Work::GetQuota { bucket },
         Handler::SetQuota => Work::SetQuota { bucket, quota: parse_body(&body)? },
         Handler::OpenApi => Work::OpenApi,
@@ -187,6 +194,7 @@ async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiEr
             relayed(call, route.method.clone(), &format!("{}?{query}", route.path), body).await
         }
         Work::Store => to_json(&StoreReport::from(call.objects.health().await)),
+        Work::Pools(request) => to_json(&call.objects.administer_pools(request).await?),
         Work::ListAccounts => to_json(&accounts::list(call).await?),
         Work::ChangeAccounts(request) => to_json(&accounts::change(call, request).await?),
         Work::CheckAccess { user, question } => {

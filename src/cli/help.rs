@@ -16,6 +16,7 @@ const MAIN: Groups = &[
 
 const STORE: Groups = &[
     ("Run a store", &["run"]),
+    ("Manage capacity", &["plan", "pool"]),
     ("Manage nodes", &["nodes", "move-primary", "recover"]),
     (
         "Manage drives and buckets",

@@ -281,7 +281,7 @@ fn new_drives(args: &Args, dir: &Path) -> Result<Vec<String>, String> {
 }
 
 /// Checks that `path` can become a drive of the site in `dir`.
-fn check_empty_drive(path: &Path, dir: &Path) -> Result<(), String> {
+pub(super) fn check_empty_drive(path: &Path, dir: &Path) -> Result<(), String> {
     let drive = path.display();
     let parent = path.parent().unwrap_or(path);
     if !parent.is_dir() && !parent.starts_with(dir) {
@@ -293,7 +293,7 @@ fn check_empty_drive(path: &Path, dir: &Path) -> Result<(), String> {
     match setup::look(path).map_err(|e| format!("--drives: cannot use {drive}: {e}"))? {
         Found::Nothing => {}
         Found::Other(files) if files.iter().any(|file| file.starts_with("superblock")) => {
-            return Err(format!("--drives: {drive} is a drive of another site; choose an empty directory"));
+            return Err(format!("--drives: {drive} is a drive of another site or pool; choose an empty directory"));
         }
         Found::Other(files) => {
             return Err(format!(
@@ -308,8 +308,13 @@ fn check_empty_drive(path: &Path, dir: &Path) -> Result<(), String> {
 
 /// Expands `--drives` to absolute paths.
 fn given_drives(args: &Args) -> Result<Vec<PathBuf>, String> {
+    expand_drives(&args.drives)
+}
+
+/// Expands the ranges in drive paths, and makes the paths absolute.
+pub(super) fn expand_drives(patterns: &[String]) -> Result<Vec<PathBuf>, String> {
     let mut all = Vec::new();
-    for pattern in &args.drives {
+    for pattern in patterns {
         for path in drives::expand(pattern).map_err(|e| format!("--drives: {e}"))? {
             all.push(std::path::absolute(&path).map_err(|e| format!("--drives: {path:?}: {e}"))?);
         }

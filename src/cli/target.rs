@@ -56,6 +56,11 @@ pub(super) struct TargetArgs {
 }
 
 impl TargetArgs {
+    /// Whether an option selects the site.
+    pub fn is_given(&self) -> bool {
+        self.socket.is_some() || self.remote.profile.is_some() || self.remote.endpoint.is_some()
+    }
+
     /// Returns the selected site.
     pub fn resolve(&self) -> Result<PathBuf, String> {
         match &self.socket {

@@ -1,6 +1,7 @@
 //! The configuration file of a standalone store. A site's configuration file uses the same `store` section.
 mod cluster;
 mod console;
+pub(super) mod pools;
 mod services;
 
 use super::{Problems, admin_listen};
@@ -45,7 +46,7 @@ pub struct File {
     /// The private API, through which the replicator reaches the store.
     api: ApiFile,
     /// Makes this process one node of a store that spans several. `store.drives` then lists this node's drives.
-    /// `store.parity` refers to the drives of all nodes, and is at least the number of drives on two nodes. Changes need
+    /// `store.parity` refers to the drives of all nodes, and is at least the number of drives on one node. Changes need
     /// a restart. Default: the store runs on one machine.
     cluster: Option<cluster::ClusterFile>,
     /// IP address and port of the health probes and metrics. Port 0 picks a free port. Default: `127.0.0.1:9090`.
@@ -75,12 +76,17 @@ struct ApiFile {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StoreFile {
-    /// One directory per drive. The number of drives cannot change after the store is created.
-    #[schemars(length(min = 1, max = storage_engine::drive::open::DRIVES_MAX))]
+    /// One directory per drive of pool 1. More than 16 are split into equal erasure sets. Their number and order cannot
+    /// change; add a pool to grow. Required until pool 1 has been removed. Default: none.
+    #[serde(default)]
+    #[schemars(length(min = 1, max = engine::POOL_DRIVES_MAX))]
     drives: Vec<PathBuf>,
-    /// Number of parity shards, which is how many drives can fail without data loss. It cannot exceed half of the
-    /// drives, or change later. Default: half of the drives, at most 4.
+    /// Number of parity shards in each erasure set of pool 1, which is how many of its drives can fail without data loss. It
+    /// cannot exceed half of a set's drives, or change later. Default: half of a set's drives, at most 4.
     parity: Option<u8>,
+    /// The other pools of a store on one machine. A new entry takes effect without a restart. Default: none.
+    #[serde(default)]
+    pools: Vec<pools::PoolFile>,
     /// Number of days in which the scrubber reads all data once, to find and repair bit rot. 0 disables scrubbing.
     /// Default: 30.
     scrub_days: Option<u32>,
@@ -354,6 +360,9 @@ impl super::File for File {
             admin_listen: problems.address("admin_listen", &self.admin_listen),
             ports_file: self.ports_file.map(|file| base.join(file)),
         };
+        if settings.cluster.is_some() && !settings.store.pools.is_empty() {
+            problems.add("store.pools", "a store on several nodes lists its pools in cluster.pools".into());
+        }
         for (index, client) in settings.api.clients.iter().enumerate() {
             if !client.starts_with("spiffe://") {
                 let message =
@@ -423,6 +432,7 @@ impl StoreFile {
             drives: drives.into_iter().map(at).collect(),
             parity,
             scrub_days: scrub_days.unwrap_or_else(engine::scrub_days),
+            pools: self.pools.into_iter().map(|pool| pool.resolve(base)).collect(),
             had_store: false,
             free_locked_after_days: self.free_locked_after_days,
             s3_listen: problems.address("store.s3_listen", &s3_listen),

@@ -8,6 +8,7 @@ pub mod explain;
 pub mod history;
 mod locks;
 pub mod page;
+mod pools;
 mod requests;
 pub mod suspend;
 pub(crate) mod workers;
@@ -69,6 +70,7 @@ pub fn local(replicator: Arc<Replicator>) -> Router {
         .route("/lost", get(lost))
         .merge(requests::routes())
         .merge(drills::routes())
+        .merge(pools::routes())
         .route("/verify", get(verify_report).post(verify))
         .with_state(replicator.clone())
         .merge(public(replicator))

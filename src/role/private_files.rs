@@ -54,7 +54,7 @@ impl PrivateFiles {
     }
 
     fn add_store(&mut self, store: &Settings) {
-        self.drives.clone_from(&store.drives);
+        self.drives = store.all_drives();
         self.audit_dir.clone_from(&store.audit_dir);
         let secrets = &mut self.secrets;
         secrets.extend(store.keys().map(|key| key.secret_key_file.clone()));

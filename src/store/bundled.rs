@@ -10,6 +10,7 @@ use super::{
 };
 use async_trait::async_trait;
 use std::ops::Range;
+use storage_engine::api::{PoolList, PoolRequest};
 use storage_engine::feed::delivery::{Destinations, Progress};
 use storage_engine::object::coordination::{Reply, Request};
 use storage_engine::object::migration::{MigrationRequest, MigrationStatus};
@@ -130,6 +131,9 @@ impl Store for BundledStore {
     }
     async fn health(&self) -> Result<Option<StoreHealth>, Error> {
         Ok(Some(self.0.health().await))
+    }
+    async fn administer_pools(&self, request: PoolRequest) -> Result<PoolList, Error> {
+        self.0.administer_pools(request).await
     }
     async fn workers(&self) -> Result<Option<Vec<WorkerStatus>>, Error> {
         Ok(Some(self.0.workers().list()))

@@ -1,11 +1,13 @@
 //! The settings of a store node. They are plain values, validated before any port is bound or drive is opened.
 mod console;
+mod pools;
 mod problem;
 mod redact;
 mod services;
 mod url;
 
 pub use console::{ConsoleOidc, ConsoleSettings};
+pub use pools::{POOL_DRIVES_MAX, PoolSettings, drives_per_set};
 pub use problem::Problem;
 pub use redact::{REDACTED, redact_url};
 pub use services::{Broker, EventReceiverSettings, ReceiverKind, SaslMechanism, TierSettings, Webhook};
@@ -23,11 +25,14 @@ use url::is_usable;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
-    /// One directory per drive. Their number and order are fixed when the store is created.
+    /// One directory per drive of pool 1. Their number and order are fixed. Empty once that pool has been removed.
     pub drives: Vec<PathBuf>,
-    /// The number of parity shards. Default: half of the drives, at most 4.
+    /// The number of parity shards in each erasure set of pool 1. Default: half of a set's drives, at most 4.
     #[serde(default)]
     pub parity: Option<u8>,
+    /// The other pools of a store on one machine.
+    #[serde(default)]
+    pub pools: Vec<PoolSettings>,
     /// The address of the S3 listener. Port 0 picks a free port.
     pub s3_listen: SocketAddr,
     /// The directory with `tls.crt` and `tls.key`. If set, the S3 listener accepts only TLS.
@@ -318,6 +323,7 @@ impl Settings {
         Settings {
             drives,
             parity: None,
+            pools: Vec::new(),
             s3_listen,
             s3_tls_dir: None,
             audit_dir: None,
@@ -374,16 +380,7 @@ impl Settings {
     /// Returns the problems that [`Settings::check`] reports, each with the setting that has it.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Problems::default();
-        if self.drives.is_empty() {
-            problems.push_general("drives is empty; list at least one directory".to_owned());
-        }
-        problems.extend("drives", twice("the drive", self.drives.iter().map(|d| d.display().to_string())));
-        if let Some(parity) = self.parity
-            && usize::from(parity) * 2 > self.drives.len()
-        {
-            problems
-                .push("parity", format!("parity {parity} must not exceed half of the {} drives", self.drives.len()));
-        }
+        self.add_pool_problems(&mut problems);
         if let Some(AuditBucket { name, keep_days }) = &self.audit_bucket {
             if self.audit_dir.is_none() {
                 problems.push_general("audit_bucket requires audit_dir, where entries are written first".into());

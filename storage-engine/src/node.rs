@@ -2,7 +2,9 @@
 //! background workers, and stops them in order.
 mod buckets;
 mod cgroup;
+mod healers;
 mod limits;
+mod pools;
 mod standby;
 mod volumes;
 
@@ -11,28 +13,30 @@ use crate::api::serve as api;
 use crate::clock::Clock;
 use crate::config::{self, Settings};
 use crate::drive::interface::StoreDrive;
-use crate::drive::{self, Drive, DriveSlot, OpenedStore};
+use crate::drive::{self, Drive, OpenedStore};
 use crate::event::{EventReceiver, EventRegistry, EventSenders};
 use crate::identity::{self, Identity, ServerCertificate};
 use crate::listen::bind;
 use crate::metrics::Metrics;
-use crate::object::{self, Collector, Expirer, Healer, Objects, TierKeeper, Watchdog};
+use crate::object::pools::{Pool, PoolKeeper};
+use crate::object::{self, Collector, Expirer, Objects, TierKeeper};
 use crate::s3::{self, AuditKeeper, AuditLog, AuditReceiver, AuditSender, InventoryWriter};
 use crate::seal::{KeyService, key_file, service};
 use crate::version::Origin;
 use crate::worker::{self, Worker};
 use futures::future::{BoxFuture, OptionFuture, join_all};
+use healers::Healers;
+use pools::ConfiguredPools;
+pub use pools::read_pool_map;
 pub use standby::{Standby, TermStore};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
 pub use volumes::OpenOptions;
 
 /// How often the file of the master keys is read again.
@@ -52,6 +56,9 @@ pub enum StartError {
     /// The drives cannot be opened as a store.
     #[error(transparent)]
     Drives(#[from] drive::OpenError),
+    /// A pool that the store needs, or that is newly configured, cannot be used.
+    #[error("{0}")]
+    Pools(String),
     /// A secret key cannot be read.
     #[error(transparent)]
     Secret(#[from] SecretError),
@@ -77,7 +84,6 @@ pub enum StartError {
 
 /// A store: its drives, its object layer and its S3 handler.
 pub struct StoreNode {
-    drives: Vec<Arc<dyn StoreDrive>>,
     objects: Objects,
     accounts: Arc<Accounts>,
     /// Reads the users of the configuration again; `None`: they stay as they are.
@@ -91,9 +97,9 @@ pub struct StoreNode {
     certificate: Option<Arc<ServerCertificate>>,
     api: Option<Api>,
     /// `None` over drives that are never replaced.
-    healer: Option<Healer>,
-    /// The task that enforces the drives' deadlines, from the first request until they are closed.
-    _watchdog: Option<AbortOnDropHandle<()>>,
+    healer: Option<Healers>,
+    /// `None` unless the node has opened its drives itself.
+    configured_pools: Option<ConfiguredPools>,
     /// `None` if the audit log stays in its directory.
     audit_keeper: Option<AuditKeeper>,
     audit: Option<Arc<AuditLog>>,
@@ -136,21 +142,18 @@ impl StoreNode {
         settings.check()?;
         let (declared, certificate) = read_files(settings).await?;
         if options.create_drive_directories {
-            volumes::create_drive_directories(&settings.drives).await;
+            volumes::create_drive_directories(&settings.all_drives()).await;
         }
-        let (dirs, parity, had_store) = (settings.drives.clone(), settings.parity, settings.had_store);
-        let opened = tokio::task::spawn_blocking(move || drive::open_slots(&dirs, parity, had_store)).await;
-        let OpenedStore { slots, parity } = match opened {
-            Ok(opened) => opened?,
-            Err(panicked) => resume_unwind(panicked.into_panic()), // nobody cancels a blocking task
-        };
-        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn StoreDrive>).collect();
+        let (configured, pools) = ConfiguredPools::open(settings).await?;
         let audit = open_audit_log(settings, &*clock)?;
-        let node = StoreNode::with_audit(drives, parity, settings, (declared, audit), clock, origin);
-        let node = node.with_healing(slots, settings);
+        let node = StoreNode::with_pools(pools, settings, (declared, audit), clock, origin);
+        if let Err(error) = Box::pin(configured.complete(&node.objects)).await {
+            node.close().await;
+            return Err(error);
+        }
         let audit_keeper = node.audit.clone().zip(settings.audit_bucket.clone());
         let audit_keeper = audit_keeper.map(|(log, bucket)| AuditKeeper::new(log, node.objects.clone(), bucket));
-        let node = StoreNode { certificate, audit_keeper, ..node };
+        let node = StoreNode { certificate, audit_keeper, configured_pools: Some(configured), ..node };
         if options.wait_for_replicator {
             volumes::wait_if_empty(&node.objects).await;
         }
@@ -172,18 +175,20 @@ impl StoreNode {
         Ok(node)
     }
 
-    /// Starts the watchdog of these slots, and adds their healer.
-    fn with_healing(self, slots: Vec<Arc<DriveSlot>>, settings: &Settings) -> StoreNode {
-        let quorum = self.objects.0.set.quorum;
-        let watchdog = Watchdog::new(slots.clone(), quorum.n - quorum.k).with_quorum(quorum);
-        let watchdog = self.objects.workers().scope(watchdog.run());
-        #[allow(clippy::disallowed_methods)] // it ends with the node
-        let _watchdog = Some(AbortOnDropHandle::new(tokio::spawn(watchdog)));
-        let healer = Healer::new(self.objects.clone(), slots, settings.scrub_days);
-        if let Some(days) = settings.free_locked_after_days {
-            healer.free_locked_after(Duration::from_hours(24) * days);
-        }
-        StoreNode { healer: Some(healer), _watchdog, ..self }
+    fn with_pools(
+        pools: Vec<Pool<OpenedStore>>,
+        settings: &Settings,
+        (declared, audit): (Declaration, Option<Arc<AuditLog>>),
+        clock: Arc<dyn Clock>,
+        origin: Origin,
+    ) -> StoreNode {
+        let objects = Objects::over_pools(pools, clock.clone(), origin);
+        let accounts = Accounts::new(objects.clone(), declared);
+        StoreNode::assemble(objects, accounts, settings, audit, clock).with_healing(settings)
+    }
+
+    fn with_healing(self, settings: &Settings) -> StoreNode {
+        StoreNode { healer: Some(Healers::start(self.objects(), settings)), ..self }
     }
 
     /// Creates a node on drives that are already open, with a plain HTTP S3 listener. `users` maps access keys to secret
@@ -221,13 +226,12 @@ impl StoreNode {
         audit: Option<Arc<AuditLog>>,
         clock: Arc<dyn Clock>,
     ) -> StoreNode {
-        let (drives, accounts) = (objects.store_drives().to_vec(), Arc::new(accounts));
+        let accounts = Arc::new(accounts);
         let events =
             Arc::new(EventRegistry::new(&settings.event_receivers).with_minio_format(settings.minio_event_format));
         let gate = s3::gate(objects.clone(), accounts.clone(), settings, audit.clone(), events.clone());
         let (limits, listen) = (settings.limits.clone(), settings.s3_listen);
         StoreNode {
-            drives,
             objects,
             accounts,
             read_again: None,
@@ -239,7 +243,7 @@ impl StoreNode {
             certificate: None,
             api: None,
             healer: None,
-            _watchdog: None,
+            configured_pools: None,
             audit_keeper: None,
             audit,
             audit_sender: None,
@@ -395,7 +399,7 @@ impl StoreNode {
             if let Some(listener) = listener {
                 let (gate, certificate, metrics) = (self.gate.clone(), self.certificate.clone(), self.metrics());
                 let s3 = Arc::new(s3::S3Listener { gate, certificate, metrics });
-                let limits = limits::for_this_process(&self.limits, self.drives.len());
+                let limits = limits::for_this_process(&self.limits, self.objects.store_drives().len());
                 tokio::join!(self.reload_certificate(&stop), s3.run(listener, &limits, &stop));
             }
         };
@@ -421,10 +425,22 @@ impl StoreNode {
         let keep_keys = self.keep_master_keys("master-keys", stop);
         let keep_quotas = self.keep_buckets(self.read_again.clone(), stop);
         let (tiers, inventories) = (TierKeeper::new(self.objects()), self.inventory_writer());
-        let chores =
-            async { tokio::join!(collector.run(stop), expirer.run(stop), tiers.run(stop), inventories.run(stop)) };
+        let pools = PoolKeeper::new(self.objects());
+        let configured = self.configured_pools.as_ref();
+        let attach = configured.map(|pools| Box::pin(pools.run(&self.objects, self.read_again.clone(), stop)));
+        let chores = async {
+            tokio::join!(
+                collector.run(stop),
+                expirer.run(stop),
+                tiers.run(stop),
+                inventories.run(stop),
+                OptionFuture::from(attach),
+                pools.run(stop)
+            )
+        };
         let loading = stop.run_until_cancelled(volumes::finish_loading(&self.objects));
-        tokio::join!(loading, heal, accounts, keep_audit, send_audit, events, keep_keys, keep_quotas, chores);
+        let forecast = stop.run_until_cancelled(self.objects.sample_growth());
+        tokio::join!(loading, forecast, heal, accounts, keep_audit, send_audit, events, keep_keys, keep_quotas, chores);
     }
 
     /// Sets the KMS that decrypts the master keys. If the KMS is unreachable, the store starts without the keys and retries.
@@ -468,7 +484,7 @@ impl StoreNode {
             }
             loop {
                 // A takeover may have started without waiting for the keys.
-                let is_unchecked = !self.drives.is_empty() && self.objects.keys().check().is_err();
+                let is_unchecked = !self.objects.store_drives().is_empty() && self.objects.keys().check().is_err();
                 let is_troubled = is_unchecked || !self.objects.keys().held().troubles.is_empty();
                 tokio::time::sleep(if is_troubled { KEYS_RETRY } else { KEYS_INTERVAL }).await;
                 worker.pass(self.read_master_keys()).await;
@@ -486,7 +502,7 @@ impl StoreNode {
 
     async fn close(&self) {
         self.objects.settle().await;
-        join_all(self.drives.iter().filter_map(|d| d.maintenance()).map(|d| d.close())).await;
+        join_all(self.objects.store_drives().iter().filter_map(|d| d.maintenance()).map(|d| d.close())).await;
     }
 }
 

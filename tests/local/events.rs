@@ -20,14 +20,14 @@ const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A webhook that takes events, or refuses them for a while.
 #[derive(Clone, Default)]
-struct Webhook {
+pub struct Webhook {
     /// Each event with its time of arrival.
-    taken: Arc<Mutex<Vec<(Instant, Json)>>>,
+    pub taken: Arc<Mutex<Vec<(Instant, Json)>>>,
     refuses: Arc<AtomicBool>,
 }
 
 impl Webhook {
-    async fn start(&self) -> String {
+    pub async fn start(&self) -> String {
         let hook = self.clone();
         let take = async move |headers: HeaderMap, body: axum::Json<Json>| {
             assert_eq!(headers["authorization"], format!("Bearer {SECRET_KEY}"));

@@ -3,6 +3,7 @@
 use crate::local::load::body;
 use crate::local::mesh::{alike, silent};
 use crate::local::oracle::Oracle;
+use crate::local::pools::{pool, pools};
 use crate::local::s3::{Miss, sha256};
 use crate::local::site::{Fleet, LOOK, Site};
 use crate::local::view::{View, nothing};
@@ -88,7 +89,9 @@ async fn a_full_disk_is_said_and_loses_nothing_that_was_acked() {
     site.start().await;
     nothing("killed on the full disk", &oracle.judge(&View::read(&site.s3(), &oracle, "").await));
 
+    let usable_bytes = pools(site).await[0].usable_bytes;
     small.grow(800);
+    assert!(pools(site).await[0].usable_bytes > usable_bytes, "a larger volume needs no restart");
     let deadline = Instant::now() + Duration::from_secs(20);
     while let Err(miss) = put(site, &oracle, "after", 3 << 20).await {
         assert!(Instant::now() < deadline, "there is room and still: {miss:?}");
@@ -128,6 +131,25 @@ async fn a_site_whose_disk_is_full_takes_what_its_peer_sent_once_there_is_room()
     println!("{written} large objects, {:?}", oracle.counts());
     fra.stop().await;
     ams.stop().await;
+    drop(small);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_store_takes_a_pool_and_then_writes_the_same_keys() {
+    let fleet = Fleet::write(&["fra"], 4).await;
+    let (site, oracle) = (&fleet.sites[0], Oracle::default());
+    let Some(small) = Small::under(site, 120) else { return };
+    site.start().await;
+    let mut written = 0;
+    while put(site, &oracle, "key", 3 << 20).await.is_ok() {
+        written += 1;
+        assert!(written < 40, "the disk never filled");
+    }
+    pool(site, "add --drives new/{0...3}", 0).await;
+    put(site, &oracle, "key", 3 << 20).await.expect("the new pool has room");
+    pool(site, "drain 1 --wait", 0).await;
+    nothing("after the drain", &oracle.judge(&View::read(&site.s3(), &oracle, "").await));
+    site.stop().await;
     drop(small);
 }
 

@@ -225,3 +225,30 @@ async fn a_store_whose_drives_arrive_late_does_not_wait_for_the_replicator() {
     moves.iter().for_each(|(here, away)| fs::rename(away, here).unwrap());
     sites.until_readable("old/001").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_separate_store_changes_pools_through_its_replicator_and_its_endpoint() {
+    let mut sites = Sites::start(IN_POD).await;
+    let (dir, file) = (sites.dir.clone(), sites.store.config.clone());
+    let endpoint = format!("--endpoint http://{}", isthmus::config::store(&file).unwrap().store.s3_listen);
+    let pool = async |line: &str, expected: &str| {
+        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        command.args(["store", "pool"]).args(line.split(' ')).current_dir(&dir).kill_on_drop(true);
+        command.envs([("ISTHMUS_ACCESS_KEY", "demo"), ("ISTHMUS_SECRET_KEY", SECRET)]);
+        let output = tokio::time::timeout(DEADLINE, command.output()).await.expect(line).unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(text.contains(expected), "{line}: {text}");
+    };
+    pool(&format!("add --drives e0 e1 {endpoint}"), "with --config FILE").await;
+    pool("add --drives e{0...3}", "ADDED").await;
+    pool("drain 1", "DRAINING").await;
+    pool(&format!("drain 1 --wait {endpoint}"), "DRAINED").await;
+    pool("cancel 1", "REFUSED").await;
+    // A file in the working directory may be that of another store than the one at the endpoint.
+    pool(&format!("remove 1 {endpoint}"), "Delete store.drives").await;
+    sites.restart_store_without(&["d0", "d1", "d2", "d3", "e0"]);
+    sites.until_readiness(200).await;
+    sites.until_healthy_with(3).await;
+    pool("remove 1", "no longer lists it").await;
+    assert!(isthmus::config::store(&file).unwrap().store.drives.is_empty());
+}

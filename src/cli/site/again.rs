@@ -53,10 +53,12 @@ pub(super) fn check_store(args: &Args, store: &Settings, file: &Path, typed: &Ty
     let at = file.display();
     let absolute = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
     let known: Vec<PathBuf> = store.drives.iter().map(absolute).collect();
-    if !args.drives.is_empty() && given_drives(args)? != known {
+    // The command that created the site must still start it after pool 1 has been removed.
+    if !args.drives.is_empty() && !known.is_empty() && given_drives(args)? != known {
         let line = go_on(typed, "--drives");
         return Err(format!(
-            "--drives differs from the {} drives in {at}, and the number of drives cannot be changed. {line}",
+            "--drives differs from the {} drives in {at}, and the number of drives cannot be changed; `isthmus store pool add` \
+             adds more. {line}",
             known.len()
         ));
     }

@@ -26,6 +26,7 @@ use storage_engine::api::framing::{MessageReader, framed};
 use storage_engine::api::message::{
     ApiAnswer, ApiCall, ApiReply, ApiRequest, PATH_PREFIX, error_from_bytes, event_from_bytes,
 };
+use storage_engine::api::{PoolList, PoolRequest};
 use storage_engine::feed::delivery::{Destinations, Progress};
 use storage_engine::identity::Identity;
 use storage_engine::object::coordination;
@@ -431,6 +432,17 @@ impl Store for NetworkStore {
             Ok(other) => Err(unexpected(&other)),
             // An older store does not know the request.
             Err(Error::Invalid(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn administer_pools(&self, request: PoolRequest) -> Result<PoolList, Error> {
+        match self.ask(ApiCall::Pools { request }, CONNECT_TIMEOUT).await {
+            Ok((ApiAnswer::Pools(list), _)) => Ok(*list),
+            Ok((other, _)) => Err(unexpected(&other)),
+            Err(Error::Invalid(why)) if why.contains("Pools is no operation of this store") => {
+                Err(Error::Invalid("the store's release does not support pools; upgrade it".into()))
+            }
             Err(error) => Err(error),
         }
     }

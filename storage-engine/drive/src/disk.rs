@@ -184,7 +184,8 @@ fn open_without_atime(options: &OpenOptions, path: &Path) -> io::Result<File> {
 pub struct Directory {
     root: PathBuf,
     open: Mutex<OpenFiles>,
-    open_max: usize,
+    /// How many files the whole process may have open.
+    process_files_max: u64,
     /// The path of the anchor file, if there is one.
     anchor: Option<PathBuf>,
     file_system: FileSystem,
@@ -206,7 +207,7 @@ impl Directory {
         Directory {
             root: root.to_path_buf(),
             open: Mutex::default(),
-            open_max: descriptors::of_one_cache(),
+            process_files_max: descriptors::of_process(),
             anchor: None,
             file_system: FileSystem::Other,
         }
@@ -260,16 +261,16 @@ impl Directory {
         };
         let file = Arc::new(file);
         // Declared before the lock, so that it is closed after the lock is free again.
-        let _evicted;
+        let mut evicted = Vec::new();
         let mut files = self.open();
         if files.is_closed {
             return Ok(file);
         }
         let open = &mut files.by_name;
-        if open.len() >= self.open_max {
+        while open.len() >= descriptors::of_one_cache(self.process_files_max) {
             // Any will do, as long as it is not always the same.
             let victim = open.keys().nth(crc_fast::crc32_iscsi(name.as_bytes()) as usize % open.len()).cloned();
-            _evicted = victim.and_then(|victim| open.remove(&victim));
+            evicted.extend(victim.and_then(|victim| open.remove(&victim)));
         }
         // If it was removed meanwhile, an open handle would keep its space.
         if links(&file)? > 0 {

@@ -3,8 +3,9 @@
 //! A directory without an intact drive of this store is left untouched for now: its slot stays empty, and
 //! the engine's healer rebuilds it later. A new store is only formatted if all directories are empty. A drive that
 //! is late keeps opening in the background, and the healer puts it into its slot when it is ready.
-use super::disk::{Directory, Disk};
-use super::folder::{DriveFolder, FoundDrive, LateStep, SetLayout, find, inspect, lock};
+mod format;
+
+use super::folder::{DriveFolder, FoundDrive, LateStep, SetLayout, find};
 use super::interface::StoreDrive;
 use super::local::{DriveStartError, LocalDrive, SharedByDrives};
 use super::log::recover;
@@ -23,8 +24,9 @@ use storage_model::quorum::Quorum;
 use uuid::Uuid;
 
 pub use crate::compat::open_store;
+pub use format::{check_new_directories, format_sets};
 
-/// The maximum number of drives in a store.
+/// The maximum number of drives in an erasure set.
 pub const DRIVES_MAX: usize = 16;
 
 /// How long a start waits for the remaining drives once a write quorum is ready.
@@ -50,6 +52,10 @@ pub enum OpenError {
          with an empty store instead, run once with --new-store; the peers then resync the data that they hold", .dir.display()
     )]
     Vanished { dir: PathBuf },
+    /// All directories of an erasure set are empty, but the store has other sets.
+    #[error("all drives of an erasure set are empty or missing (the first is {}), but the store needs their data; mount \
+         their disks", .dir.display())]
+    SetVanished { dir: PathBuf },
     /// The directory does not exist, but other drives of the store do.
     #[error("{} does not exist; mount its disk there, or create an empty directory to have the drive rebuilt", .dir.display())]
     Missing { dir: PathBuf },
@@ -72,7 +78,7 @@ pub enum OpenError {
     WrongSlot { dir: PathBuf, found: usize, given: usize },
     /// The store was formatted with a different number of drives or parity shards.
     #[error("{} was formatted for {drives} drives with parity {parity}, not {wanted}; the layout cannot be changed, \
-         so restore the original settings", .dir.display())]
+         so restore the original settings. To grow, add a pool", .dir.display())]
     OtherLayout { dir: PathBuf, drives: usize, parity: usize, wanted: String },
     /// The drive belongs to a store that spans several nodes, and this process is not one of them.
     #[error("{} belongs to a store that spans several nodes; start it as one of those nodes", .dir.display())]
@@ -159,49 +165,97 @@ pub struct OpenedStore {
 /// [`OpenError`] if no drive is intact, another process uses a drive, or the configuration matches at most half of the
 /// intact drives.
 pub fn open_slots(dirs: &[PathBuf], asked: Option<u8>, had_store: bool) -> Result<OpenedStore, OpenError> {
-    let wanted = parity(dirs.len(), asked)?;
-    let (mut found, late) = find_all(dirs, wanted);
-    if let Some(busy) = found.extract_if(.., |f| matches!(f, Err(OpenError::Busy { .. }))).next() {
-        return Err(busy.err().expect("it was matched as an error"));
+    let found = FoundSet::find(dirs, asked)?;
+    if !found.is_unused() {
+        return found.open();
     }
-    let mut intact = dirs.iter().zip(&found).filter_map(|(dir, found)| Some((dir, &found.as_ref().ok()?.block)));
-    let store = typical(&found).map(|block| block.store);
-    if let Some((dir, _)) = intact.find(|(_, block)| Some(block.store) == store && block.epoch >= FIRST_CLUSTER_EPOCH) {
-        return Err(OpenError::InCluster { dir: dir.clone() });
+    drop(found);
+    dirs.iter().try_for_each(|dir| mounts::check(dir))?;
+    if had_store {
+        return Err(OpenError::Vanished { dir: dirs[0].clone() });
     }
-    if dirs.iter().zip(&found).all(|(dir, found)| is_unused(dir, found)) {
-        drop(found);
-        dirs.iter().try_for_each(|dir| mounts::check(dir))?;
-        if had_store {
-            return Err(OpenError::Vanished { dir: dirs[0].clone() });
+    Ok(format_sets(&[(entropy::id(), dirs)], parity(dirs.len(), asked)?)?.remove(0))
+}
+
+/// The directories of one erasure set. The drives in them are locked, but have not been modified.
+pub struct FoundSet {
+    dirs: Vec<PathBuf>,
+    asked: Option<u8>,
+    found: Vec<Result<FoundDrive, OpenError>>,
+    late: Vec<(usize, LateStep)>,
+}
+
+impl FoundSet {
+    /// Reads the superblocks in the directories. `asked` is the configured parity.
+    ///
+    /// # Errors
+    /// The layout is invalid, or the drives belong to another process or to a store on several nodes.
+    pub fn find(dirs: &[PathBuf], asked: Option<u8>) -> Result<FoundSet, OpenError> {
+        let (mut found, late) = find_all(dirs, parity(dirs.len(), asked)?);
+        if let Some(busy) = found.extract_if(.., |f| matches!(f, Err(OpenError::Busy { .. }))).next() {
+            return Err(busy.err().expect("it was matched as an error"));
         }
-        return make_store(dirs, wanted);
+        let mut intact = dirs.iter().zip(&found).filter_map(|(dir, found)| Some((dir, &found.as_ref().ok()?.block)));
+        let store = typical(&found).map(|block| block.store);
+        if let Some((dir, _)) =
+            intact.find(|(_, block)| Some(block.store) == store && block.epoch >= FIRST_CLUSTER_EPOCH)
+        {
+            return Err(OpenError::InCluster { dir: dir.clone() });
+        }
+        Ok(FoundSet { dirs: dirs.to_vec(), asked, found, late })
     }
-    let Some(first) = typical(&found) else { return Err(most_telling(found)) };
-    let layout = SetLayout { drives: dirs.len() as u8, parity: asked.unwrap_or(first.parity), ..SetLayout::of(&first) };
-    let blocks: Vec<&Superblock> = found.iter().flatten().map(|drive| &drive.block).collect();
-    let shared = SharedByDrives { members: Members::new(members(&blocks, layout.store)), ..SharedByDrives::default() };
-    let folders = folders(dirs, layout, &shared);
-    for (slot, step) in late {
-        folders[slot].defer(step);
+
+    /// Whether the directories can be formatted without destroying anything.
+    pub fn is_unused(&self) -> bool {
+        let mut all = self.dirs.iter().zip(&self.found);
+        all.all(|(dir, found)| format::is_unused(dir, found.as_ref().map(|drive| &drive.block)))
     }
-    let fits = |(found, folder): (Result<FoundDrive, _>, &Arc<DriveFolder>)| {
-        let found = found?;
-        folder.check(&found.block).map(|()| found)
-    };
-    let found: Vec<_> = found.into_iter().zip(&folders).map(fits).collect();
-    let mismatches = found.iter().filter(|f| f.as_ref().is_err_and(OpenError::is_mismatch)).count();
-    if mismatches >= found.iter().filter(|f| f.is_ok()).count() {
-        return Err(most_telling(found));
+
+    /// Returns the store ID that most of the intact drives have.
+    pub fn store(&self) -> Option<Uuid> {
+        typical(&self.found).map(|block| block.store)
     }
-    let opened = start_all(found, &folders, layout.parity);
-    if opened.iter().all(Result::is_err) {
-        return Err(most_telling(opened));
+
+    /// Returns the directory of slot 0.
+    pub fn first_dir(&self) -> &Path {
+        &self.dirs[0]
     }
-    let opened = opened.into_iter().map(|drive| drive.map(|drive| Arc::new(drive) as Arc<dyn StoreDrive>));
-    let slots = folders.into_iter().zip(opened).enumerate();
-    let slots = slots.map(|(slot, (folder, opened))| Arc::new(DriveSlot::with_storage(slot, folder, opened))).collect();
-    Ok(OpenedStore { slots, parity: layout.parity.into() })
+
+    /// Starts the drives.
+    ///
+    /// # Errors
+    /// No drive is intact, or the configuration matches at most half of the intact drives.
+    pub fn open(self) -> Result<OpenedStore, OpenError> {
+        let FoundSet { dirs, asked, found, late } = self;
+        let Some(first) = typical(&found) else { return Err(most_telling(found)) };
+        let layout =
+            SetLayout { drives: dirs.len() as u8, parity: asked.unwrap_or(first.parity), ..SetLayout::of(&first) };
+        let blocks: Vec<&Superblock> = found.iter().flatten().map(|drive| &drive.block).collect();
+        let shared =
+            SharedByDrives { members: Members::new(members(&blocks, layout.store)), ..SharedByDrives::default() };
+        let folders = folders(&dirs, layout, &shared);
+        for (slot, step) in late {
+            folders[slot].defer(step);
+        }
+        let fits = |(found, folder): (Result<FoundDrive, _>, &Arc<DriveFolder>)| {
+            let found = found?;
+            folder.check(&found.block).map(|()| found)
+        };
+        let found: Vec<_> = found.into_iter().zip(&folders).map(fits).collect();
+        let mismatches = found.iter().filter(|f| f.as_ref().is_err_and(OpenError::is_mismatch)).count();
+        if mismatches >= found.iter().filter(|f| f.is_ok()).count() {
+            return Err(most_telling(found));
+        }
+        let opened = start_all(found, &folders, layout.parity);
+        if opened.iter().all(Result::is_err) {
+            return Err(most_telling(opened));
+        }
+        let opened = opened.into_iter().map(|drive| drive.map(|drive| Arc::new(drive) as Arc<dyn StoreDrive>));
+        let slots = folders.into_iter().zip(opened).enumerate();
+        let slots =
+            slots.map(|(slot, (folder, opened))| Arc::new(DriveSlot::with_storage(slot, folder, opened))).collect();
+        Ok(OpenedStore { slots, parity: layout.parity.into() })
+    }
 }
 
 /// Returns how much longer a start waits for the other drives once `ready` of them are ready. `None` sets no limit.
@@ -268,48 +322,6 @@ fn typical(found: &[Result<FoundDrive, OpenError>]) -> Option<Superblock> {
 pub(super) fn members(blocks: &[&Superblock], store: Uuid) -> LogPlaces {
     let blocks = blocks.iter().filter(|block| block.store == store);
     merge_members(blocks.map(|block| (block.epoch, &block.members)).collect())
-}
-
-/// Whether a directory can be part of a new store. A store is complete before its first drive gets a log, so a drive
-/// without one is what a process left that ended while it made the store.
-fn is_unused(dir: &Path, found: &Result<FoundDrive, OpenError>) -> bool {
-    match found {
-        Ok(drive) => {
-            let has_no_log = Directory::new(dir).list("log").is_ok_and(|segments| segments.is_empty());
-            drive.block.generation == 1 && drive.block.standing.joins_above.is_none() && has_no_log
-        }
-        Err(error) => matches!(error, OpenError::Empty { .. } | OpenError::Missing { .. }),
-    }
-}
-
-/// Makes a new store of empty directories; missing ones are created.
-fn make_store(dirs: &[PathBuf], parity: u8) -> Result<OpenedStore, OpenError> {
-    let mut locks = Vec::new();
-    for dir in dirs {
-        let io = |source| OpenError::Io { dir: dir.clone(), source };
-        std::fs::create_dir_all(dir).map_err(io)?;
-        locks.push(lock(dir)?);
-        // Somebody else may have made a store here until the lock was taken.
-        match inspect(dir) {
-            Err(OpenError::Empty { .. }) => {}
-            Ok(block) if block.generation == 1 => Directory::new(dir).remove("superblock.b").map_err(io)?,
-            _ => return Err(OpenError::Busy { dir: dir.clone() }),
-        }
-    }
-    let layout = SetLayout { store: entropy::id(), drives: dirs.len() as u8, parity };
-    let folders = folders(dirs, layout, &SharedByDrives::default());
-    let mut found = Vec::new();
-    for (slot, (dir, lock)) in (0u8..).zip(dirs.iter().zip(locks)) {
-        let mut block = Superblock::new(layout.store, entropy::id(), entropy::id(), slot, layout.drives, parity);
-        block.store(&Directory::new(dir)).map_err(|source| OpenError::Io { dir: dir.clone(), source })?;
-        found.push(FoundDrive { block, lock });
-    }
-    let mut slots = Vec::new();
-    for (slot, (folder, found)) in folders.into_iter().zip(found).enumerate() {
-        let drive: Arc<dyn StoreDrive> = Arc::new(folder.start(found)?);
-        slots.push(Arc::new(DriveSlot::with_storage(slot, folder, Ok(drive))));
-    }
-    Ok(OpenedStore { slots, parity: parity.into() })
 }
 
 /// Returns the parity for a store with `drives` drives: the configured value, or the default for that number.

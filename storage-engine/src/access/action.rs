@@ -17,6 +17,7 @@ pub const ADMIN: &[&str] = &[
     "admin:CreateServiceAccount",
     "admin:CreateUser",
     "admin:DataUsageInfo",
+    "admin:Decommission",
     "admin:DeletePolicy",
     "admin:DeleteUser",
     "admin:DisableGroup",

@@ -11,7 +11,9 @@ mod reply;
 mod request;
 pub(super) mod tag;
 
-use super::{BucketInfo, DrillRequest, LostList, PieceRequest, RemoteAnswer, RemoteRead, StoreHealth};
+use super::{
+    BucketInfo, DrillRequest, LostList, PieceRequest, PoolList, PoolRequest, RemoteAnswer, RemoteRead, StoreHealth,
+};
 use crate::account::{AccountAnswer, AccountRequest};
 use crate::feed::delivery::{Destinations, Progress};
 use crate::feed::{Backlog, Cursor, Interest};
@@ -169,6 +171,10 @@ pub enum ApiCall {
     Lifecycle {
         question: LifecycleQuestion,
     },
+    /// Lists or changes the pools.
+    Pools {
+        request: PoolRequest,
+    },
     /// Delivers the result of a read that the replicator proxied to another site. Any object data follows the request.
     Lend {
         number: u64,
@@ -269,6 +275,7 @@ pub enum ApiAnswer {
     Consumers(Vec<ConsumerUsage>),
     Accounts(AccountAnswer),
     Lifecycle(Box<LifecycleAnswer>),
+    Pools(Box<PoolList>),
     Workers(Vec<WorkerStatus>),
     /// The store's state and the end of its change feed, or `None` if it does not track its completeness.
     Completeness(Option<(Completeness, Cursor)>),
@@ -325,6 +332,7 @@ impl ApiCall {
             ApiCall::Provision { .. } => "Provision",
             ApiCall::Accounts { .. } => "Accounts",
             ApiCall::Lifecycle { .. } => "Lifecycle",
+            ApiCall::Pools { .. } => "Pools",
             ApiCall::Lend { .. } => "Lend",
             ApiCall::Migration { .. } => "Migration",
             ApiCall::Coordinate { .. } => "Coordinate",

@@ -12,7 +12,9 @@ use super::{DrillReply, PieceRequest, ShownCertificate, StoreHealth};
 use crate::account::Accounts;
 use crate::clock::Clock;
 use crate::identity::{self, Identity, ServerCertificate};
-use crate::listen::{Accepted, Acceptor, Activity, DRAIN_MAX, HANDSHAKE_MAX, OpenFileLimit, SlotLimits, Stream};
+use crate::listen::{
+    Accepted, Acceptor, Activity, DRAIN_MAX, HANDSHAKE_MAX, OpenFileLimit, ReadError, SlotLimits, Stream, read_limited,
+};
 use crate::metrics::Metrics;
 use crate::object::{Applied, Body, Error, Objects, coordination};
 use crate::s3::admin::relay::{REPLY_BYTES_MAX, Relay, Reply};
@@ -416,6 +418,7 @@ impl ApiServer {
                 self.relay.reply(&id, Reply { status, body: read_reply(body.rest()).await?.into() });
                 ApiAnswer::Done
             }
+            ApiCall::Pools { request } => ApiAnswer::Pools(Box::new(objects.administer_pools(request).await?)),
             ApiCall::Migrations => ApiAnswer::Migrations(objects.migrations().await?),
             ApiCall::Lifecycle { question } => ApiAnswer::Lifecycle(Box::new(objects.lifecycle(&question).await?)),
             ApiCall::Lend { number, found } => {
@@ -445,15 +448,11 @@ impl ApiServer {
 }
 
 /// Reads the response body of an admin command.
-async fn read_reply(mut body: Body) -> Result<Vec<u8>, Error> {
-    let mut bytes = Vec::new();
-    while let Some(chunk) = body.next().await {
-        bytes.extend_from_slice(&chunk.map_err(Error::Body)?);
-        if bytes.len() > REPLY_BYTES_MAX {
-            return Err(Error::Invalid(format!("the reply to a command is larger than {REPLY_BYTES_MAX} bytes")));
-        }
-    }
-    Ok(bytes)
+async fn read_reply(body: Body) -> Result<Vec<u8>, Error> {
+    read_limited(body, REPLY_BYTES_MAX).await.map_err(|error| match error {
+        ReadError::TooLarge => Error::Invalid(format!("the reply to a command is larger than {REPLY_BYTES_MAX} bytes")),
+        ReadError::Failed(error) => Error::Body(error),
+    })
 }
 
 fn builder() -> http2::Builder<TokioExecutor> {

@@ -7,6 +7,7 @@ use crate::s3::BudgetShares;
 
 /// Returns the limits that apply in this process, and logs them.
 pub(super) fn for_this_process(configured: &Limits, drives: usize) -> Limits {
+    descriptors::share_among(drives);
     let files = OpenFileLimit::of_process();
     let limits = fit(configured, cgroup::memory_limit_bytes(), files, descriptors::of_drives(drives));
     let BudgetShares { total_bytes: memory_bytes, connections_max, .. } = BudgetShares::of(&limits);

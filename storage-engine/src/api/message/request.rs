@@ -124,6 +124,7 @@ impl ApiRequest {
             }
             ApiCall::Provision { request } => tag::put_json(&mut f, request),
             ApiCall::Accounts { request } => tag::put_json(&mut f, request),
+            ApiCall::Pools { request } => tag::put_json(&mut f, request),
             ApiCall::Lifecycle { question } => tag::put_json(&mut f, question),
             ApiCall::Lend { number, found } => {
                 f.put(tag::QUESTION, number);
@@ -243,6 +244,7 @@ impl ApiRequest {
             "CommandReply" => ApiCall::CommandReply { id: f.need(tag::TEXT)?, status: f.need(tag::STATUS)? },
             "Provision" => ApiCall::Provision { request: tag::take_json(&mut f)? },
             "Accounts" => ApiCall::Accounts { request: tag::take_json(&mut f)? },
+            "Pools" => ApiCall::Pools { request: tag::take_json(&mut f)? },
             "Lifecycle" => ApiCall::Lifecycle { question: tag::take_json(&mut f)? },
             "Lend" => ApiCall::Lend { number: f.need(tag::QUESTION)?, found: RemoteAnswer::take(&mut f)? },
             other => match PieceRequest::take(other, &mut f)? {

@@ -60,7 +60,9 @@ struct Session {
 impl S3Listener {
     /// Serves connections until `stop`, then lets the requests in progress finish.
     pub async fn run(self: Arc<Self>, listener: TcpListener, limits: &Limits, stop: &CancellationToken) {
-        let drives = self.gate.objects.store_drives().len();
+        // An upload goes to one erasure set.
+        let sets = self.gate.objects.pools().into_iter().flat_map(|pool| pool.sets);
+        let drives = sets.map(|set| set.drives.len()).max().unwrap_or_default();
         self.serve(listener, limits, drives, None, stop).await;
     }
 

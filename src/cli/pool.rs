@@ -1,0 +1,213 @@
+//! `isthmus store pool`: lists, drains and removes the pools of a store. `pool/add.rs` adds one.
+mod add;
+mod file;
+
+use super::output::{self, Format};
+use super::socket::{self, Error, Method};
+use super::status;
+use super::target::TargetArgs;
+use super::watch::Watch;
+use crate::config::edit;
+use crate::exit;
+use crate::report::pools::drain_progress;
+use file::ConfigFile;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use storage_engine::api::{PoolList, PoolReport};
+use storage_engine::object::pools::{PoolId, PoolState, SetId};
+use tokio::time::{Instant, sleep};
+
+/// The pause between two requests of a command that waits.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a change may take. Removing a pool waits for requests in flight, and closes drives.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long `--wait` tolerates a store that does not answer, as during a restart or a takeover.
+const OUTAGE_MAX: Duration = Duration::from_secs(120);
+const NODES_PAGE: &str = "docs/operations/pools-on-nodes.md";
+
+/// The subcommands of `isthmus store pool`.
+#[derive(clap::Subcommand, Debug)]
+pub enum PoolVerb {
+    /// Add a pool of drives to a store on this machine, and wait until it takes objects.
+    Add(add::Args),
+    /// List the pools, with their space and the progress of drains.
+    List {
+        #[command(flatten)]
+        store: StoreArgs,
+        #[command(flatten)]
+        watch: Watch,
+    },
+    /// Move everything in a pool to the other pools.
+    Drain {
+        #[command(flatten)]
+        pool: PoolArgs,
+        /// Wait until the pool is drained. Ctrl-C stops only the waiting.
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Stop a drain, so that the pool takes new objects again.
+    Cancel(PoolArgs),
+    /// Remove a drained pool from the store and from its configuration file.
+    Remove(PoolArgs),
+}
+
+/// The options of all commands for pools.
+#[derive(clap::Args, Debug)]
+pub struct StoreArgs {
+    /// Use the store with this YAML configuration file, or in this directory. Default: site.yaml or store.yaml beside the
+    /// admin socket.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Choose the output format.
+    #[arg(short, long, value_enum, default_value_t = Format::Table)]
+    output: Format,
+}
+
+/// Arguments of the commands that change one pool.
+#[derive(clap::Args, Debug)]
+pub struct PoolArgs {
+    /// ID of the pool, as shown by `isthmus store pool list`.
+    #[arg(value_parser = clap::value_parser!(u8).range(1..))]
+    id: PoolId,
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+impl StoreArgs {
+    /// Returns the admin socket or endpoint of the store.
+    fn site(&self) -> Result<PathBuf, Error> {
+        match self.config.as_deref().map(ConfigFile::read).transpose()? {
+            Some(file) if !self.target.is_given() => Ok(file.socket),
+            _ => self.target.resolve().map_err(Error::Refused),
+        }
+    }
+
+    /// Returns the configuration of the store at `site`, if it is known.
+    fn file(&self, site: &Path) -> Result<Option<ConfigFile>, Error> {
+        self.config.as_deref().map_or_else(|| ConfigFile::beside(site), |path| ConfigFile::read(path).map(Some))
+    }
+
+    fn print(&self, headline: &str, list: &PoolList) {
+        if self.output.is_data() {
+            return output::data(self.output, list);
+        }
+        if !headline.is_empty() {
+            say!("{headline}\n");
+        }
+        say_all!(format_args!("{}\n", status::pools::table(&list.pools)));
+    }
+}
+
+/// Runs a command. Exit code: 0 on success, 1 if a pool has a problem or an awaited drain was cancelled, 2 if the command could
+/// not be completed, 64 if it was refused.
+pub async fn run(verb: &PoolVerb) -> u8 {
+    let code = |outcome: Result<u8, Error>| outcome.unwrap_or_else(|error| error.report());
+    match verb {
+        PoolVerb::Add(args) => code(add::run(args).await),
+        PoolVerb::List { store, watch } => watch.run(async || code(show(store).await)).await,
+        PoolVerb::Drain { pool, wait } => code(drain(pool, *wait).await),
+        PoolVerb::Cancel(pool) => code(cancel(pool).await),
+        PoolVerb::Remove(pool) => code(remove(pool).await),
+    }
+}
+
+async fn list(site: &Path) -> Result<PoolList, Error> {
+    socket::ask(site, Method::GET, "/pools").await.map_err(explain_unknown_route)
+}
+
+async fn change(site: &Path, path: &str, id: PoolId) -> Result<PoolList, Error> {
+    let path = socket::with_query(path, &[("id", &id.to_string())]);
+    socket::ask_within(site, Method::POST, &path, CHANGE_TIMEOUT).await.map_err(explain_unknown_route)
+}
+
+/// The admin socket answers a route that it lacks without a message.
+fn explain_unknown_route(error: Error) -> Error {
+    match error {
+        Error::Refused(why) if why.is_empty() => Error::Refused("the running release has no pools; upgrade it".into()),
+        error => error,
+    }
+}
+
+fn find(list: &PoolList, id: PoolId) -> Option<&PoolReport> {
+    list.pools.iter().find(|pool| pool.id == id)
+}
+
+async fn show(store: &StoreArgs) -> Result<u8, Error> {
+    let list = list(&store.site()?).await?;
+    let problem = list.problem.as_ref().or(list.configuration_error.as_ref().map(|error| &error.message));
+    store.print(&problem.map(|why| format!("DEGRADED  {why}")).unwrap_or_default(), &list);
+    Ok(if problem.is_some() { exit::DEGRADED } else { exit::OK })
+}
+
+async fn drain(PoolArgs { id, store }: &PoolArgs, wait: bool) -> Result<u8, Error> {
+    let site = store.site()?;
+    let mut list = change(&site, "/pools/drain", *id).await?;
+    if wait {
+        let ended = follow_drain(&site, *id, list).await;
+        output::progress("");
+        list = ended?;
+    }
+    let (code, headline) = match find(&list, *id).map(|pool| pool.state) {
+        Some(PoolState::Draining) => {
+            (exit::OK, format!("DRAINING  pool {id}; `isthmus store pool list` shows the progress"))
+        }
+        Some(PoolState::Drained) => {
+            (exit::OK, format!("DRAINED  pool {id}; next, run `isthmus store pool remove {id}`"))
+        }
+        Some(PoolState::Removed) => (exit::OK, format!("REMOVED  pool {id} is no longer part of the store")),
+        _ => (exit::DEGRADED, format!("CANCELLED  the drain of pool {id} was cancelled")),
+    };
+    store.print(&headline, &list);
+    Ok(code)
+}
+
+/// Shows the progress of a drain, and returns the pools once it has ended.
+async fn follow_drain(site: &Path, id: PoolId, mut latest: PoolList) -> Result<PoolList, Error> {
+    let mut answered_at = Instant::now();
+    while let Some(pool) = find(&latest, id).filter(|pool| pool.state == PoolState::Draining) {
+        output::progress(&pool.drain.as_ref().map(drain_progress).unwrap_or_default());
+        // Through the admin API, each request adds a line to the audit log.
+        sleep(4 * POLL_INTERVAL).await;
+        match list(site).await {
+            Ok(list) => (latest, answered_at) = (list, Instant::now()),
+            Err(Error::Unknown(_)) if answered_at.elapsed() < OUTAGE_MAX => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(latest)
+}
+
+async fn cancel(PoolArgs { id, store }: &PoolArgs) -> Result<u8, Error> {
+    let list = change(&store.site()?, "/pools/cancel", *id).await?;
+    store.print(&format!("CANCELLED  pool {id} is not draining; what has moved stays in the other pools"), &list);
+    Ok(exit::OK)
+}
+
+async fn remove(PoolArgs { id, store }: &PoolArgs) -> Result<u8, Error> {
+    let site = store.site()?;
+    let list = change(&site, "/pools/remove", *id).await?;
+    let next = if list.spans_nodes {
+        format!(
+            "switch its nodes off once `isthmus store nodes` shows them as removed, and then delete it from the configuration \
+             ({NODES_PAGE})"
+        )
+    } else {
+        format!("its drives can be unplugged. {}", remove_entry(store.file(&site).ok().flatten(), *id))
+    };
+    store.print(&format!("REMOVED  pool {id}; {next}"), &list);
+    Ok(exit::OK)
+}
+
+/// Removes a pool from the configuration, and returns a sentence about the outcome. The store ignores an entry that stays.
+fn remove_entry(file: Option<ConfigFile>, id: PoolId) -> String {
+    let entry = if id == SetId::FIRST.pool { "store.drives and store.parity" } else { "its entry in store.pools" };
+    let Some(file) = file else { return format!("Delete {entry} from the store's configuration.") };
+    let is_listed = file.settings.all_pools().iter().any(|pool| pool.id == id);
+    let edited = if is_listed { file.replace(edit::without_pool(&file.text, id)) } else { Ok(()) };
+    match edited {
+        Ok(()) => format!("{} no longer lists it.", file.path.display()),
+        Err(why) => format!("Delete {entry} from {}, which cannot be edited: {why:#}.", file.path.display()),
+    }
+}

@@ -1,0 +1,149 @@
+//! `isthmus store pool add`: writes a pool into the configuration file, where the store finds it.
+//!
+//! No request names a directory, so only someone who may edit that file can make the store format one.
+use super::file::ConfigFile;
+use super::{NODES_PAGE, POLL_INTERVAL, StoreArgs, find, list};
+use crate::cli::output;
+use crate::cli::site::{check_empty_drive, expand_drives};
+use crate::cli::socket::Error;
+use crate::config::edit;
+use crate::exit;
+use anyhow::anyhow;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use storage_engine::api::PoolList;
+use storage_engine::clock::{Clock, SystemClock};
+use storage_engine::config::{PoolSettings, drives_per_set};
+use storage_engine::drive::OpenError;
+use storage_engine::drive::open::{self, check_new_directories};
+use storage_engine::node::{StartError, read_pool_map};
+use storage_engine::object::pools::{PoolId, PoolState};
+use tokio::time::{Instant, sleep};
+
+/// How long the store may take to format the drives and activate the pool.
+const ACTIVE_WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// Arguments of `isthmus store pool add`.
+#[derive(clap::Args, Debug)]
+pub struct Args {
+    /// Use these empty directories as the pool's drives, such as /mnt/new{0...7}.
+    #[arg(long, value_name = "PATH", num_args = 1.., required = true)]
+    drives: Vec<String>,
+    /// Use this many parity shards in each erasure set. Default: half of a set's drives, at most 4.
+    #[arg(long, value_name = "N")]
+    parity: Option<u8>,
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+pub(super) async fn run(args: &Args) -> Result<u8, Error> {
+    let site = args.store.site()?;
+    let file = args.store.file(&site)?;
+    let on_nodes = || Error::Refused(format!("a store on several nodes grows by a pool of nodes; see {NODES_PAGE}"));
+    if file.as_ref().is_some_and(|file| file.is_node) {
+        return Err(on_nodes());
+    }
+    let running = list(&site).await;
+    if running.as_ref().is_ok_and(|list| list.spans_nodes) {
+        return Err(on_nodes());
+    }
+    let file = file.ok_or_else(|| {
+        let why = "cannot find the store's configuration file; run this command on the store's machine with --config FILE. \
+                   On Kubernetes, see docs/operations/kubernetes-pools.md";
+        Error::Refused(why.into())
+    })?;
+    let is_running = running.is_ok();
+    let states = match running {
+        Ok(list) => list.pools.iter().map(|pool| (pool.id, pool.state)).collect(),
+        Err(Error::Unknown(why)) => read_stopped(&file, &why).await?,
+        Err(refused) => return Err(refused),
+    };
+    let drives = expand_drives(&args.drives).map_err(Error::Refused)?;
+    let id = configure(&file, drives, args.parity, &states)?;
+    if is_running {
+        let list = until_active(&site, id, &file.path).await?;
+        args.store.print(&format!("ADDED  pool {id} is active, and {} lists it", file.path.display()), &list);
+    } else if args.store.output.is_data() {
+        output::data(args.store.output, &serde_json::json!({ "configured": id }));
+    } else {
+        say!("CONFIGURED  {} lists pool {id}; the store is stopped, and adds it when it starts", file.path.display());
+    }
+    Ok(exit::OK)
+}
+
+/// Reads the pools from the drives, because the file does not have the IDs of removed ones.
+async fn read_stopped(file: &ConfigFile, unanswered: &anyhow::Error) -> Result<BTreeMap<PoolId, PoolState>, Error> {
+    read_pool_map(&file.settings, Arc::new(SystemClock)).await.map_err(|error| match error {
+        StartError::Drives(OpenError::Busy { .. }) => Error::Unknown(anyhow!(
+            "the store is running, but did not list its pools: {unanswered:#}; if its replicator runs elsewhere, add \
+             --endpoint or --socket"
+        )),
+        error => Error::Unknown(error.into()),
+    })
+}
+
+/// Validates a pool and writes it into the file, unless an earlier run has done that. Returns its ID.
+fn configure(
+    file: &ConfigFile,
+    drives: Vec<PathBuf>,
+    parity: Option<u8>,
+    states: &BTreeMap<PoolId, PoolState>,
+) -> Result<PoolId, Error> {
+    let mut settings = file.settings.clone();
+    if let Some(same) = settings.pools.iter().find(|pool| pool.drives == drives && pool.parity == parity)
+        && matches!(states.get(&same.id), None | Some(PoolState::Joining | PoolState::Active))
+    {
+        return Ok(same.id);
+    }
+    let highest = states.keys().copied().chain(settings.pools.iter().map(|pool| pool.id)).max().unwrap_or(1);
+    let id = highest.checked_add(1).ok_or_else(|| {
+        Error::Refused(format!("the store has used pool ID {highest}; add an entry with an unused ID to store.pools"))
+    })?;
+    settings.pools.push(PoolSettings { id, drives: drives.clone(), parity });
+    if let Some(problem) = settings.problems().into_iter().next() {
+        return Err(Error::Refused(problem.message));
+    }
+    drives.iter().try_for_each(|drive| check_empty_drive(drive, file.dir())).map_err(Error::Refused)?;
+    check_new_directories(&drives).map_err(|error| Error::Refused(error.reason()))?;
+    // A site's directory can be moved together with the drives in it.
+    let drives = drives.iter().map(|drive| drive.strip_prefix(file.dir()).unwrap_or(drive).to_owned()).collect();
+    let pool = PoolSettings { id, drives, parity };
+    file.replace(edit::with_pool(&file.text, &pool)).map_err(|why| {
+        let (path, entry) = (file.path.display(), edit::pool_entry(&pool));
+        Error::Unknown(anyhow!("cannot edit {path}: {why:#}. Add this to store.pools, which needs no restart: {entry}"))
+    })?;
+    if file.settings.all_pools().iter().all(|other| parity_of(other) > parity_of(&pool)) {
+        eprintln!(
+            "WARNING  pool {id} survives fewer drive failures than the others, and the store needs all of its pools; to undo \
+             this, drain and remove it"
+        );
+    }
+    Ok(id)
+}
+
+fn parity_of(pool: &PoolSettings) -> Option<u8> {
+    open::parity(drives_per_set(pool.drives.len()).ok()?, pool.parity).ok()
+}
+
+/// Waits for the store to add a pool. After a failure the entry stays in the file, because the store may yet succeed.
+async fn until_active(site: &Path, id: PoolId, file: &Path) -> Result<PoolList, Error> {
+    let (begun, begun_millis) = (Instant::now(), SystemClock.now_millis());
+    let why = loop {
+        if let Ok(list) = list(site).await {
+            let state = find(&list, id).map(|pool| pool.state);
+            if state == Some(PoolState::Active) {
+                return Ok(list);
+            }
+            if let Some(error) = list.configuration_error.filter(|error| state.is_none() && error.at > begun_millis) {
+                break error.message;
+            }
+        }
+        if begun.elapsed() > ACTIVE_WAIT_MAX {
+            break format!("pool {id} is not active after {}s; see `isthmus workers`", ACTIVE_WAIT_MAX.as_secs());
+        }
+        sleep(POLL_INTERVAL).await;
+    };
+    Err(Error::Unknown(anyhow!("{why}. The pool stays in {}, and the store keeps trying to add it", file.display())))
+}

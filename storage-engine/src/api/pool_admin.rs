@@ -1,0 +1,55 @@
+//! The operator's requests about pools, which arrive through the private API and the admin API.
+use super::PoolReport;
+use crate::object::pools::PoolId;
+use crate::object::{Error, Objects};
+use crate::worker::WorkerError;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The name of the worker that attaches the configured pools on one machine.
+pub(crate) const CONFIGURATION_WORKER: &str = "pool-configuration";
+
+/// A request about pools. Each can be repeated safely.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PoolRequest {
+    List,
+    Drain(PoolId),
+    Cancel(PoolId),
+    Remove(PoolId),
+}
+
+/// The pools of a store.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PoolList {
+    /// All pools that the store has or had.
+    pub pools: Vec<PoolReport>,
+    /// Whether the store runs on several nodes.
+    pub spans_nodes: bool,
+    /// Why the store refuses all S3 requests, if a pool is missing.
+    pub problem: Option<String>,
+    /// Why the store cannot apply the pools in its configuration file.
+    pub configuration_error: Option<WorkerError>,
+}
+
+impl Objects {
+    /// Executes a request, and returns the pools afterwards.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] and [`Error::Conflict`] refuse the request. After other errors it may still take effect.
+    pub async fn administer_pools(&self, request: PoolRequest) -> Result<PoolList, Error> {
+        match request {
+            PoolRequest::List => drop(Box::pin(self.load_pools()).await?),
+            PoolRequest::Drain(id) => Box::pin(self.drain_pool(id)).await?,
+            PoolRequest::Cancel(id) => Box::pin(self.cancel_drain(id)).await?,
+            PoolRequest::Remove(id) => Box::pin(self.remove_pool(id)).await?,
+        }
+        let mut failing = self.workers().list().into_iter().filter(|worker| worker.consecutive_failures > 0);
+        Ok(PoolList {
+            pools: self.pools().iter().map(PoolReport::from).collect(),
+            spans_nodes: self.cluster_report().is_some(),
+            problem: self.pools_problem(),
+            configuration_error: failing.find(|worker| worker.name == CONFIGURATION_WORKER).and_then(|w| w.last_error),
+        })
+    }
+}

@@ -1,0 +1,119 @@
+//! Finds, opens and formats the directories of whole pools. All of this blocks.
+use crate::config::{PoolSettings, drives_per_set};
+use crate::drive::open::{self, FoundSet};
+use crate::drive::parallel::run_all;
+use crate::drive::{OpenError, OpenedStore, mounts};
+use crate::entropy;
+use crate::object::pools::{Pool, PoolId, SetId};
+use std::panic::resume_unwind;
+use std::path::PathBuf;
+use uuid::Uuid;
+
+/// Runs `work` on a thread that may block.
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done,
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        // Only a runtime that shuts down cancels the task.
+        Err(_) => std::future::pending().await,
+    }
+}
+
+/// Runs jobs that limit their own waits for hung drives.
+fn in_parallel<T: Send + 'static>(jobs: impl Iterator<Item = impl FnOnce() -> T + Send + 'static>) -> Vec<T> {
+    run_all(jobs, |_| None).into_iter().flatten().collect()
+}
+
+fn sets_of(pool: &PoolSettings) -> Result<Vec<(SetId, &[PathBuf])>, OpenError> {
+    let per_set = drives_per_set(pool.drives.len()).map_err(OpenError::Layout)?;
+    Ok((0..).map(|index| SetId { pool: pool.id, index }).zip(pool.drives.chunks(per_set)).collect())
+}
+
+/// The directories of a pool, locked but not modified.
+struct FoundPool {
+    id: PoolId,
+    sets: Vec<(SetId, FoundSet)>,
+}
+
+impl FoundPool {
+    /// Returns `None` if no directory has a drive that was ever used.
+    fn find(pool: &PoolSettings) -> Result<Option<FoundPool>, OpenError> {
+        let jobs = sets_of(pool)?.into_iter().map(|(id, dirs)| {
+            let (dirs, parity) = (dirs.to_vec(), pool.parity);
+            move || FoundSet::find(&dirs, parity).map(|set| (id, set))
+        });
+        let sets = in_parallel(jobs).into_iter().collect::<Result<Vec<_>, _>>()?;
+        Ok(sets.iter().any(|(_, set)| !set.is_unused()).then_some(FoundPool { id: pool.id, sets }))
+    }
+
+    /// Returns the store that the drives belong to, if they are configured in the right place.
+    fn store(&self) -> Option<Uuid> {
+        self.sets.iter().find_map(|(id, set)| Some(id.store_id(set.store()?)))
+    }
+
+    fn check(&self, store: Uuid) -> Result<(), OpenError> {
+        let is_foreign = |(id, set): &&(SetId, FoundSet)| set.store().is_some_and(|found| found != id.store_id(store));
+        self.sets.iter().find(is_foreign).map_or(Ok(()), |(id, set)| {
+            Err(OpenError::Layout(format!(
+                "the drives from {} on are configured as {id}, but do not match the store's other drives; list the drives \
+                 of one store only, in their original pools and order",
+                set.first_dir().display()
+            )))
+        })
+    }
+
+    fn open(self) -> Result<Pool<OpenedStore>, OpenError> {
+        if let Some((_, set)) = self.sets.iter().find(|(_, set)| set.store().is_none() && set.is_unused())
+            && self.store().is_some()
+        {
+            return Err(OpenError::SetVanished { dir: set.first_dir().into() });
+        }
+        let sets = in_parallel(self.sets.into_iter().map(|(_, set)| move || set.open()));
+        Ok(Pool { id: self.id, sets: sets.into_iter().collect::<Result<_, _>>()? })
+    }
+}
+
+/// The pools with which a store starts. There is at least one.
+pub(super) struct ExistingPools {
+    pub store: Uuid,
+    pub pools: Vec<Pool<OpenedStore>>,
+}
+
+/// Opens the pools that can be opened, and leaves it to their map whether the others matter. Returns `None` if all directories
+/// are unused.
+pub(super) fn open_existing(configured: &[PoolSettings]) -> Result<Option<ExistingPools>, OpenError> {
+    let found = in_parallel(configured.iter().cloned().map(|pool| move || FoundPool::find(&pool)));
+    let found: Vec<_> = found.into_iter().filter_map(Result::transpose).collect();
+    let store = found.iter().flatten().find_map(FoundPool::store).unwrap_or_default();
+    found.iter().flatten().try_for_each(|pool| pool.check(store))?;
+    let opened = in_parallel(found.into_iter().map(|pool| move || pool?.open()));
+    if opened.iter().all(Result::is_err) {
+        return opened.into_iter().find_map(Result::err).map_or(Ok(None), Err);
+    }
+    Ok(Some(ExistingPools { store, pools: opened.into_iter().flatten().collect() }))
+}
+
+/// Formats the first pool of a new store, unless there was a store before.
+pub(super) fn create_store(first: &PoolSettings, had_store: bool) -> Result<ExistingPools, OpenError> {
+    first.drives.iter().try_for_each(|dir| mounts::check(dir))?;
+    if had_store {
+        return Err(OpenError::Vanished { dir: first.drives[0].clone() });
+    }
+    let store = entropy::id();
+    Ok(ExistingPools { store, pools: vec![format(first, store)?] })
+}
+
+/// Opens one more pool of a store. Unused directories are formatted if `is_new` is set, and are an error otherwise.
+pub(super) fn open_pool(pool: &PoolSettings, store: Uuid, is_new: bool) -> Result<Pool<OpenedStore>, OpenError> {
+    match FoundPool::find(pool)? {
+        Some(found) => found.check(store).and_then(|()| found.open()),
+        None if is_new => open::check_new_directories(&pool.drives).and_then(|()| format(pool, store)),
+        None => Err(OpenError::SetVanished { dir: pool.drives[0].clone() }),
+    }
+}
+
+fn format(pool: &PoolSettings, store: Uuid) -> Result<Pool<OpenedStore>, OpenError> {
+    let sets: Vec<_> = sets_of(pool)?.into_iter().map(|(id, dirs)| (id.store_id(store), dirs)).collect();
+    let parity = open::parity(pool.drives.len() / sets.len(), pool.parity)?;
+    Ok(Pool { id: pool.id, sets: open::format_sets(&sets, parity)? })
+}

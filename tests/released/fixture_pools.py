@@ -1,0 +1,46 @@
+"""Runs the check of a released version's data, and moves both of its sites to a new pool halfway through.
+
+usage: fixture_pools.py CHECK BINARY
+
+CHECK is a fixture's check-fixture.sh. Those scripts never change, so this one loads their Python code and adds a step before
+their `new_work`, which completes the open uploads, tries to delete locked versions and replicates new writes.
+"""
+import pathlib
+import shutil
+import subprocess
+import sys
+
+check, binary = (pathlib.Path(argument).resolve() for argument in sys.argv[1:])
+code = check.read_text().split("<<'PYTHON'\n")[1].rsplit("\nPYTHON", 1)[0]
+main = code.index("\nroot = ")
+sys.argv[1:] = [str(check.parent), str(binary)]
+script = {}
+exec(code[:main], script)
+new_work = script["new_work"]
+
+
+def contents(site):
+    return {name.text: script["describe"](site.s3, name.text) for name in site.s3.xml("GET", "/").iter("Name")}
+
+
+def move_to_new_pool(site):
+    before = contents(site)
+    for command in ("add --drives pool2/{0...3}", "drain 1 --wait", "remove 1"):
+        subprocess.run([binary, "store", "pool", *command.split()], cwd=site.dir, check=True, timeout=300)
+    site.stop()
+    shutil.rmtree(site.dir / "drives")
+    site.start()
+    assert contents(site) == before, f"{site.name} has changed in the drain"
+
+
+def new_work_in_new_pools(*arguments):
+    for site in script["sites"]:
+        move_to_new_pool(site)
+    if "rules_hold" in script:
+        script["rules_hold"](script["sites"][0])
+    return new_work(*arguments)
+
+
+# Reading from half of the drives happens before the move, and the plain check has done it.
+script.update(new_work=new_work_in_new_pools, by_halves=lambda *_: None)
+exec(code[main:], script)
