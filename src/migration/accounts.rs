@@ -2,6 +2,7 @@
 //!
 //! `export` reads the archive of `mc admin cluster iam export`, and `convert` turns it into accounts of this store. They
 //! are marked with the old store's URL, and each import replaces those with that mark in one write.
+mod administrators;
 mod convert;
 pub(super) mod export;
 mod names;

@@ -3,6 +3,7 @@
 //! Where no exact translation exists, the result allows less: an Allow is left out, and a Deny loses the condition that
 //! cannot be evaluated. docs/reference/migration.md lists the differences.
 mod actions;
+pub(super) mod admin;
 mod conditions;
 mod resources;
 
@@ -175,8 +176,10 @@ impl Translator<'_> {
         let mut translated = Vec::new();
         let names = actions::covered(statement);
         self.warn(statement, &names);
-        let admin_actions = actions::of_admin(statement);
-        if !admin_actions.is_empty()
+        let admin_actions = admin::covered(statement);
+        // Bucket policies are copied without admin:ImportIAM, so they never carry admin actions.
+        if self.owner == Owner::Users
+            && !admin_actions.is_empty()
             && let Some(conditions) = self.conditions(statement, false)
         {
             translated.push(self.complete(json!({"Action": admin_actions}), statement, &conditions));

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 use std::io::{Cursor, Write};
-use storage_engine::access::{Owner, Policy};
+use storage_engine::access::{Owner, Policy, action};
 use storage_engine::account::{AccountList, Declaration, Roster};
 
 const POLICY: &str = r#"{"Statement": [{"Effect": "Deny", "Principal": "*", "NotAction": ["s3:Get*"], "Resource":
@@ -57,7 +57,10 @@ fn keys_that_are_disabled_external_orphaned_or_well_known_do_not_work() {
     assert_eq!(["ann", "blank", "of-root", "empty"].map(is_restricted), [false, false, false, true].map(Some));
     assert_eq!(["off", "ldap", "orphan", "minioadmin"].map(is_restricted), [None; 4]);
     let codes: Vec<&str> = summary.findings.iter().map(|finding| finding.code.as_str()).collect();
-    assert_eq!(codes, ["ExternalIdentities", "ExternalServiceAccounts", "KeyUnusable", "ParentUnknown"]);
+    assert_eq!(
+        codes,
+        ["Administrators", "ExternalIdentities", "ExternalServiceAccounts", "KeyUnusable", "ParentUnknown"]
+    );
 }
 
 #[test]
@@ -143,12 +146,42 @@ proptest! {
 }
 
 #[test]
-fn denied_admin_actions_are_kept_and_allowed_ones_are_not() {
-    for (effect, action, kept) in
-        [("Deny", "admin:CreateUser", "admin:CreateUser"), ("Allow", "admin:*", "admin:Prometheus")]
+fn admin_actions_are_kept_but_never_widened() {
+    let kept = |statement: Value| {
+        let translated = policy::of_user(&json!({"Statement": [statement]}), None, "policy", &mut Vec::new());
+        translated["Statement"][0]["Action"].clone()
+    };
+    assert!(policy::admin::importable().iter().all(|name| action::ADMIN.contains(name)));
+    for (effect, action, expected) in [
+        ("Deny", "admin:Create*", json!(["admin:Create*"])),
+        ("Allow", "admin:*Quota", json!(["admin:GetBucketQuota", "admin:SetBucketQuota"])),
+        ("Allow", "admin:*", json!(policy::admin::importable())),
+        ("Allow", "admin:Config*", Value::Null),
+        ("Allow", "*", json!(["s3:*"])),
+    ] {
+        assert_eq!(kept(json!({"Effect": effect, "Action": action, "Resource": "*"})), expected, "{action}");
+    }
+    assert_eq!(kept(json!({"Effect": "Deny", "NotAction": "s3:*", "Resource": "*"})), json!(action::ADMIN[..]));
+    assert_eq!(kept(json!({"Effect": "Allow", "Action": "admin:Heal", "NotAction": "admin:H*"})), Value::Null);
+}
+
+#[test]
+fn a_bucket_policy_carries_no_admin_actions() {
+    let document = json!({"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "admin:*"}]});
+    assert_eq!(policy::of_bucket(&document, "b", &mut Vec::new()).unwrap(), None);
+}
+
+#[test]
+fn the_plan_names_those_who_become_administrators() {
+    for (action, code) in
+        [("admin:CreateUser", "Administrators"), ("admin:Heal", "AdminActions"), ("admin:OBDInfo", "")]
     {
-        let document = json!({"Statement": [{"Effect": effect, "Action": [action]}]});
-        let translated = policy::of_user(&document, None, "policy", &mut Vec::new());
-        assert_eq!(translated["Statement"], json!([{"Effect": effect, "Action": [kept]}]));
+        let mut files = files();
+        files["policies"]["ops"] = json!({"Statement": [{"Effect": "Allow", "Action": [action]}]});
+        files["groups"]["g"]["members"] = json!(["ann"]);
+        files["group_mappings"]["g"] = json!({"policy": "ops"});
+        let (_, summary) = convert(&Export::parse(&archive(&files)).unwrap(), &AccountList::default(), "old");
+        let about_ann = summary.findings.iter().filter(|finding| finding.message.ends_with(": \"ann\""));
+        assert_eq!(about_ann.map(|finding| finding.code.as_str()).collect::<String>(), code);
     }
 }

@@ -4,7 +4,7 @@
 //! an access key that is taken is left out.
 use super::export::{Export, Mapping, Status};
 use super::names::Names;
-use super::{SUBJECT, Summary};
+use super::{SUBJECT, Summary, administrators};
 use crate::migration::finding::{Finding, quoted};
 use crate::migration::policy;
 use serde_json::{Value, json};
@@ -31,7 +31,8 @@ pub fn convert(export: &Export, existing: &AccountList, from: &str) -> (ManagedA
     }
     converter.keep_used(existing);
     converter.report_left_out();
-    let Converter { accounts, mut summary, .. } = converter;
+    let Converter { accounts, local, mut summary, .. } = converter;
+    summary.findings.extend(administrators::findings(&accounts, &local));
     summary.findings.sort();
     summary.findings.dedup();
     (accounts, summary)
@@ -87,7 +88,7 @@ impl<'a> Converter<'a> {
                 continue;
             }
             let subject = format!("policy {name}");
-            // The translation drops admin actions, so it does not show whether consoleAdmin was given fewer of them.
+            // The translation drops some admin actions, so it does not show whether consoleAdmin has them all.
             let is_narrowed = name == "consoleAdmin" && !document.to_string().contains("\"admin:*\"");
             let document = policy::of_user(document, None, &subject, &mut self.summary.findings);
             let exists = match self.local.policies.iter().find(|policy| policy.name == *name) {
@@ -341,10 +342,10 @@ impl<'a> Converter<'a> {
 /// Whether a translated policy means the same as this store's built-in policy of that name. MinIO's can be redefined.
 fn equals_built_in(name: &str, document: &Value) -> bool {
     let allow = |actions: &[&str]| json!({"Effect": "Allow", "Action": actions, "Resource": ["arn:aws:s3:::*"]});
-    let metrics = json!({"Effect": "Allow", "Action": [action::READ_METRICS]});
+    let admin = |actions: Value| json!({"Effect": "Allow", "Action": actions});
     let statements = match name {
-        "consoleAdmin" => vec![metrics, allow(&["s3:*"])],
-        "diagnostics" => vec![metrics],
+        "consoleAdmin" => vec![admin(json!(policy::admin::importable())), allow(&["s3:*"])],
+        "diagnostics" => vec![admin(json!([action::READ_METRICS, "admin:ServerInfo"]))],
         "readonly" => vec![allow(&["s3:GetBucketLocation", "s3:GetObject", "s3:GetObjectVersion"])],
         "readwrite" => vec![allow(&["s3:*"])],
         _ => return false,

@@ -35,18 +35,6 @@ fn is_like_policy(name: &str) -> bool {
     ["Acl", "OwnershipControls", "PublicAccessBlock", "InventoryConfiguration"].iter().any(|end| name.ends_with(end))
 }
 
-/// Returns the admin actions that are carried over. Only reading metrics is ever allowed, but every denial is kept, because
-/// it may limit a user who also has `consoleAdmin`.
-pub(super) fn of_admin(statement: &Statement) -> BTreeSet<&str> {
-    let texts = statement.action.0.iter().map(String::as_str);
-    if statement.effect == Effect::Deny {
-        let denied = texts.filter(|text| action::ADMIN.iter().any(|name| action::matches(text, name)));
-        return denied.map(|text| if text.starts_with("admin:") { text } else { "admin:*" }).collect();
-    }
-    let allowed = texts.filter(|text| text.starts_with("admin:") && action::matches(text, action::READ_METRICS));
-    allowed.map(|_| action::READ_METRICS).collect()
-}
-
 /// Writes actions as `Action` values. The statement's wildcards are kept where they match nothing else.
 pub(super) fn spell(names: &BTreeSet<&str>, statement: &Statement) -> BTreeSet<String> {
     let mut left = names.clone();
