@@ -31,6 +31,7 @@ pub mod migration;
 pub mod peer;
 pub mod replicator;
 pub mod report;
+mod rfc2047;
 pub mod role;
 pub mod rule;
 pub mod setup;

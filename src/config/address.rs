@@ -1,4 +1,4 @@
-//! Parses listen addresses in the short forms that users type, such as `:9000`.
+//! Parses listen addresses in the short forms that users type, such as `:9000`, and the URLs of endpoints.
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// Parses a listen address: `9000`, `:9000`, `127.0.0.1`, `localhost:9000` or `[::1]:9000`. The host defaults to all
@@ -15,6 +15,16 @@ pub fn listen(text: &str, port: u16) -> Result<SocketAddr, String> {
         ip.or_else(|| tail.parse().ok().filter(|_| host.is_empty()).map(|port| SocketAddr::new(every, port)))
     });
     found.ok_or_else(|| format!("invalid listen address `{text}`: expected a form such as :9000 or 127.0.0.1:9000"))
+}
+
+/// Returns a URL in lower case and without a trailing slash, if it has only an HTTP scheme, a host and perhaps a port.
+pub(crate) fn origin(typed: &str) -> Option<String> {
+    let url = typed.trim().trim_end_matches('/').to_ascii_lowercase();
+    let authority = url.strip_prefix("http://").or(url.strip_prefix("https://"))?;
+    let uri = url.parse::<hyper::Uri>().ok()?;
+    let host = uri.host().filter(|host| !host.is_empty())?;
+    let port = uri.port().map(|port| format!(":{port}")).unwrap_or_default();
+    (authority == format!("{host}{port}")).then_some(url)
 }
 
 /// An address as this machine reaches it.

@@ -8,13 +8,12 @@ use super::session::{Kind, is_same_token};
 use super::{Console, login, oidc, view};
 use axum::body::Body;
 use axum::response::{Html, IntoResponse, Response};
-use futures::TryStreamExt;
 use hyper::header::{LOCATION, SET_COOKIE};
 use hyper::{Method, Request, StatusCode};
 use serde_json::{Value as Json, json};
 use std::net::SocketAddr;
 use std::time::Duration;
-use storage_engine::listen::Activity;
+use storage_engine::listen::{Activity, ReadError, read_limited};
 
 /// The largest form. It holds a page of the longest keys, or the ETags of 10,000 parts.
 const FORM_BYTES_MAX: usize = 1 << 20;
@@ -95,22 +94,16 @@ async fn handle(visit: &mut Visit<'_>, mut body: Body, activity: &Activity) -> R
 }
 
 async fn read_form(body: Body, bytes_max: usize, activity: &Activity) -> Result<Vec<u8>> {
-    let incomplete = || Error::new(StatusCode::REQUEST_TIMEOUT, "The form did not arrive completely.");
-    let read = async {
-        let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
-        while let Some(chunk) = chunks.try_next().await.map_err(|_| incomplete())? {
-            if bytes.len() + chunk.len() > bytes_max {
-                let message = format!("The form is larger than {} KiB.", bytes_max >> 10);
-                return Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, message));
-            }
-            bytes.extend_from_slice(&chunk);
-        }
-        Ok(bytes)
-    };
     activity.begin_wait();
-    let form = tokio::time::timeout(FORM_TIMEOUT, read).await;
+    let form = tokio::time::timeout(FORM_TIMEOUT, read_limited(body.into_data_stream(), bytes_max)).await;
     activity.clear_stall();
-    form.map_err(|_| incomplete())?
+    match form {
+        Ok(Ok(bytes)) => Ok(bytes),
+        Ok(Err(ReadError::TooLarge)) => {
+            Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, format!("The form is larger than {} KiB.", bytes_max >> 10)))
+        }
+        _ => Err(Error::new(StatusCode::REQUEST_TIMEOUT, "The form did not arrive completely.")),
+    }
 }
 
 /// Asks the store what the user may do on this page, which also shows whether the credentials are still valid.

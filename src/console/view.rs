@@ -1,5 +1,6 @@
 //! The templates and static files, which are compiled into the binary. Templates escape every value.
 use super::params;
+use crate::rfc2047::decode_words;
 use crate::words;
 use axum::response::{IntoResponse, Response};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -43,6 +44,7 @@ static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     environment.add_filter("utc", |millis: Option<u64>| or_unknown(millis.map(words::utc)));
     environment.add_filter("count", |value: u64, noun: &str| words::count(number(value), noun));
     environment.add_filter("printable", words::printable);
+    environment.add_filter("metadata", |value: String| decode_words(&value).unwrap_or(value));
     environment.add_filter("encoded", encode_component);
     environment.add_filter("pretty", |value: Serde<Json>| format!("{:#}", value.0));
     environment.add_filter("xml", xml_text);
@@ -118,6 +120,12 @@ mod tests {
                 assert!(!text.contains(forbidden), "{name} contains {forbidden}");
             }
         }
+    }
+
+    #[test]
+    fn metadata_is_decoded_and_then_escaped() {
+        let source = "{{ '=?UTF-8?B?PMOk?='|metadata }} {{ '=?plain'|metadata }}";
+        assert_eq!(ENVIRONMENT.render_str(source, ()).unwrap(), "&lt;ä =?plain");
     }
 
     #[test]

@@ -217,6 +217,15 @@ mod tests {
     use super::*;
     use crate::journal::memory::MemoryJournal;
 
+    /// The console's Resume button looks for these options, to resume exactly what was suspended.
+    #[test]
+    fn the_command_shows_what_was_suspended() {
+        let options = |subject: Subject| [" --rule ", " --peer "].map(|option| subject.command("r").contains(option));
+        assert_eq!(options(Subject::Rule("uid".into())), [true, false]);
+        assert_eq!(options(Subject::Peer("ams".into())), [false, true]);
+        assert_eq!(options(Subject::Link("uid".into(), "ams".into())), [true, true]);
+    }
+
     #[tokio::test]
     async fn suspensions_outlive_the_process_and_a_rule_resumes_with_its_parts() {
         let journal = MemoryJournal::default();

@@ -3,7 +3,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use http_body_util::{BodyExt, LengthLimitError, Limited};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
@@ -12,7 +12,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::listen::{
-    Accepted, Acceptor, Activity, ListeningSocket, OpenFileLimit, SlotLimits, TimeoutStream, http1_server,
+    Accepted, Acceptor, Activity, ListeningSocket, OpenFileLimit, ReadError, SlotLimits, TimeoutStream, http1_server,
+    read_limited,
 };
 use tokio::net::{TcpListener, UnixListener};
 use tokio::time::timeout;
@@ -89,17 +90,10 @@ async fn answer(
 }
 
 async fn read_body(body: Incoming, bytes_max: usize) -> Result<Body, StatusCode> {
-    let read = async {
-        // The frames are copied, because each one would keep a whole read buffer alive.
-        let (mut body, mut bytes) = (Limited::new(body, bytes_max), Vec::new());
-        while let Some(frame) = body.frame().await {
-            match frame {
-                Ok(frame) => bytes.extend_from_slice(&frame.into_data().unwrap_or_default()),
-                Err(error) if error.is::<LengthLimitError>() => return Err(StatusCode::PAYLOAD_TOO_LARGE),
-                Err(_) => return Err(StatusCode::BAD_REQUEST),
-            }
-        }
-        Ok(Body::from(bytes))
-    };
-    timeout(BODY_TIMEOUT, read).await.unwrap_or(Err(StatusCode::REQUEST_TIMEOUT))
+    match timeout(BODY_TIMEOUT, read_limited(body.into_data_stream(), bytes_max)).await {
+        Ok(Ok(bytes)) => Ok(Body::from(bytes)),
+        Ok(Err(ReadError::TooLarge)) => Err(StatusCode::PAYLOAD_TOO_LARGE),
+        Ok(Err(ReadError::Failed(_))) => Err(StatusCode::BAD_REQUEST),
+        Err(_) => Err(StatusCode::REQUEST_TIMEOUT),
+    }
 }

@@ -2,6 +2,7 @@
 mod acceptor;
 mod activity;
 mod binding;
+mod body;
 mod descriptors;
 mod slots;
 mod timeouts;
@@ -9,6 +10,7 @@ mod timeouts;
 pub use acceptor::{Accepted, Acceptor, ListeningSocket};
 pub use activity::Activity;
 pub use binding::bind;
+pub use body::{ReadError, read_limited};
 pub use descriptors::OpenFileLimit;
 pub use slots::{ConnectionSlot, ConnectionSlots, SlotLimits};
 pub use timeouts::TimeoutStream;

@@ -1,7 +1,7 @@
 //! Reads and writes the profile file, and takes keys from the environment. No message quotes a value, which may be a secret.
+use crate::config::address;
 use crate::document::{self, Node};
 use crate::https::signing::Keys;
-use hyper::Uri;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -68,14 +68,7 @@ pub fn keys_of_environment() -> Result<Keys, String> {
 
 /// Checks the URL of an endpoint, and returns it in lower case without a trailing slash.
 pub fn parse_endpoint(typed: &str) -> Result<String, String> {
-    let url = typed.trim().trim_end_matches('/').to_ascii_lowercase();
-    let authority = url.strip_prefix("http://").or(url.strip_prefix("https://"));
-    let is_valid = authority.zip(url.parse::<Uri>().ok()).is_some_and(|(authority, uri)| {
-        let port = uri.port().map(|port| format!(":{port}")).unwrap_or_default();
-        uri.host().is_some_and(|host| !host.is_empty() && authority == format!("{host}{port}"))
-    });
-    is_valid
-        .then_some(url)
+    address::origin(typed)
         .ok_or("invalid endpoint: use http://host:port or https://host:port, without keys or a path".into())
 }
 

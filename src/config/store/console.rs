@@ -1,5 +1,5 @@
 //! The `store.console` section.
-use crate::config::Problems;
+use crate::config::{Problems, address};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
@@ -83,13 +83,12 @@ impl OidcFile {
 
 /// Checks that a URL has only a scheme and a host, and returns it as browsers write it.
 fn origin(key: &str, url: &str, problems: &mut Problems<'_>) -> String {
-    let origin = url.trim().trim_end_matches('/').to_ascii_lowercase();
-    let host = origin.strip_prefix("https://").or(origin.strip_prefix("http://")).unwrap_or_default();
-    if host.contains('@') || host.parse::<hyper::http::uri::Authority>().is_err() {
+    let Some(origin) = address::origin(url) else {
         let url = redact_url(url);
         problems
             .add(key, format!("invalid URL `{url}`: expected a form such as https://host.example.org, without a path"));
-    }
+        return url;
+    };
     let default_port = if origin.starts_with("https:") { ":443" } else { ":80" };
     origin.strip_suffix(default_port).unwrap_or(&origin).to_owned()
 }

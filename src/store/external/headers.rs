@@ -1,8 +1,7 @@
 //! Interprets the headers of an object in an external store. This module does no I/O.
 use super::row::Attributes;
+use crate::rfc2047::decode_words;
 use crate::store::s3::{Error, Identity};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use hyper::HeaderMap;
 use std::collections::BTreeMap;
 use storage_engine::version::guard::{Retention, RetentionMode};
@@ -113,21 +112,4 @@ pub fn millis(text: &str) -> Option<u64> {
         Err(_) => return None,
     };
     Some(time.as_millisecond().try_into().unwrap_or(0))
-}
-
-/// Decodes a value that consists of RFC 2047 encoded words, which is how S3 returns non-ASCII metadata.
-fn decode_words(value: &str) -> Option<String> {
-    let mut bytes = Vec::new();
-    for word in value.split(' ') {
-        let (start, text) = word.strip_suffix("?=")?.split_at_checked("=?UTF-8?B?".len())?;
-        match start.to_ascii_uppercase().as_str() {
-            "=?UTF-8?B?" => bytes.extend(STANDARD.decode(text).ok()?),
-            "=?UTF-8?Q?" => {
-                let escaped = text.replace('%', "%25").replace('=', "%").replace('_', " ");
-                bytes.extend(percent_encoding::percent_decode_str(&escaped));
-            }
-            _ => return None,
-        }
-    }
-    String::from_utf8(bytes).ok()
 }

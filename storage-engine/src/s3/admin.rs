@@ -11,10 +11,10 @@ use super::bucket::provision::Provisioner;
 use super::security::access::Authorizer;
 use super::security::auth::Secrets;
 use crate::account::Accounts;
+use crate::listen::{ReadError, read_limited};
 use crate::object::Objects;
 use async_trait::async_trait;
 use bytes::Bytes;
-use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Response, Uri};
@@ -65,16 +65,11 @@ impl AdminBody {
     /// # Errors
     /// [`BodyError`].
     pub async fn read(self, bytes_max: usize) -> Result<Bytes, BodyError> {
-        // The frames are copied, because each one would keep a whole read buffer alive.
-        let (mut body, mut bytes) = (Limited::new(self.0, bytes_max), Vec::new());
-        while let Some(frame) = body.frame().await {
-            match frame {
-                Ok(frame) => bytes.extend_from_slice(&frame.into_data().unwrap_or_default()),
-                Err(error) if error.is::<LengthLimitError>() => return Err(BodyError::TooLarge(bytes_max)),
-                Err(_) => return Err(BodyError::Invalid),
-            }
+        match read_limited(self.0, bytes_max).await {
+            Ok(bytes) => Ok(bytes.into()),
+            Err(ReadError::TooLarge) => Err(BodyError::TooLarge(bytes_max)),
+            Err(ReadError::Failed(_)) => Err(BodyError::Invalid),
         }
-        Ok(bytes.into())
     }
 }
 
