@@ -219,7 +219,7 @@ impl ClusterSite {
         format!(
             "origin: {site}
 store:
-  drives: [{drives}]
+  drives: [{drives}]{parity}
   s3_listen: \"[::]:9000\"
   s3_tls_dir: /etc/isthmus-s3-tls
   users: [{{access_key: {user}, secret_key_file: /etc/isthmus-users/{user}}}]
@@ -232,6 +232,7 @@ api:
 admin_listen: \"[::]:9090\"
 {cluster}",
             drives = self.layout().drive_paths(),
+            parity = self.layout().parity().map(|parity| format!("\n  parity: {parity}")).unwrap_or_default(),
             cluster = self.layout().cluster_section(),
             site = crate::setup::documents::scalar(&self.site),
             user = keys::USER,

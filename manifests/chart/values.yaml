@@ -19,17 +19,26 @@ image:
 # The values of the bundled store and its S3 endpoint do not apply then. An installed site cannot switch.
 externalStore: {}
 
-# The number of store pods, each on its own node: 1, or at least 4 to survive the loss of one. It cannot change after
+# The number of pods in pool 1, each on its own node: 1, or 4 to 64 to survive the loss of one. It cannot change after
 # installation. Several nodes require Kubernetes 1.30 or later.
 nodes: 1
 
-# The store's volumes. None of these values can change after installation.
+# The volumes of pool 1. None of these values can change after installation; to grow, add an entry to `pools`.
 drives:
-  # The drives of each node. A store has at most 16 in all.
+  # The drives of each node. More than 16 in all must divide into equal erasure sets; see `isthmus store plan`.
   count: 4
   size: 20Gi
   # Default: the cluster's default StorageClass.
   storageClass: ""
+
+# Further pools, by an ID from 2 to 255 that is never used again. See docs/operations/kubernetes-pools.md.
+#   2: {drives: {size: 2Ti}}
+#   3: {nodes: 8, drives: {count: 4, size: 4Ti, storageClass: hdd}, parity: 4, nodeSelector: {example.org/disks: hdd}}
+# Only drives.size is required. `nodes` and the other `drives` values default to those above, and `parity` to the default for
+# the pool's layout. On several nodes, a pool's nodeSelector, tolerations, affinity and resources replace those in `store`.
+# After `isthmus store pool drain` and `remove`, retire the pool, which keeps its volumes:
+#   1: {retired: true}
+pools: {}
 
 # Buckets to create. Removing an entry does not delete the bucket. Versioning is enabled unless it is set to false.
 #   - {name: photos}
@@ -168,6 +177,7 @@ ha:
 
 store:
   # Further keys for the `store` section of the configuration file, such as region, policies, tiers or disable_admin_api.
+  # `parity` applies to pool 1, and cannot change after installation.
   config: {}
   # If false, a drain waits until you delete the store's pod. On a single node, an eviction interrupts S3.
   allowEviction: true

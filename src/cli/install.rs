@@ -40,9 +40,13 @@ pub struct Args {
     /// Run the store on this many nodes: 1, or at least 4 to survive the loss of one. It cannot be changed later.
     #[arg(long, value_name = "COUNT", default_value_t = StoreLayout::default().nodes())]
     nodes: usize,
-    /// Give each node this many drives, each on its own volume. A store has at most 16 in all.
+    /// Give each node this many drives, each on its own volume. More than 16 in all form several erasure sets.
     #[arg(long, value_name = "COUNT", default_value_t = StoreLayout::default().drives())]
     drives: usize,
+    /// Use this many parity shards in each erasure set, such as 4 for 75 % usable space on four nodes with four drives.
+    /// It cannot be changed later [default: as `isthmus store plan` shows].
+    #[arg(long, value_name = "COUNT")]
+    parity: Option<u8>,
     /// Set the size of each drive, such as 200Gi.
     #[arg(long, value_name = "SIZE", default_value = "20Gi")]
     drive_size: String,
@@ -95,7 +99,7 @@ fn documents(args: &Args) -> Result<String, String> {
     let layout = StoreLayout::new(args.nodes, args.drives)
         .map_err(|error| format!("invalid --nodes {} with --drives {}: {error}", args.nodes, args.drives))?;
     let mut components = args.with.clone();
-    components.push(Component::Layout(layout));
+    components.push(Component::Layout(layout.with_parity(args.parity)));
     components.sort();
     components.dedup();
     if components.contains(&Component::Postgres) && !components.contains(&Component::Ha) {
@@ -114,7 +118,11 @@ fn documents(args: &Args) -> Result<String, String> {
     // Before any file is written.
     let problems = config::store_text(Path::new("store.yaml"), &site.store()).err().unwrap_or_default();
     if let Some(problem) = problems.first() {
-        let option = if problem.key.starts_with("store.buckets") { "--bucket" } else { &problem.key };
+        let option = match problem.key.as_str() {
+            "store.parity" => "--parity",
+            key if key.starts_with("store.buckets") => "--bucket",
+            key => key,
+        };
         return Err(format!("{option}: {}", problem.message));
     }
     let dir = args.keys.clone().unwrap_or_else(|| format!("isthmus-{}", args.site).into());

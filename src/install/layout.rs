@@ -1,7 +1,7 @@
 //! The number of store pods and of their drives, and what follows from it for the StatefulSet and the configuration.
 use serde_json::{Value as Json, json};
-use storage_cluster::{Layout, LayoutError};
-use storage_engine::drive::open::DRIVES_MAX;
+use storage_cluster::{LayoutError, PoolLayout};
+use storage_engine::object::pools::split_into_sets;
 
 /// The number of drives in `manifests/base/store.yaml`.
 const BASE_DRIVES: usize = 4;
@@ -13,11 +13,12 @@ const FIRST_DRIVE_MOUNT: usize = 5;
 pub struct StoreLayout {
     nodes: usize,
     drives: usize,
+    parity: Option<u8>,
 }
 
 impl Default for StoreLayout {
     fn default() -> StoreLayout {
-        StoreLayout { nodes: 1, drives: BASE_DRIVES }
+        StoreLayout { nodes: 1, drives: BASE_DRIVES, parity: None }
     }
 }
 
@@ -25,14 +26,25 @@ impl StoreLayout {
     /// Checks a layout with the default parity.
     ///
     /// # Errors
-    /// The store has several nodes but could not write while one is down, or has no drives or too many.
+    /// The store has several nodes but could not write while one is down, or its drives do not divide into erasure sets.
     pub fn new(nodes: usize, drives: usize) -> Result<StoreLayout, LayoutError> {
         if nodes != 1 {
-            Layout::new(nodes, drives, None)?;
-        } else if !(1..=DRIVES_MAX).contains(&drives) {
+            PoolLayout::new(nodes, drives, None)?;
+        } else if split_into_sets(1, drives).is_none() {
             return Err(LayoutError::Drives { nodes, each: drives });
         }
-        Ok(StoreLayout { nodes, drives })
+        Ok(StoreLayout { nodes, drives, parity: None })
+    }
+
+    /// Sets the parity of each erasure set. It is checked with the rest of the store's configuration.
+    #[must_use]
+    pub fn with_parity(self, parity: Option<u8>) -> StoreLayout {
+        StoreLayout { parity, ..self }
+    }
+
+    /// Returns the parity, or `None` for the default.
+    pub fn parity(self) -> Option<u8> {
+        self.parity
     }
 
     /// Returns the number of store pods.

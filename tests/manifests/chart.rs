@@ -1,6 +1,7 @@
 //! Tests the Helm chart with `helm template`. Prints SKIPPED if Helm is not installed.
 mod console;
 mod parity;
+mod pools;
 mod values;
 
 use super::{list, parse, root, texts, tool};
@@ -40,9 +41,13 @@ pub(crate) fn has_helm() -> bool {
 
 /// Renders the chart with the required values and these values files. Returns Helm's error if it refuses them.
 pub(crate) fn template(namespace: &str, values: &[&str]) -> Result<String, String> {
+    template_of(&root().join("manifests/chart"), namespace, values)
+}
+
+fn template_of(chart: &Path, namespace: &str, values: &[&str]) -> Result<String, String> {
     let dir = tempfile::tempdir().expect("create a directory");
     let mut helm = tool("helm");
-    helm.args(["template", "isthmus", "manifests/chart", "--namespace", namespace]).current_dir(root());
+    helm.args(["template", "isthmus", "--namespace", namespace]).arg(chart);
     for (number, text) in [REQUIRED].iter().chain(values).enumerate() {
         let file = dir.path().join(format!("{number}.yaml"));
         fs::write(&file, text).expect("write the values");

@@ -23,6 +23,7 @@ pub(super) fn choices() -> Vec<ClusterSite> {
     };
     use Component::{CertManager, Ha, Monitoring, OpenShift, Postgres};
     let layout = |nodes, drives| Component::Layout(StoreLayout::new(nodes, drives).expect("a valid layout"));
+    let large = StoreLayout::new(8, 4).expect("a valid layout").with_parity(Some(2));
     vec![
         ClusterSite {
             address: Some(("fra.example.org".into(), 443)),
@@ -43,7 +44,8 @@ pub(super) fn choices() -> Vec<ClusterSite> {
         ClusterSite { components: vec![OpenShift], ..plain.clone() },
         ClusterSite { components: vec![Ha, CertManager, OpenShift, layout(4, 4)], ..plain.clone() },
         ClusterSite { components: vec![layout(5, 1)], ..plain.clone() },
-        ClusterSite { components: vec![layout(1, 6)], drive_size: "2Ti".into(), ..plain.clone() },
+        ClusterSite { components: vec![layout(1, 18)], drive_size: "2Ti".into(), ..plain.clone() },
+        ClusterSite { components: vec![Component::Layout(large)], ..plain.clone() },
         plain,
     ]
 }
@@ -236,9 +238,11 @@ fn what_cannot_be_is_refused_with_what_to_write_and_leaves_no_file() {
         ("--site fra --with postgres", "--with ha,postgres"),
         ("--site fra --nodes 0", "at least 4"),
         ("--site fra --nodes 3", "at least 4"),
-        ("--site fra --nodes 5", "--nodes 5 with --drives 4"),
-        ("--site fra --nodes 4 --drives 0", "at least one drive"),
-        ("--site fra --drives 17", "at most 16"),
+        ("--site fra --nodes 17", "--nodes 17 with --drives 4"),
+        ("--site fra --nodes 4 --parity 3", "--parity"),
+        ("--site fra --parity 3", "--parity"),
+        ("--site fra --nodes 4 --drives 0", "--drives 0"),
+        ("--site fra --drives 17", "--drives 17"),
         ("--site fra --with helm", "cert-manager"),
     ] {
         let output = install(dir.path(), line);

@@ -1,10 +1,11 @@
-"""Injects faults that last for a `with` block."""
+"""Injects faults, most of which last for a `with` block."""
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 from .cluster import node_address
 from .expect import log, wait
+from .kube import Json
 from .process import run
 from .site import Site
 
@@ -35,6 +36,19 @@ def node_killed(site: Site, node: str) -> Iterator[None]:
     finally:
         run("docker", "start", node)
         site.kube.wait_condition(f"node/{node}", "Ready")
+
+
+def crash(site: Site, pod: Json) -> None:
+    """Ends a pod's process with SIGKILL, and waits until the kubelet has restarted it."""
+    name = pod["metadata"]["name"]
+    before = pod["status"]["containerStatuses"][0]
+    log(f"  Killing the process of {name}.")
+    kill = ("tasks", "kill", "--signal", "SIGKILL", before["containerID"].removeprefix("containerd://"))
+    run("docker", "exec", pod["spec"]["nodeName"], "ctr", "-n", "k8s.io", *kill)
+    wait(
+        f"{name} has restarted",
+        lambda: site.kube.get("pod", name)["status"]["containerStatuses"][0]["restartCount"] > before["restartCount"],
+    )
 
 
 @contextmanager

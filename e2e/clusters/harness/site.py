@@ -79,7 +79,8 @@ class Site:
         replicator = "deployment/isthmus-replicator" if self.options.ha else REPLICATOR
         # Several store pods restart one after another.
         timeout = TIMEOUT if self.options.nodes == 1 else f"--timeout={2 * TIMEOUT_SECONDS}s"
-        self.kube.kubectl("rollout", "status", *(() if self.options.on_minio else (STORE,)), replicator, timeout)
+        stores = [name for name in self.kube.names("statefulsets") if not name.endswith("/isthmus-replicator")]
+        self.kube.kubectl("rollout", "status", *stores, replicator, timeout)
 
     def wait_healthy(self) -> None:
         """Waits until the pods, `isthmus status` and the resources' conditions all report a working site."""

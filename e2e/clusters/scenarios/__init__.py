@@ -14,6 +14,7 @@ from . import (
     metrics,
     nodes,
     outages,
+    pools,
     volumes,
 )
 
@@ -44,6 +45,7 @@ ALL = [
     Scenario(volumes.node_replacement),
     Scenario(external.migration),
     Scenario(external.external_store, installs=True),
+    Scenario(pools.pools, installs=True),
     Scenario(lifecycle.upgrade, installs=True),
     Scenario(nodes.nodes_install, four_nodes=True, installs=True),
     Scenario(admin.nodes_console, four_nodes=True, allows_ha=True),
@@ -52,6 +54,7 @@ ALL = [
     Scenario(nodes.nodes_rollout, four_nodes=True, allows_ha=True),
     Scenario(nodes.nodes_volumes_lost, four_nodes=True, allows_ha=True),
     Scenario(nodes.nodes_replicator_loss, four_nodes=True, allows_ha=True),
+    Scenario(pools.nodes_pools, four_nodes=True, installs=True),
     Scenario(conversion.nodes_conversion, four_nodes=True, installs=True),
 ]
 

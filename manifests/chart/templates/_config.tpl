@@ -1,24 +1,78 @@
-{{/* The data of the store's ConfigMap. The file is written as JSON, a subset of YAML in which text always stays text. */}}
+{{/* The data of the store's ConfigMap. The files are written as JSON, a subset of YAML in which text always stays text. */}}
 {{- define "isthmus.storeFiles" -}}
-{{- $config := include "isthmus.storeConfig" . | fromYaml }}
-{{- range $key, $value := .Values.store.config }}
+{{- $files := list }}
+{{- range include "isthmus.statefulSets" . | fromJsonArray }}
+{{- $config := merge (include "isthmus.layoutConfig" (list $ .) | fromYaml) (include "isthmus.storeConfig" $ | fromYaml) }}
+{{- range $key, $value := omit ($.Values.store.config | default dict) "parity" }}
 {{- if has $key (list "users" "web_identities") }}
 {{- $value = concat (get $config.store $key | default list) $value }}
 {{- end }}
 {{- $_ := set $config.store $key $value }}
-{{- end -}}
-store.yaml: |
-  {{- toPrettyJson $config | nindent 2 }}
+{{- end }}
+{{- $files = append $files (printf "%s: |%s" .file (toPrettyJson $config | nindent 2)) }}
+{{- end }}
+{{- join "\n" $files }}
 {{- end }}
 
-{{/* The store's configuration without the keys of store.config. */}}
+{{/* The keys of the configuration that describe drives, nodes and pools. Takes (list $ STATEFULSET). */}}
+{{- define "isthmus.layoutConfig" -}}
+{{- $pools := include "isthmus.pools" (first .) | fromJsonArray }}
+{{- $first := ternary (first $pools) dict (eq (first $pools).id "1") }}
+{{- $others := without $pools $first -}}
+store:
+  {{- with (last .).pool }}
+  drives:
+    {{- range until (int .drives.count) }}
+    - /drives/{{ . }}/drive
+    {{- end }}
+  {{- end }}
+  {{ include "isthmus.parityKey" $first }}
+  {{- with (last .).attached }}
+  pools:
+    {{- range $pool := . }}
+    - id: {{ .id }}
+      {{ include "isthmus.parityKey" . }}
+      drives:
+        {{- range until (int .drives.count) }}
+        - /pools/{{ $pool.id }}/{{ . }}/drive
+        {{- end }}
+    {{- end }}
+  {{- end }}
+{{- if include "isthmus.hasNodes" (first .) }}
+cluster:
+  listen: "[::]:9002"
+  {{- with $first }}
+  members: {{ include "isthmus.members" . }}
+  {{- if $others }}
+  drives_per_node: {{ .drives.count }}
+  {{- end }}
+  {{- end }}
+  {{- with $others }}
+  pools:
+    {{- range . }}
+    - id: {{ .id }}
+      members: {{ include "isthmus.members" . }}
+      drives_per_node: {{ .drives.count }}
+      {{ include "isthmus.parityKey" . }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The key `parity`, if it is set. Takes a pool. */}}
+{{- define "isthmus.parityKey" -}}
+{{ if hasKey . "parity" }}parity: {{ .parity }}{{ end }}
+{{- end }}
+
+{{/* The list of a pool's nodes, each of which has the name of its pod and of its Service. Takes the pool. */}}
+{{- define "isthmus.members" -}}
+[{{ range until (int .nodes) }}{name: {{ $.name }}-{{ . }}, address: "{{ $.name }}-{{ . }}:9002"}, {{ end }}]
+{{- end }}
+
+{{/* The store's configuration without its layout and the keys of store.config. */}}
 {{- define "isthmus.storeConfig" -}}
 origin: {{ quote .Values.site }}
 store:
-  drives:
-    {{- range until (int .Values.drives.count) }}
-    - /drives/{{ . }}/drive
-    {{- end }}
   s3_listen: "[::]:9000"
   {{- if .Values.s3.tls.enabled }}
   s3_tls_dir: /etc/isthmus-s3-tls
@@ -58,14 +112,6 @@ api:
   tls_dir: /etc/isthmus-tls
   clients: ["{{ include "isthmus.spiffe" . }}/replicator"]
 admin_listen: "[::]:9090"
-{{- if include "isthmus.hasNodes" . }}
-cluster:
-  listen: "[::]:9002"
-  members:
-    {{- range until (int .Values.nodes) }}
-    - {name: isthmus-store-{{ . }}, address: "isthmus-store-{{ . }}:9002"}
-    {{- end }}
-{{- end }}
 {{- end }}
 
 {{/* The data of the replicator's ConfigMap. The replicator applies the Site, whose CRD does not exist before this release. */}}

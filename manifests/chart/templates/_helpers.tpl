@@ -43,17 +43,6 @@ spiffe://{{ include "isthmus.trustDomain" . }}/site/{{ .Values.site }}
 {{ if gt (int .Values.nodes) 1 }}true{{ end }}
 {{- end }}
 
-{{/* Adds the rule that no two store pods share a node. Takes store.affinity. */}}
-{{- define "isthmus.storeAffinity" -}}
-{{- $affinity := deepCopy (. | default dict) }}
-{{- $rules := $affinity.podAntiAffinity | default dict }}
-{{- $key := "requiredDuringSchedulingIgnoredDuringExecution" }}
-{{- $pods := dict "matchLabels" (include "isthmus.pods" "store" | fromYaml) }}
-{{- $rule := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $pods }}
-{{- $_ := set $rules $key (append (get $rules $key | default list) $rule) }}
-{{- set $affinity "podAntiAffinity" $rules | toJson }}
-{{- end }}
-
 {{/* The fields that all containers share. */}}
 {{- define "isthmus.container" -}}
 {{- $image := .Values.image.repository }}
@@ -70,7 +59,7 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
-{{/* The security and scheduling fields of a pod. Takes (list $ COMPONENT). */}}
+{{/* The security and scheduling fields of a pod. Takes a list that begins with $ and ends with the component's values. */}}
 {{- define "isthmus.pod" -}}
 {{- $values := (first .).Values -}}
 enableServiceLinks: false
@@ -89,21 +78,17 @@ imagePullSecrets:
   - name: {{ quote . }}
   {{- end }}
 {{- end }}
-{{- $scheduling := pick (get $values (last .)) "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
-{{- if and (eq (last .) "store") (include "isthmus.hasNodes" (first .)) }}
-{{- $_ := set $scheduling "affinity" (include "isthmus.storeAffinity" $scheduling.affinity | fromJson) }}
-{{- end }}
-{{- range $field, $value := $scheduling }}
+{{- range $field, $value := pick (last .) "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
 {{- if $value }}
 {{ $field }}: {{ toJson $value }}
 {{- end }}
 {{- end }}
 {{- end }}
 
-{{/* A pod template of the store or replicator, up to its containers. Takes (list $ COMPONENT). */}}
+{{/* A pod template of the store or replicator, up to its containers. Takes (list $ COMPONENT VALUES). */}}
 {{- define "isthmus.podTemplate" -}}
-{{- $component := last . }}
-{{- $own := get (first .).Values $component }}
+{{- $component := index . 1 }}
+{{- $own := last . }}
 {{- $checksum := include (printf "isthmus.%sFiles" $component) (first .) | sha256sum -}}
 metadata:
   labels: {{ merge (include "isthmus.pods" $component | fromYaml) ($own.podLabels | default dict) | toJson }}
@@ -130,11 +115,16 @@ spec:
     annotations: {{ toJson . }}
     {{- end }}
   spec:
-    accessModes: [ReadWriteOnce]
-    resources: {requests: {storage: {{ index . 1 | quote }}}}
-    {{- with index . 2 }}
-    storageClassName: {{ quote . }}
-    {{- end }}
+    {{- include "isthmus.claimSpec" (slice . 1 3) | nindent 4 }}
+{{- end }}
+
+{{/* The spec of a claim. Takes (list SIZE CLASS). */}}
+{{- define "isthmus.claimSpec" -}}
+accessModes: [ReadWriteOnce]
+resources: {requests: {storage: {{ first . | quote }}}}
+{{- with last . }}
+storageClassName: {{ quote . }}
+{{- end }}
 {{- end }}
 
 {{/* Appends a list from the values to a list in a template. */}}

@@ -102,7 +102,7 @@ spec:
       serviceAccountName: isthmus-create-secrets
       automountServiceAccountToken: true
       restartPolicy: Never
-      {{- include "isthmus.pod" (list . "replicator") | nindent 6 }}
+      {{- include "isthmus.pod" (list . .Values.replicator) | nindent 6 }}
       containers:
         - name: create-secrets
           {{- include "isthmus.container" . | nindent 10 }}

@@ -40,7 +40,7 @@ spec:
   {{- end }}
   selector: {matchLabels: {app.kubernetes.io/component: replicator}}
   template:
-    {{- include "isthmus.podTemplate" (list . "replicator") | nindent 4 }}
+    {{- include "isthmus.podTemplate" (list . "replicator" .Values.replicator) | nindent 4 }}
       automountServiceAccountToken: true
       containers:
         - name: replicator

@@ -39,8 +39,9 @@ spec:
   publishNotReadyAddresses: true
   selector: {{ include "isthmus.pods" "store" }}
   ports: [{name: nodes, port: 9002, targetPort: nodes}]
-{{- range until (int .Values.nodes) }}
-{{- $pod := printf "isthmus-store-%d" . }}
+{{- range $pool := include "isthmus.pools" . | fromJsonArray }}
+{{- range until (int .nodes) }}
+{{- $pod := printf "%s-%d" $pool.name . }}
 ---
 # The nodes connect through cluster IPs, because DNS caches keep the old address of a restarted pod.
 apiVersion: v1
@@ -51,6 +52,7 @@ spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: {{ $pod }}}
   ports: [{name: nodes, port: 9002, targetPort: nodes}]
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

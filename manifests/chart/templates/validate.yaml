@@ -10,7 +10,7 @@
   {{- $_ := required "externalStore.endpoint is required" .externalStore.endpoint }}
   {{- $bundled := dict "nodes" (include "isthmus.hasNodes" $) "buckets" .buckets "users" .users "admin" .admin.existingSecret
     "webIdentity" .webIdentity.subjects "ingress" .ingress.enabled "gateway" .gateway.enabled "store.config" .store.config
-    "console" (include "isthmus.hasConsole" $)
+    "console" (include "isthmus.hasConsole" $) "pools" .pools
     "s3" (or .s3.tls.existingSecret .s3.tls.extraNames (ne .s3.service.type "ClusterIP")) "tls.storeExistingSecret" .tls.storeExistingSecret }}
   {{- range $name, $value := $bundled }}
     {{- if $value }}
@@ -19,21 +19,6 @@
   {{- end }}
   {{- if and (include "isthmus.hasWebhook" $) .networkPolicy.enabled (not .networkPolicy.eventsFrom) }}
     {{- fail "externalStore.changes.webhook requires networkPolicy.eventsFrom, which admits Ceph's gateways" }}
-  {{- end }}
-{{- end }}
-
-{{- if include "isthmus.hasNodes" $ }}
-  {{- $drives := mul .nodes .drives.count }}
-  {{- if lt (int .nodes) 4 }}
-    {{- fail (printf "nodes: a store on %v nodes could not write while one is down; use one node, or at least 4" .nodes) }}
-  {{- end }}
-  {{- if gt $drives 16 }}
-    {{- fail (printf "drives.count: %v nodes with %v drives each are not supported; a store has at most 16 drives in all" .nodes .drives.count) }}
-  {{- end }}
-  {{- $least := mul 2 .drives.count }}
-  {{- $parity := dig "parity" $least (.store.config | default dict) | int }}
-  {{- if or (lt $parity $least) (gt $parity (div $drives 2)) }}
-    {{- fail (printf "store.config.parity is %d; it must be at least %d to write while a node is down, and at most %d" $parity $least (div $drives 2)) }}
   {{- end }}
 {{- end }}
 
@@ -111,27 +96,4 @@
 {{- if and .gateway.enabled .s3.tls.enabled (not .gateway.caConfigMap) (not (include "isthmus.generatesS3Certificate" $)) }}
   {{- fail "gateway.caConfigMap is required: name a ConfigMap whose ca.crt is the CA of the S3 certificate" }}
 {{- end }}
-{{- end }}
-
-{{- /*
-Refuses changes that would leave an installed store with a configuration that it cannot start with. `lookup` is empty
-under `helm template`, so these checks apply only to `helm upgrade`.
-*/}}
-{{- with lookup "v1" "ConfigMap" .Release.Namespace "isthmus-store-config" }}
-  {{- if $.Values.externalStore }}
-    {{- fail "externalStore cannot replace the installed store: install a new site, and replicate to it" }}
-  {{- end }}
-  {{- $installed := get .data "store.yaml" | fromYaml }}
-  {{- if ne $installed.origin $.Values.site }}
-    {{- fail (printf "site cannot change: this namespace holds the site %q" $installed.origin) }}
-  {{- end }}
-{{- end }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "isthmus-store" }}
-  {{- $nodes := first .spec.volumeClaimTemplates | dig "metadata" "annotations" "replication.isthmus.dev/nodes" "1" }}
-  {{- if ne (int $nodes) ($.Values.nodes | default 1 | int) }}
-    {{- fail (printf "nodes cannot change: the store has %s. To convert a store on one node, see docs/operations/kubernetes-nodes.md" $nodes) }}
-  {{- end }}
-  {{- if ne (len .spec.volumeClaimTemplates) (int $.Values.drives.count) }}
-    {{- fail (printf "drives.count cannot change: the store has %d drives per node" (len .spec.volumeClaimTemplates)) }}
-  {{- end }}
 {{- end }}

@@ -25,6 +25,7 @@ fn values(site: &ClusterSite) -> String {
             "size": site.drive_size,
             "storageClass": site.storage_class.as_deref().unwrap_or_default(),
         },
+        "store": {"config": site.layout().parity().map_or(json!({}), |parity| json!({"parity": parity}))},
         "peers": site.address.as_ref().map_or(json!({}), |(host, port)| json!({"host": host, "port": port})),
         "ha": {"enabled": has(Component::Ha), "existingSecret": journal, "cloudNativePG": {"enabled": has(Component::Postgres)}},
         "certManager": {"enabled": has(Component::CertManager)},

@@ -13,6 +13,7 @@ effects:
       networkPolicy.eventsFrom: [[{ipBlock: {cidr: 10.1.0.0/24}}], 10.1.0.0/24]
       nodes: [4, "isthmus-store-3:9002"]
       drives.count: [6, /drives/5/drive]
+      pools: [{"2": {drives: {size: 1Ti}}}, /pools/2/3/drive]
       drives.size: [2Ti, 'storage: "2Ti"']
       drives.storageClass: [fast, 'storageClassName: "fast"']
       buckets: [[{name: logs, versioning: false}], '"versioning": false']
@@ -151,6 +152,19 @@ effects:
       store.affinity:
         - {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: rack}]}}
         - '[{"topologyKey":"rack"},{"labelSelector"'
+  - given: {nodes: 4, drives: {storageClass: fast}, pools: {"2": {drives: {size: 1Ti}}}}
+    set:
+      pools.1.retired: [true, no isthmus-store-0]
+      pools.2.retired: [true, no isthmus-pool-2]
+      pools.2.nodes: [8, "isthmus-pool-2-7:9002"]
+      pools.2.drives.count: [2, '"drives_per_node": 2']
+      pools.2.drives.size: [2Ti, 'storage: "2Ti"']
+      pools.2.drives.storageClass: [hdd, 'storageClassName: "hdd"']
+      pools.2.parity: [4, '"parity": 4']
+      pools.2.resources: [{limits: {memory: 9Gi}}, 'resources: {"limits":{"memory":"9Gi"}}']
+      pools.2.nodeSelector: [{a: b}, 'nodeSelector: {"a":"b"}']
+      pools.2.tolerations: [[{key: a}], 'tolerations: [{"key":"a"}]']
+      pools.2.affinity: [{nodeAffinity: {}}, '{"nodeAffinity":{},"podAntiAffinity"']
 
 # Each entry has a values file and a part of Helm's error.
 refusals:
@@ -170,9 +184,21 @@ refusals:
   - ["nodes: 0", nodes]
   - ["nodes: 2", at least 4]
   - ["nodes: 3", at least 4]
-  - ["nodes: 5", at most 16 drives]
-  - ["{nodes: 4, store: {config: {parity: 0}}}", at least 8]
-  - ["{nodes: 4, store: {config: {parity: 7}}}", at least 8]
+  - ["nodes: 17", do not divide]
+  - ["pools: {two: {drives: {size: 1Ti}}}", invalid pool ID]
+  - ["pools: {256: {drives: {size: 1Ti}}}", invalid pool ID]
+  - ["pools: {1: {drives: {size: 1Ti}}}", the next pool is pools.2]
+  - ["pools: {1: {retired: true}}", every pool is retired]
+  - ["pools: {2: {drives: {count: 2}}}", pools.2.drives.size is required]
+  - ["pools: {2: {nodes: 4, drives: {size: 1Ti}}}", in one pod]
+  - ["pools: {2: {nodeSelector: {a: b}, drives: {size: 1Ti}}}", in one pod]
+  - ["{nodes: 4, pools: {2: {nodes: 1, drives: {size: 1Ti}}}}", pools.2.nodes is 1]
+  - ["{nodes: 4, pools: {2: {parity: 0, drives: {size: 1Ti}}}}", pools.2.parity is 0]
+  - ["{nodes: 64, pools: {2: {drives: {size: 1Ti}}, 3: {drives: {size: 1Ti}}}}", at most 128 nodes]
+  - ["{externalStore: {endpoint: 'http://rgw'}, pools: {2: {drives: {size: 1Ti}}}}", pools configures the bundled store]
+  - ["store: {config: {parity: 3}}", at most 2]
+  - ["{nodes: 4, store: {config: {parity: 0}}}", at least 4]
+  - ["{nodes: 4, store: {config: {parity: 3}}}", at least 4]
   - ["{nodes: 4, store: {config: {parity: 9}}}", at most 8]
   - ["buckets: [{name: Photos}]", name]
   - ["buckets: [{name: logs}, {name: logs}]", listed twice]
