@@ -7,6 +7,7 @@ pub mod cursor;
 pub mod delivery;
 pub mod key_order;
 pub mod merge;
+pub mod sets;
 pub mod sightings;
 
 pub use backlog::{Backlog, Interest};

@@ -1,4 +1,4 @@
-//! The object layer: buckets and object versions on one set of drives.
+//! The object layer: buckets and object versions on erasure sets of drives.
 //!
 //! The S3 API and the private API both call [`Objects`]. It holds no authoritative state: a quorum of drives makes
 //! every decision, using the protocol in `quorum`. `objects` lists the parts that it is composed of.
@@ -8,6 +8,7 @@
 //! - `heal` rebuilds new drives and repairs missed writes, and `collect` is the garbage collector. `lifecycle` expires
 //!   versions, or moves their data to a storage `tier`.
 //! - `damage` lists the versions that are damaged or lost, and `redundancy` tells how many more drives may fail.
+//! - `forecast` estimates when the store will be full.
 //! - `term` creates the object layer of a store that spans nodes, and `cluster` describes those nodes.
 //!   `direct` lets them transfer large bodies for the primary.
 //! - `migration` keeps the state of buckets whose requests go to another store until a cutover.
@@ -15,11 +16,11 @@
 //! - `watchdog` takes hung drives offline and marks slow ones.
 //! - `system` stores the store's own metadata as system objects.
 //! - `encryption` manages the master keys, and encrypts and decrypts object data.
+//! - `pools` spreads versions over the erasure sets, and adds and drains pools of them.
 //! - `set` does the quorum reads and writes, and stores object data. It knows nothing of the modules above.
 //!
 //! Calls on rare paths, such as a cache miss or a conflict, are wrapped in `Box::pin`. A future is as large as the largest
 //! future that it awaits, so without the box every request would allocate and move the state of those paths too.
-mod availability;
 mod body;
 pub mod bucket;
 pub mod cluster;
@@ -32,11 +33,13 @@ mod error;
 mod feed;
 #[cfg(test)]
 pub(crate) mod fixture;
+mod forecast;
 mod heal;
 pub mod lifecycle;
 pub mod migration;
 mod objects;
 pub(crate) mod operation;
+pub mod pools;
 mod problems;
 mod redundancy;
 mod replica;
@@ -59,6 +62,7 @@ pub use collect::Collector;
 pub use damage::{LostPage, LostVersion};
 pub use error::Error;
 pub use feed::consumer::{Consumer, ConsumerUsage};
+pub use forecast::{CapacityForecast, Outlook};
 pub use heal::Healer;
 pub use lifecycle::{Expirer, LifecycleAnswer, LifecycleQuestion};
 pub use objects::Objects;

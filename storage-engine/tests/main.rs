@@ -10,6 +10,7 @@ mod drive_compat;
 mod drive_loss;
 mod feed;
 mod forget;
+mod growth;
 mod identity;
 mod malformed;
 mod model;

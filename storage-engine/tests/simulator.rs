@@ -38,9 +38,9 @@ const KEYS: [&str; 5] = ["a", "b", "c", "d/e", "d/f"];
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Repeatable random numbers.
-struct Dice(u64);
+pub struct Dice(pub u64);
 impl Dice {
-    fn roll(&mut self, sides: usize) -> usize {
+    pub fn roll(&mut self, sides: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as usize % sides
     }

@@ -407,8 +407,9 @@ impl Committer {
 
     /// Before the first record that earlier programs would misread, makes them refuse the drive.
     fn raise_format(&mut self, batch: &CommitBatch) -> Result<(), Error> {
-        let Superblock { is_encrypted, has_stand_ins, has_short_records, .. } = &mut self.superblock;
-        let kinds: [(&mut bool, fn(&EncodedRecord) -> bool); 3] = [
+        let Superblock { is_encrypted, has_stand_ins, has_short_records, has_pools, .. } = &mut self.superblock;
+        let kinds: [(&mut bool, fn(&EncodedRecord) -> bool); 4] = [
+            (has_pools, |record| record.is_pool_map()),
             (is_encrypted, |record| record.is_encrypted()),
             (has_stand_ins, |record| record.is_stand_in()),
             (has_short_records, EncodedRecord::has_short_form),
@@ -481,7 +482,7 @@ impl Committer {
 fn grows(request: &DriveRequest) -> bool {
     match &request.op {
         DriveOp::Accept { record, .. } | DriveOp::Forward { record, .. } | DriveOp::Insert { record, .. } => {
-            record.version.purged().is_none() && !record.version.is_delete_marker()
+            !record.may_use_reserve()
         }
         _ => false,
     }

@@ -259,7 +259,11 @@ impl Index {
         let was = held.feed.get(&id).copied();
         let is_held =
             |record: &EncodedRecord| held.view.records.iter().any(|r| r.id() == id && r.version == record.version);
+        let has_stub = |view: &KeyView| view.records.iter().any(|r| r.id() == id && r.version.is_stub());
         let place = match &entry.effect {
+            // A stub enters the feed only with its flag. If it is aborted, the version must not raise its event again.
+            Effect::Put { record, .. } if record.version.is_stub() && !record.acked && was.is_some() => was,
+            Effect::Ack { ballot, .. } if held.view.held(id, *ballot).is_some_and(|r| r.version.is_stub()) => Some(lsn),
             Effect::Put { record, .. } if !is_held(record) => (!record.is_late).then_some(lsn),
             Effect::Join { record } if !record.settled => Some(lsn),
             Effect::Restate { state, .. } => state.place,
@@ -271,7 +275,8 @@ impl Index {
             out.extend(place.map(|new| (rows::feed(entry.bucket, new), Some(rows::feed_value(&entry.key, id)))));
         }
         // The flag of a version with an id changes nothing else.
-        let is_only_flag = matches!(&entry.effect, Effect::Ack { version, .. } if !version.is_null());
+        let is_only_flag =
+            matches!(&entry.effect, Effect::Ack { version, .. } if !version.is_null()) && !has_stub(&held.view);
         let measure = |view: &KeyView| match is_only_flag {
             true => Default::default(),
             false => (needed(view, id), counted(view, id)),
@@ -286,7 +291,9 @@ impl Index {
         let (needed, count) = measure(&held.view);
         for blob in needed_before.difference(&needed) {
             out.push((rows::owner(*blob, &prefix, id), None));
-            out.push((rows::dropped(lsn, *blob), Some(entry.bucket.0.as_bytes().to_vec())));
+            // Object Lock does not keep the data of a version that has moved.
+            let bucket = if has_stub(&held.view) { BucketId::SYSTEM } else { entry.bucket };
+            out.push((rows::dropped(lsn, *blob), Some(bucket.0.as_bytes().to_vec())));
         }
         out.extend(needed.difference(&needed_before).map(|blob| (rows::owner(*blob, &prefix, id), Some(Vec::new()))));
         let grown = Count { versions: count.versions - count_before.versions, bytes: count.bytes - count_before.bytes };
@@ -439,7 +446,10 @@ pub struct Staged {
 /// What a version counts for in its bucket.
 fn counted(view: &KeyView, id: VersionId) -> Count {
     let records = view.records.iter().filter(|r| r.id() == id && (!id.is_null() || r.version.is_live()));
-    let newest = records.filter_map(|r| r.version.birth.as_ref()).max_by(|a, b| a.order.cmp(&b.order));
+    let newest = records
+        .filter(|r| !r.version.is_stub())
+        .filter_map(|r| r.version.birth.as_ref())
+        .max_by(|a, b| a.order.cmp(&b.order));
     match newest.filter(|birth| birth.kind == VersionKind::Object) {
         Some(birth) if !view.tombstoned(id) => Count { versions: 1, bytes: birth.size_bytes.cast_signed() },
         _ => Count::default(),

@@ -52,6 +52,32 @@ pub enum Planted {
     AbortWithoutMark,
     /// An attempt of an earlier primary is never adopted, and blocks its key while a node is down.
     NeverAdopted,
+    /// Data that needs more drives than a write quorum is acknowledged by a write quorum.
+    NothingStaged,
+    /// The writer waits for all drives that its data needs, but its records count as votes from the start.
+    StagedVotes,
+    /// A drive that missed the completion of an upload frees its shards of the parts.
+    SharedShardsFreed,
+    /// A read that meets a stub does not look for the version in the other pools again.
+    MoveMissed,
+    /// A listing continues after the page that reaches furthest, instead of the shortest.
+    LongestPage,
+    /// A version can be tagged or deleted while it moves to another pool.
+    MovesUnlocked,
+    /// A version that moves appears in the change feed again.
+    MovesRaiseEvents,
+    /// A version that has moved, or was overwritten in another pool, also stays where it was.
+    SourceKept,
+    /// A set drops a tombstone although another one still has the version.
+    ForgetsAlone,
+    /// A drain does not wait for the writes that have already chosen its pool.
+    DrainOvertakesWrites,
+    /// A drain moves versions that a change feed consumer has not received.
+    DrainOvertakesFeed,
+    /// A drain does not move tombstones.
+    TombstonesLeft,
+    /// A conditional write only tests the set that it writes to.
+    PromisesOfOneSet,
 }
 
 #[cfg(debug_assertions)]

@@ -29,9 +29,14 @@ impl Space {
         (self.total / 32).clamp(RESERVE.0, RESERVE.1)
     }
 
+    /// Returns the bytes that objects can still use.
+    pub fn room_bytes(self) -> u64 {
+        self.free.saturating_sub(self.reserve())
+    }
+
     /// The part of the disk that objects can still use.
     fn room(self) -> f64 {
-        self.free.saturating_sub(self.reserve()) as f64 / self.total.max(1) as f64
+        self.room_bytes() as f64 / self.total.max(1) as f64
     }
 
     /// Whether the drive is too full to accept new objects.

@@ -28,10 +28,12 @@ const STAND_IN_VERSION: u32 = 5;
 const SHORT_VERSION: u32 = 6;
 /// The format of a drive whose store spans several nodes. Earlier programs would use it with a smaller write quorum.
 const CLUSTER_VERSION: u32 = 7;
+/// The format of a drive whose store has or had several erasure sets. Earlier programs would serve only a part of it.
+const POOLS_VERSION: u32 = 8;
 /// The lowest epoch of a store that spans several nodes. The bits from this one upwards hold the primary's term.
 pub const FIRST_CLUSTER_EPOCH: u64 = 1 << 32;
 /// The newest drive format that this release can read.
-pub const NEWEST_VERSION: u32 = CLUSTER_VERSION;
+pub const NEWEST_VERSION: u32 = POOLS_VERSION;
 const MAGIC: [u8; 8] = *b"ISTHMSUP";
 /// Bytes of a superblock: one page, so that it is torn at few places.
 const BLOCK: usize = 4096;
@@ -74,6 +76,8 @@ pub struct Superblock {
     /// Whether the log contains, or is about to contain, a record in the compact encoding (short form) that older
     /// releases cannot read.
     pub has_short_records: bool,
+    /// Whether the drive has stored a pool map.
+    pub has_pools: bool,
     /// The garbage collection floor. Deleted versions whose write attempts are at or below this ballot may have been
     /// dropped.
     pub gc_floor: Hlc,
@@ -104,6 +108,7 @@ impl Superblock {
             is_encrypted: false,
             has_stand_ins: false,
             has_short_records: false,
+            has_pools: false,
             gc_floor: Hlc::ZERO,
             members: LogPlaces::new(),
             unknown: Fields::default(),
@@ -123,6 +128,7 @@ impl Superblock {
         f.put(
             7,
             &match joins_above {
+                _ if self.has_pools => POOLS_VERSION,
                 _ if self.epoch >= FIRST_CLUSTER_EPOCH => CLUSTER_VERSION,
                 _ if self.has_short_records => SHORT_VERSION,
                 _ if self.has_stand_ins => STAND_IN_VERSION,
@@ -209,6 +215,7 @@ impl Superblock {
             is_encrypted: version >= ENCRYPTED_VERSION,
             has_stand_ins: version >= STAND_IN_VERSION,
             has_short_records: version >= SHORT_VERSION,
+            has_pools: version >= POOLS_VERSION,
             gc_floor: Hlc::from_bits(f.take(21)?.unwrap_or(0)),
             members: take_places(&mut f, 15)?.unwrap_or_default(),
             unknown: f,

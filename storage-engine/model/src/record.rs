@@ -28,6 +28,12 @@ impl BucketId {
 pub const COLD_COPIES: &str = "cold/";
 /// The key prefix of the system objects that hold tombstone packs, which are archives of deleted versions.
 pub const PACKS: &str = "packed/";
+/// The key of the system object that lists the store's pools.
+pub const POOL_MAP: &str = "pools";
+/// The [`Record::traceparent`] of a record whose last change was a move between pools, and no request.
+pub const MOVED: &str = "moved";
+/// The optional field of a [`Blob`] with the ID that it had before it was first moved.
+const FIRST_ID: u32 = 32;
 
 /// The stored data of one part of an object: a group of erasure-coded shards, one per drive.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +58,16 @@ pub struct Blob {
 }
 
 impl Blob {
+    /// Returns the ID by which a storage tier knows the blob. It differs from `id` after a move between pools.
+    pub fn first_id(&self) -> Uuid {
+        let stored = self.unknown.clone().take_bytes(FIRST_ID).ok().flatten();
+        stored.and_then(|bytes| Uuid::from_slice(&bytes).ok()).unwrap_or(self.id)
+    }
+
+    pub fn set_first_id(&mut self, id: Uuid) {
+        self.unknown.put_bytes(FIRST_ID, id.as_bytes());
+    }
+
     /// Returns the slot of the drive that holds shard `index`, in a set of `drives` drives.
     pub fn slot(&self, index: usize, drives: usize) -> usize {
         (usize::from(self.first) + index) % drives
@@ -116,7 +132,7 @@ pub struct Record {
     pub blobs: Vec<Blob>,
     /// Whether a write quorum is known to have stored the record.
     pub acked: bool,
-    /// A bitmask of the drives that are known to lack their shard.
+    /// A bitmask of the drives that are known to lack their shard. Its highest bit marks a staged record.
     pub missing: u32,
     /// When the version's oldest unreplicated change was committed in this store, in Unix milliseconds.
     pub pending_since: u64,
@@ -178,6 +194,32 @@ impl Record {
     /// stand in for data that is no longer on the drives, and older releases would overlook them.
     pub fn is_stand_in(&self) -> bool {
         self.bucket == BucketId::SYSTEM && [COLD_COPIES, PACKS].iter().any(|kind| self.key().starts_with(kind))
+    }
+
+    /// Whether the version came from another pool, or left for one, and has not changed since.
+    pub fn is_moved(&self) -> bool {
+        self.traceparent.as_deref() == Some(MOVED) || self.version.is_stub()
+    }
+
+    /// Whether the record is the list of the store's pools. Older releases would take its set for the whole store.
+    pub fn is_pool_map(&self) -> bool {
+        self.bucket == BucketId::SYSTEM && self.key() == POOL_MAP
+    }
+
+    /// Whether a full drive stores the record, because it frees space or leads to more.
+    pub fn may_use_reserve(&self) -> bool {
+        let version = &self.version;
+        version.purged().is_some() || version.is_delete_marker() || version.is_stub() || self.is_pool_map()
+    }
+
+    /// Whether this attempt, once committed, replaces an earlier one because the version has left the set or returned (commit
+    /// protocol rule 45).
+    pub fn replaces_by_move(&self, earlier: &Record) -> bool {
+        let order = |record: &Record| record.version.birth.as_ref().map(|birth| birth.order.clone());
+        (self.version.is_stub() || earlier.version.is_stub())
+            && self.id() == earlier.id()
+            && self.ballot > earlier.ballot
+            && order(self) >= order(earlier)
     }
 
     /// Encodes the record as tagged fields, which can represent any record.

@@ -110,6 +110,8 @@ impl MadeBy {
     pub const FORM: MadeBy = MadeBy(2);
     /// Not a request: a lifecycle rule wrote this record to delete the null version.
     pub const LIFECYCLE: MadeBy = MadeBy(3);
+    /// Not a request: this is a stub, which replaces a version that has left its erasure set. It never leaves the store.
+    pub const STUB: MadeBy = MadeBy(4);
 }
 
 /// The optional field of a [`Birth`] that marks a conditional write. Earlier releases keep it and pass it on.
@@ -246,7 +248,20 @@ impl Version {
     /// Whether the version is visible in S3: its creation record (`birth`) has arrived, and it is not permanently
     /// deleted.
     pub fn is_live(&self) -> bool {
-        self.birth.is_some() && self.purged().is_none()
+        self.birth.as_ref().is_some_and(|birth| birth.made_by != MadeBy::STUB) && self.purged().is_none()
+    }
+    /// Whether this only records that the version has left an erasure set.
+    pub fn is_stub(&self) -> bool {
+        self.birth.as_ref().is_some_and(|birth| birth.made_by == MadeBy::STUB)
+    }
+    /// Returns the version's stub. It keeps the Object Lock state, because drives refuse a record that drops any.
+    pub fn to_stub(&self) -> Version {
+        let birth = self.birth.as_ref().map(|birth| Birth {
+            guards: birth.guards.clone(),
+            made_by: MadeBy::STUB,
+            ..Birth::blank(birth.order.clone(), VersionKind::DeleteMarker)
+        });
+        Version { birth, later_guards: self.later_guards.clone(), ..Version::blank(&self.key, self.id) }
     }
     /// Whether the version is a delete marker that has not been removed.
     pub fn is_delete_marker(&self) -> bool {

@@ -55,6 +55,15 @@ impl Backlog {
         self.oldest_pending_since = Some(self.oldest_pending_since.map_or(pending_since, |o| o.min(pending_since)));
     }
 
+    /// Returns the sum of two backlogs.
+    pub fn and(self, other: Backlog) -> Backlog {
+        Backlog {
+            versions: self.versions.saturating_add(other.versions),
+            bytes: self.bytes.saturating_add(other.bytes),
+            oldest_pending_since: self.oldest_pending_since.into_iter().chain(other.oldest_pending_since).min(),
+        }
+    }
+
     /// Adds an estimate for the part of the log that was not scanned. The current counts cover `passed` log records,
     /// and `left` records remain.
     pub fn extrapolate(&mut self, passed: Lsn, left: Lsn) {

@@ -142,12 +142,12 @@ impl Position {
     }
     /// Whether everything acked before `mark` is before this position: half of the drives are past it, and every write
     /// quorum, which is more than half of them, includes one of those.
-    fn has_passed(&self, mark: &Position) -> bool {
+    pub(super) fn has_passed(&self, mark: &Position) -> bool {
         let past = logs_past(&self.places, &mark.places);
         past > 0 && past * 2 >= mark.places.len()
     }
     /// Whether a store that ends here has lost what it had up to `mark`. Drives that cannot be read may still have it.
-    fn has_lost(&self, mark: &Position) -> bool {
+    pub(super) fn has_lost(&self, mark: &Position) -> bool {
         let is_unknown = |(at, mark): &(&(Uuid, Lsn), &(Uuid, Lsn))| at.0 == NOT_READ.0 || mark.0 == NOT_READ.0;
         let unknown = self.places.iter().zip(&mark.places).filter(is_unknown).count();
         (logs_past(&self.places, &mark.places) + unknown) * 2 < mark.places.len()
@@ -167,7 +167,7 @@ impl Position {
         f.put(4, &places.iter().map(|(_, lsn)| *lsn).collect::<Vec<_>>());
         Cursor(f.to_bytes().into())
     }
-    fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
+    pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, wire::Error> {
         let mut f = Fields::parse(bytes)?;
         if f.need::<u32>(1)? != FORMAT {
             return Err(wire::Error::Malformed("unsupported cursor format".into()));
@@ -194,25 +194,6 @@ impl Position {
 fn logs_past(places: &[(Uuid, Lsn)], mark: &[(Uuid, Lsn)]) -> usize {
     let is_past = |(at, mark): &(&(Uuid, Lsn), &(Uuid, Lsn))| mark.0 != NOT_READ.0 && at.0 == mark.0 && at.1 >= mark.1;
     places.iter().zip(mark).filter(is_past).count()
-}
-
-impl Cursor {
-    /// Whether a reader at this position has received everything acknowledged before `mark`. Returns `false` if that is
-    /// unknown, as for a cursor from another store or after drives were replaced.
-    pub fn has_passed(&self, mark: &Cursor) -> bool {
-        match (Position::from_bytes(&self.0), Position::from_bytes(&mark.0)) {
-            (Ok(here), Ok(mark)) => here.has_passed(&mark),
-            _ => false,
-        }
-    }
-    /// Whether the store has lost data since its change feed ended at `mark`. `self` must be the current end of the
-    /// feed.
-    pub fn has_lost(&self, mark: &Cursor) -> bool {
-        match (Position::from_bytes(&self.0), Position::from_bytes(&mark.0)) {
-            (Ok(here), Ok(mark)) => here.has_lost(&mark),
-            _ => false,
-        }
-    }
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ pub struct Reach<'a> {
 
 impl Reach<'_> {
     /// Returns the timestamp before which all changes have been processed, once the logs are processed up to `places`.
-    fn through(&self, tails: &[DriveTail], places: &BTreeMap<usize, Lsn>) -> Hlc {
+    pub(crate) fn through(&self, tails: &[DriveTail], places: &BTreeMap<usize, Lsn>) -> Hlc {
         let end = |tail: &DriveTail| {
             let place = places.get(&tail.slot).copied().unwrap_or(0);
             if self.heads.get(tail.slot).is_some_and(|head| place >= *head) {
@@ -56,31 +56,35 @@ fn age(record: &Record, origin: &Origin) -> Hlc {
 /// in `merged` back to before them. `merged` must have been built without a limit, because a limit could have cut off
 /// newer changes.
 pub fn keep(merged: &mut MergedFeed, tails: &[DriveTail], reach: &Reach<'_>) {
+    while hold_back(merged, tails, reach.through(tails, &merged.places.iter().copied().collect()), reach.origin) {}
+}
+
+/// Removes from `merged` the changes after the time `through`, and moves its log positions back to before them. Returns whether
+/// there were any.
+pub(crate) fn hold_back(merged: &mut MergedFeed, tails: &[DriveTail], through: Hlc, origin: &Origin) -> bool {
     let mut places: BTreeMap<usize, Lsn> = merged.places.iter().copied().collect();
-    loop {
-        let through = reach.through(tails, &places);
-        let early = merged.settled.iter().filter(|settled| age(&settled.record, reach.origin) > through);
-        let early: BTreeSet<(String, VersionId)> =
-            early.map(|settled| (settled.record.key().to_owned(), settled.record.id())).collect();
-        if early.is_empty() {
-            break;
-        }
-        let is_early = |record: &Record| early.contains(&(record.key().to_owned(), record.id()));
-        merged.settled.retain(|settled| !is_early(&settled.record));
-        for tail in tails {
-            match tail.entries.iter().position(|entry| is_early(&entry.record)) {
-                None => {}
-                Some(0) => drop(places.remove(&tail.slot)),
-                Some(at) => {
-                    places.entry(tail.slot).and_modify(|place| *place = (*place).min(tail.entries[at - 1].lsn));
-                }
+    let early = merged.settled.iter().filter(|settled| age(&settled.record, origin) > through);
+    let early: BTreeSet<(String, VersionId)> =
+        early.map(|settled| (settled.record.key().to_owned(), settled.record.id())).collect();
+    if early.is_empty() {
+        return false;
+    }
+    let is_early = |record: &Record| early.contains(&(record.key().to_owned(), record.id()));
+    merged.settled.retain(|settled| !is_early(&settled.record));
+    for tail in tails {
+        match tail.entries.iter().position(|entry| is_early(&entry.record)) {
+            None => {}
+            Some(0) => drop(places.remove(&tail.slot)),
+            Some(at) => {
+                places.entry(tail.slot).and_modify(|place| *place = (*place).min(tail.entries[at - 1].lsn));
             }
         }
-        // As in the merge: what no place passes is shown later.
-        let is_passed = |(slot, lsn): &(usize, Lsn)| places.get(slot).is_some_and(|place| lsn <= place);
-        merged.settled.retain(|settled| settled.seen.is_empty() || settled.seen.iter().any(is_passed));
     }
+    // As in the merge: what no place passes is shown later.
+    let is_passed = |(slot, lsn): &(usize, Lsn)| places.get(slot).is_some_and(|place| lsn <= place);
+    merged.settled.retain(|settled| settled.seen.is_empty() || settled.seen.iter().any(is_passed));
     merged.places = places.into_iter().collect();
+    true
 }
 
 #[cfg(test)]

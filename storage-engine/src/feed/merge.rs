@@ -140,7 +140,8 @@ impl VersionGroup<'_> {
         if is_past(&record.version) {
             return VersionFinding::Pass;
         }
-        let holders = self.shown.iter().filter(|(_, _, r)| r.ballot == record.ballot && alike(r, &record)).count();
+        let votes = self.shown.iter().filter(|(_, _, r)| !r.is_staged());
+        let holders = votes.filter(|(_, _, r)| r.ballot == record.ballot && alike(r, &record)).count();
         match holders >= write_quorum || self.is_flagged(&record) {
             true => VersionFinding::Show(self.event(record)),
             // `pending_since` may be older than the change, if an earlier one waits for a consumer; the stamps show
@@ -168,7 +169,7 @@ impl VersionGroup<'_> {
     fn newest(&self) -> EncodedRecord {
         // Of equal ballots the flagged one, so that the others usually add nothing.
         let shown = self.shown.iter().map(|(_, _, r)| *r);
-        let newest = shown.clone().max_by_key(|r| (r.ballot, r.acked)).expect("a group has an entry");
+        let newest = shown.clone().max_by_key(|r| (r.ballot, r.acked, !r.is_staged())).expect("a group has an entry");
         let mut joined = newest.clone();
         for other in shown.filter(|r| r.ballot != newest.ballot || !alike(r, newest)) {
             let joined = joined.to_mut();

@@ -90,7 +90,7 @@ impl StoreNode {
     }
 
     fn lacks_drives(&self) -> bool {
-        self.drives.iter().any(|drive| drive.health().offline.is_some())
+        self.objects.store_drives().iter().any(|drive| drive.health().offline.is_some())
     }
 
     /// Creates a bucket and sets its quota. On an existing one it else only turns object lock on, and versioning if it was

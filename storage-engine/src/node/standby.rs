@@ -9,6 +9,7 @@ use crate::clock::Clock;
 use crate::config::Settings;
 use crate::identity::Identity;
 use crate::listen::{Activity, Stream};
+use crate::object::pools::Pool;
 use crate::object::{self, Objects, Term};
 use crate::s3::{AuditArchive, AuditKeeper, BucketArchive, Connection, RoutedConnections, S3Listener};
 use crate::version::Origin;
@@ -157,9 +158,9 @@ impl Standby {
         tokio::task::spawn_blocking(move || read()).await.ok()?.ok()
     }
 
-    fn store_for(&self, term: &Term) -> StoreNode {
+    fn store_for(&self, pools: &[Pool<Term>]) -> StoreNode {
         let standby = &self.node;
-        let objects = standby.objects.for_term(term);
+        let objects = standby.objects.for_pools(pools);
         if !self.options.wait_for_replicator {
             objects.trust_empty_drives();
         }
@@ -180,11 +181,12 @@ impl Standby {
     }
 
     /// Creates the store of a new primary. What cannot be read or written yet is retried while it runs.
-    pub fn begin_term<'a>(&'a self, term: &'a Term) -> BoxFuture<'a, TermStore> {
+    pub fn begin_pools<'a>(&'a self, pools: &'a [Pool<Term>]) -> BoxFuture<'a, TermStore> {
         Box::pin(async move {
             let ((), reloaded) = tokio::join!(self.reload_accounts(), self.reloaded_settings());
             let current = reloaded.as_ref().unwrap_or(&self.settings);
-            let mut node = self.store_for(term).with_healing(term.slots.clone(), &self.settings);
+            let mut node = self.store_for(pools).with_healing(&self.settings);
+            drop(node.objects.load_pools().await);
             node.send_events_to(&self.settings, &self.node.event_connections);
             node.events.set_allowed_buckets(&current.event_receivers);
             volumes::wait_if_empty(&node.objects).await;
@@ -196,15 +198,15 @@ impl Standby {
     }
 
     /// Creates a store that only reads. It never refreshes its caches, so it must be replaced after a short time.
-    pub fn begin_reading(&self, term: &Term) -> TermStore {
-        let node = self.store_for(term);
+    pub fn begin_reading_pools(&self, pools: &[Pool<Term>]) -> TermStore {
+        let node = self.store_for(pools);
         // No events arise here, so a client that listens for them must ask again.
         node.events.ends.cancel();
         node.relay().close();
         self.finish(node, true)
     }
 
-    /// Reads what a store from [`begin_reading`](Self::begin_reading) needs before it answers S3 requests.
+    /// Reads what a store from [`Self::begin_reading_pools`] needs before it answers S3 requests.
     ///
     /// # Errors
     /// Too few drives answer.

@@ -119,7 +119,7 @@ impl Objects {
         let marked = to_content(&held.bucket, true);
         let mark = self.0.buckets.swap_bucket(name, Some(&held.order), Some(&marked)).await.map_err(busy)?;
         let any = ListQuery { limit: 1, versions: true, ..ListQuery::default() };
-        if !list_versions(&self.0.set, held.bucket.id, any).await?.entries.is_empty() {
+        if !list_versions(&self.0.sets, held.bucket.id, any).await?.entries.is_empty() {
             // Somebody may have removed the mark already.
             match self.0.buckets.swap_bucket(name, Some(&mark), Some(&to_content(&held.bucket, false))).await {
                 Err(err) if !is_race(&err) => return Err(err),
@@ -359,7 +359,7 @@ impl Buckets {
         content: Option<&DocumentContent>,
     ) -> Result<Order, Error> {
         // A change that fails keeps the bucket out of the cache, which a refused one need not.
-        self.system.set.check_writable()?;
+        self.system.sets.check_writable()?;
         let change = self.cache.change(name);
         let swapped = Box::pin(self.system.swap_document(&document_key(name), seen, content)).await;
         if swapped.as_ref().map_or_else(is_race, |_| true) {

@@ -3,39 +3,30 @@
 //! Each drive records the blobs that a version has stopped referencing. After a grace period, [`Collector`] frees them
 //! unless another version references them or a read is in progress, and then triggers log compaction. It also cleans up
 //! after finished multipart uploads and chunked transfers. It frees no space on a drive that another process maintains.
-use super::error::unavailable;
+mod shards;
+
 use super::lifecycle::clean_passes;
 use super::operation::multipart::clean::UploadCleaner;
+use super::pools::SetId;
 use super::replica::pieces::{clean_applied, clean_pieces};
-use super::{Bucket, Error, Objects};
-use crate::drive::interface::{DriveMaintenance, RequestError, StoreDrive};
-use crate::drive::{DroppedBlob, Lsn, Space};
-use crate::metrics::kept::KeptBytes;
+use super::set::ErasureSet;
+use super::{Error, Objects};
 use crate::record::BucketId;
 use crate::version::VersionId;
 use crate::worker::{self, Worker};
-use futures::future::join_all;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use shards::ShardCollector;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
 
-/// How often the drives are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// How often what was left behind is deleted.
 const CLEAN_EVERY: Duration = Duration::from_secs(60);
 /// How often all uploads are searched for what a process left behind that was killed.
 const SEARCH_EVERY: Duration = Duration::from_secs(24 * 3_600);
 /// How long bytes stay after the last version stopped to need them: who found the version before that may still begin to read.
 const GRACE: Duration = Duration::from_secs(60);
-/// The same on a drive that is short of space.
-const SHORT_GRACE: Duration = Duration::from_secs(15);
-/// Blobs that a drive frees at a time; its writes wait meanwhile.
-const BLOBS_AT_ONCE: usize = 250;
-/// How often blobs that had to stay are looked at again.
-const AGAIN_EVERY: Duration = Duration::from_secs(600);
 /// The warning for any step of [`Collector::clean`] that fails.
 const CLEANUP_FAILED: &str = "Cleanup of interrupted uploads and transfers failed and will be retried.";
 
@@ -43,7 +34,7 @@ const CLEANUP_FAILED: &str = "Cleanup of interrupted uploads and transfers faile
 pub struct Collector {
     objects: Objects,
     grace: Duration,
-    places: Vec<Mutex<DrivePlace>>,
+    sets: Mutex<BTreeMap<SetId, Arc<ShardCollector>>>,
     /// When all documents were searched last.
     searched: Mutex<Option<Instant>>,
 }
@@ -72,23 +63,6 @@ impl Leftovers {
     }
 }
 
-/// How far the collector is with one drive.
-struct DrivePlace {
-    incarnation: Option<Uuid>,
-    /// When its log ended where.
-    heads: VecDeque<(Instant, Lsn)>,
-    /// What was dropped before this place was dealt with, or has to stay for now.
-    next: Lsn,
-    /// What has to stay.
-    kept: KeptBytes,
-    /// When that began with the first one.
-    begun: Instant,
-    /// The directory with shard files that is searched next.
-    folder: u8,
-    /// By directory, the files found there that no record names.
-    strays: BTreeMap<u8, BTreeSet<Uuid>>,
-}
-
 impl Collector {
     /// Creates a garbage collector for the drives of `objects`.
     pub fn new(objects: Objects) -> Self {
@@ -97,26 +71,12 @@ impl Collector {
 
     /// Creates a collector with a custom grace period, which gives readers time to start before data is freed.
     pub fn with_grace(objects: Objects, grace: Duration) -> Self {
-        let places =
-            objects.store_drives().iter().map(|drive| Mutex::new(DrivePlace::new(drive.incarnation()))).collect();
-        Collector { objects, grace, places, searched: Mutex::default() }
+        Collector { objects, grace, sets: Mutex::default(), searched: Mutex::default() }
     }
 
     /// Collects garbage until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
-        let drives = join_all(self.objects.store_drives().iter().map(async |drive| {
-            let worker = Worker::start(format!("gc/{}", drive.slot()));
-            // Writes are only paced during a pass, so they could fill a drive with little room before the first one.
-            if !(drive.takes_writes() && Space::from(drive.space()).is_short()) {
-                sleep(LOOK_EVERY).await;
-            }
-            loop {
-                worker
-                    .try_pass("Garbage collection failed on a drive and will be retried.", self.collect_from(drive))
-                    .await;
-                sleep(LOOK_EVERY).await;
-            }
-        }));
+        let drives = self.objects.0.sets.for_each(|set| self.of_set(set).run());
         let rest = async {
             let worker = Worker::start("cleanup");
             loop {
@@ -135,10 +95,12 @@ impl Collector {
     /// # Errors
     /// [`Error::Unavailable`].
     pub async fn clean(&self) -> Result<(), Error> {
-        for drive in self.objects.store_drives() {
-            // One that is away is cleaned when it is back.
-            if let Err(err) = self.free_strays(drive).await {
-                worker::fail(CLEANUP_FAILED, format_args!("drive {}: {err}", drive.slot()));
+        for set in self.objects.0.sets.in_use() {
+            for drive in &set.drives {
+                // One that is away is cleaned when it is back.
+                if let Err(err) = self.of_set(set.clone()).free_strays(drive).await {
+                    worker::fail(CLEANUP_FAILED, format_args!("drive {}: {err}", set.drive_number(drive.slot())));
+                }
             }
         }
         let store = &self.objects.0;
@@ -182,157 +144,18 @@ impl Collector {
     /// # Errors
     /// [`Error::Unavailable`]: a drive does not answer, or it is not known which buckets have object lock.
     pub async fn collect(&self) -> Result<(), Error> {
-        for drive in self.objects.store_drives() {
-            self.collect_from(drive).await?;
+        for set in self.objects.0.sets.in_use() {
+            for drive in &set.drives {
+                self.of_set(set.clone()).collect_from(drive).await?;
+            }
         }
         Ok(())
     }
 
-    async fn collect_from(&self, drive: &Arc<dyn StoreDrive>) -> Result<(), Error> {
-        let Some(local) = drive.maintenance() else { return Ok(()) };
-        let _freeing = self.objects.0.set.backpressure.freeing();
-        // Freeing comes first, because what is freed need not be copied.
-        loop {
-            self.free_dropped(drive, local).await?;
-            if !self.compact_segment(drive, local).await? {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Compacts one log segment, if one qualifies. That can take minutes, so deleted data is freed meanwhile.
-    async fn compact_segment(&self, drive: &Arc<dyn StoreDrive>, local: &dyn DriveMaintenance) -> Result<bool, Error> {
-        let ended = CancellationToken::new();
-        let compact = async {
-            let _ends = ended.drop_guard_ref();
-            local.compact(Space::from(drive.space()).least_dead()).await.map_err(unavailable)
-        };
-        let free = async {
-            while timeout(LOOK_EVERY, ended.cancelled()).await.is_err() {
-                self.free_dropped(drive, local).await?;
-            }
-            Ok(())
-        };
-        let (compacted, freed) = tokio::join!(compact, free);
-        freed.and(compacted)
-    }
-
-    async fn free_dropped(&self, drive: &Arc<dyn StoreDrive>, local: &dyn DriveMaintenance) -> Result<(), Error> {
-        let grace = if Space::from(drive.space()).is_short() { self.grace.min(SHORT_GRACE) } else { self.grace };
-        let mut locked: Option<BTreeMap<BucketId, Bucket>> = None;
-        let (mut from, through) = self.place(drive).begin(&**drive, grace);
-        while from <= through {
-            let found = local.dropped_blobs(from, through, BLOBS_AT_ONCE).await.map_err(unavailable)?;
-            let (is_last, last) = (found.len() < BLOBS_AT_ONCE, found.last().map_or(through, |dropped| dropped.lsn));
-            if locked.is_none() && !found.is_empty() {
-                let buckets = self.objects.buckets().await?.into_iter();
-                locked =
-                    Some(buckets.filter(|bucket| bucket.lock.is_some()).map(|bucket| (bucket.id, bucket)).collect());
-            }
-            let (mut free, mut staying) = (Vec::new(), Vec::new());
-            for dropped in found {
-                let bucket = locked.as_ref().and_then(|locked| locked.get(&dropped.bucket));
-                match self.may_free(&**drive, dropped.blob, bucket).await {
-                    true => free.push(dropped),
-                    false => {
-                        let is_locked = bucket.is_some() && !self.objects.0.set.pins.has(dropped.blob);
-                        staying.push((dropped, is_locked));
-                    }
-                }
-            }
-            // One version may have dropped more than a page.
-            from = match is_last {
-                true => through + 1,
-                false => last + u64::from(free.is_empty()),
-            };
-            local.free_blobs(free).await.map_err(unavailable)?;
-            // The others are met again on the next page.
-            staying.retain(|(dropped, _)| dropped.lsn < from);
-            let kept = measure(local, staying).await;
-            let mut place = self.place(drive);
-            (place.next, place.kept) = (from, place.kept + kept);
-        }
-        self.objects.metrics().kept.set(drive.slot(), self.place(drive).kept);
-        Ok(())
-    }
-
-    /// Whether a blob that a drive stopped to need can go there. `locked`: its bucket, if that has object lock.
-    ///
-    /// A guard that the delete had not seen makes it void, and then the bytes are needed. Another site may send one at
-    /// any time; one that was set here stands on some drive.
-    async fn may_free(&self, drive: &dyn StoreDrive, blob: Uuid, locked: Option<&Bucket>) -> bool {
-        match locked {
-            _ if self.objects.0.set.pins.has(blob) => false,
-            None => true,
-            // The shard goes when its tombstone is packed. Then only this note of it is left.
-            Some(bucket) if bucket.keeps_purged() => {
-                bucket.packed_through.is_some()
-                    && matches!(
-                        drive.shard_bytes(blob).await,
-                        Err(RequestError::Failed(crate::drive::Error::NoShard { .. }))
-                    )
-            }
-            Some(_) => {
-                let needs = join_all(self.objects.store_drives().iter().map(|drive| drive.needs_blob(blob))).await;
-                if let Some(err) = needs.iter().find_map(|needs| needs.as_ref().err()) {
-                    worker::fail("Deleted data in a bucket with Object Lock is kept until every drive responds.", err);
-                }
-                needs.iter().all(|needs| matches!(needs, Ok(false)))
-            }
-        }
-    }
-
-    /// Frees files that no record names: their writer was cut off, or its write was refused. They are found twice, and
-    /// all directories are searched in between.
-    async fn free_strays(&self, drive: &Arc<dyn StoreDrive>) -> Result<(), crate::drive::Error> {
-        let Some(local) = drive.maintenance() else { return Ok(()) };
-        let folder = self.place(drive).folder;
-        let found = local.unnamed_blobs(folder).await?;
-        let found: BTreeSet<Uuid> = found.into_iter().filter(|blob| !self.objects.0.set.pins.has(*blob)).collect();
-        let before = {
-            let mut place = self.place(drive);
-            place.folder = folder.wrapping_add(1);
-            place.strays.insert(folder, found.clone()).unwrap_or_default()
-        };
-        let stray = |blob: &Uuid| DroppedBlob { lsn: 0, blob: *blob, bucket: BucketId::SYSTEM };
-        local.free_blobs(found.intersection(&before).map(stray).collect()).await
-    }
-
-    fn place(&self, drive: &Arc<dyn StoreDrive>) -> MutexGuard<'_, DrivePlace> {
-        self.places[drive.slot()].lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The bytes of blobs that have to stay. Each comes with whether object lock keeps it; if not, somebody reads it.
-async fn measure(drive: &dyn DriveMaintenance, staying: Vec<(DroppedBlob, bool)>) -> KeptBytes {
-    let mut kept = KeptBytes::default();
-    for (dropped, is_locked) in staying {
-        let sum = if is_locked { &mut kept.for_locks } else { &mut kept.for_readers };
-        *sum += drive.dead_shard_bytes(dropped.blob).await.unwrap_or(0);
-    }
-    kept
-}
-
-impl DrivePlace {
-    fn new(incarnation: Option<Uuid>) -> Self {
-        let (heads, strays) = (VecDeque::new(), BTreeMap::new());
-        DrivePlace { incarnation, heads, next: 0, kept: KeptBytes::default(), begun: Instant::now(), folder: 0, strays }
-    }
-
-    /// Between which places of the log blobs were dropped that can be freed now.
-    fn begin(&mut self, drive: &dyn StoreDrive, grace: Duration) -> (Lsn, Lsn) {
-        if self.incarnation != drive.incarnation() {
-            *self = DrivePlace::new(drive.incarnation());
-        }
-        if self.begun.elapsed() > AGAIN_EVERY {
-            (self.begun, self.next, self.kept) = (Instant::now(), 0, KeptBytes::default());
-        }
-        self.heads.push_back((Instant::now(), *drive.head().borrow()));
-        let is_over = |(at, _): &(Instant, Lsn)| at.elapsed() >= grace;
-        while self.heads.get(1).is_some_and(is_over) {
-            self.heads.pop_front();
-        }
-        let through = self.heads.front().filter(|head| is_over(head)).map(|(_, lsn)| *lsn);
-        through.map_or((1, 0), |through| (self.next, through))
+    fn of_set(&self, set: Arc<ErasureSet>) -> Arc<ShardCollector> {
+        let mut sets = self.sets.lock().unwrap_or_else(PoisonError::into_inner);
+        sets.entry(set.id)
+            .or_insert_with(|| Arc::new(ShardCollector::new(self.objects.clone(), set, self.grace)))
+            .clone()
     }
 }

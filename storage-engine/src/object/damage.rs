@@ -3,6 +3,7 @@
 //! Each entry is a system object, so the list survives restarts. Memory holds only a summary, and the entries that
 //! could not be written yet because the store has no write quorum. The healer adds and removes entries.
 use super::bucket::Buckets;
+use super::pools::SetId;
 use super::set::faults::FaultyBlob;
 use super::system::SystemObjects;
 use super::system::document::{DocumentContent, SystemDocument};
@@ -13,7 +14,6 @@ use crate::version::VersionId;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::Notify;
 use uuid::Uuid;
 
 /// The prefix of the entries' system objects.
@@ -84,8 +84,6 @@ pub(super) struct DamageList {
     state: Mutex<State>,
     /// Held while an entry is changed, so that the drives and the summary see the changes in the same order.
     changing: tokio::sync::Mutex<()>,
-    /// Notified when listed versions may have been restored or deleted.
-    pub(super) review: Notify,
 }
 
 #[derive(Default)]
@@ -93,13 +91,14 @@ struct State {
     /// Whether the entries on the drives have been counted.
     is_loaded: bool,
     /// The damage of each entry, by a hash of its key.
-    known: BTreeMap<u64, Damage>,
-    counts: DamageCounts,
+    known: BTreeMap<u64, (SetId, Damage)>,
+    counts: BTreeMap<(SetId, Damage), u64>,
     unsaved: BTreeMap<String, DamagedVersion>,
 }
 
 impl State {
-    fn set(&mut self, key: &str, damage: Option<Damage>) {
+    fn set(&mut self, key: &str, entry: Option<&DamagedVersion>) {
+        let damage = entry.map(|entry| (SetId::of_blob(entry.at.blob), entry.damage));
         let before = match damage {
             Some(damage) => self.known.insert(hash(key), damage),
             None => self.known.remove(&hash(key)),
@@ -123,22 +122,33 @@ impl DamageList {
     pub(super) fn new(system: Arc<SystemObjects>, buckets: Arc<Buckets>, is_new: bool) -> Self {
         let is_loaded = is_new || planted::has(Planted::DamageForgotten);
         let state = Mutex::new(State { is_loaded, ..State::default() });
-        DamageList { system, buckets, state, changing: Default::default(), review: Notify::new() }
+        DamageList { system, buckets, state, changing: Default::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns how many versions are listed, or `None` before [`load`](Self::load) has succeeded.
-    pub(super) fn counts(&self) -> Option<DamageCounts> {
+    /// Returns how many versions of a set are listed, or `None` before [`load`](Self::load) has succeeded.
+    pub(super) fn counts(&self, set: SetId) -> Option<DamageCounts> {
         let state = self.state();
-        state.is_loaded.then(|| state.counts.clone())
+        let own = state.counts.iter().filter(|((of, _), _)| *of == set);
+        state.is_loaded.then(|| own.map(|((_, damage), count)| (*damage, *count)).collect())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.state().counts.is_empty()
+    }
+
+    /// Whether the healer of `set` reviews the entry. Any healer removes the entries of a pool that was drained.
+    pub(super) fn is_reviewed_by(&self, entry: &DamagedVersion, set: SetId) -> bool {
+        let of = SetId::of_blob(entry.at.blob);
+        of == set || self.system.sets.view().retired().any(|pool| pool == of.pool)
     }
 
     /// Returns the listed damage of a version.
     pub(super) fn damage_of(&self, at: &FaultyBlob) -> Option<Damage> {
-        self.state().known.get(&hash(&key_of(at))).copied()
+        self.state().known.get(&hash(&key_of(at))).map(|(_, damage)| *damage)
     }
 
     /// Returns the name of each bucket by its ID. The store's own bucket has the empty name.
@@ -154,7 +164,7 @@ impl DamageList {
             let _changing = self.changing.lock().await;
             let (entries, next) = self.page(after.as_deref(), PAGE).await?;
             let mut state = self.state();
-            entries.iter().for_each(|entry| state.set(&key_of(&entry.at), Some(entry.damage)));
+            entries.iter().for_each(|entry| state.set(&key_of(&entry.at), Some(entry)));
             state.is_loaded |= next.is_none();
             after = next;
         }
@@ -251,7 +261,7 @@ impl DamageList {
             if state.unsaved.len() >= UNSAVED_MAX && !state.unsaved.contains_key(&key) {
                 return Err(Error::Unavailable("too many damaged versions are waiting to be recorded".into()));
             }
-            state.set(&key, Some(entry.damage));
+            state.set(&key, Some(&entry));
             state.unsaved.insert(key.clone(), entry);
         }
         self.system.put_document(&key, &content).await?;
@@ -314,6 +324,6 @@ impl Objects {
     /// Makes the healer check the damaged and lost versions now. It removes those from the list that are intact again,
     /// overwritten or deleted.
     pub fn review_damage(&self) {
-        self.0.damage.review.notify_one();
+        self.0.sets.in_use().iter().for_each(|set| set.review.notify_one());
     }
 }

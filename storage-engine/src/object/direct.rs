@@ -16,14 +16,16 @@ impl OpenedVersion {
     /// Returns whether the node that has forwarded the request sends this range to the client itself.
     pub(crate) async fn is_sent_directly(&self, range: Range<u64>) -> bool {
         let is_on_drives = self.cold.is_none() && self.elsewhere.is_none();
-        is_on_drives && self.objects.0.set.delegate_read(&self.record, range, self.customer_key.as_ref()).await
+        let Some(set) = self.objects.0.sets.of_data(&self.record).filter(|_| is_on_drives) else { return false };
+        set.delegate_read(&self.record, range, self.customer_key.as_ref()).await
     }
 }
 
 impl Objects {
-    /// Opens the version of an order. Returns `None` if this node lacks one of its master keys.
+    /// Opens the version of an order. Returns `None` if this node lacks its erasure set or one of its master keys.
     pub(crate) fn open_ordered(&self, order: &ReadOrder) -> Option<OpenedVersion> {
         let record = EncodedRecord::from_bytes(&hex::decode(&order.record).ok()?).ok()?;
+        self.0.sets.of_data(&record)?;
         record.blobs.iter().try_for_each(|blob| self.0.encryptor.data_key(&record, blob).map(drop)).ok()?;
         let (objects, customer_key) = (self.clone(), order.customer_key.map(CustomerKey::new));
         Some(OpenedVersion {
@@ -45,19 +47,21 @@ impl Objects {
         trailer: BodyClaims,
         body: Body,
     ) -> Option<Result<WrittenBody, Error>> {
-        self.0.set.check_writable().ok()?;
+        let set = self.0.sets.view().of_blob(order.blob).ok()?.clone();
+        set.check_writable().ok()?;
         let cipher = match order.cipher {
             Some((key, needs_crc)) => Some(BodyCipher { key: Arc::new(DataKey::new(key.try_into().ok()?)), needs_crc }),
             None => None,
         };
         let expect =
             BodyClaims { md5: order.md5, checksums: order.checksums, size_bytes: Some(order.size_bytes), ..trailer };
-        let stored = self.0.set.store_body_as(order.blob, body, expect, cipher.as_ref(), order.skips_cache).await;
+        let stored = set.store_body_as(order.blob, body, expect, cipher.as_ref(), order.skips_cache).await;
         Some(stored.map(WrittenBody::from))
     }
 
     /// Removes and returns the damage that reads have met, for the primary's healer.
     pub fn take_faults(&self) -> Vec<FaultReport> {
-        self.0.set.faults.take().into_iter().map(|(of, fault)| FaultReport { blob: of.blob, fault }).collect()
+        let faults = self.0.sets.in_use().into_iter().flat_map(|set| set.faults.take());
+        faults.map(|(of, fault)| FaultReport { blob: of.blob, fault }).collect()
     }
 }

@@ -25,15 +25,14 @@ use std::sync::{Arc, OnceLock};
 pub(super) struct Encryptor {
     /// The other nodes of the store, which must have a master key before it is used.
     pub(super) cluster: OnceLock<Arc<dyn ClusterView>>,
-    set: Arc<ErasureSet>,
     /// Stores the fingerprints of the master keys.
     system: Arc<SystemObjects>,
     pub(super) keys: Keyring,
 }
 
 impl Encryptor {
-    pub(super) fn new(set: Arc<ErasureSet>, system: Arc<SystemObjects>) -> Self {
-        Encryptor { cluster: OnceLock::new(), set, system, keys: Keyring::default() }
+    pub(super) fn new(system: Arc<SystemObjects>) -> Self {
+        Encryptor { cluster: OnceLock::new(), system, keys: Keyring::default() }
     }
 
     /// Returns how the store encrypts data with this encryption setting. It is `None` for unencrypted data and for
@@ -69,6 +68,7 @@ impl Encryptor {
     /// [`Error::Keys`] if the data cannot be encrypted, and the errors of `ErasureSet::store_body`.
     pub(super) async fn store_sealed(
         &self,
+        set: &ErasureSet,
         body: Body,
         expect: BodyClaims,
         sealing: Option<Sealing<'_>>,
@@ -80,7 +80,7 @@ impl Encryptor {
             key: Arc::new(DataKey::new(entropy::secret())),
             needs_crc: matches!(sealing, Sealing::ByCustomer(..)),
         });
-        let mut stored = self.set.store_body(body, expect, cipher.as_ref()).await?;
+        let mut stored = set.store_body(body, expect, cipher.as_ref()).await?;
         let size_bytes = stored.size_bytes;
         match sealing.zip(cipher) {
             None => Ok((stored, None)),

@@ -4,36 +4,27 @@ mod changes;
 pub(super) mod consumer;
 mod delivery;
 mod end;
+pub(super) mod floors;
+mod follow;
 
-use super::set::ErasureSet;
+use super::pools::Sets;
 use super::system::SystemObjects;
-use crate::feed::backlog::QuietSpans;
-use crate::feed::sightings::Sightings;
 use delivery::DeliveryCache;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 /// The state of the change feeds of all buckets: what was delivered, and to which consumers.
 pub(super) struct Feed {
-    set: Arc<ErasureSet>,
+    sets: Arc<Sets>,
     system: Arc<SystemObjects>,
-    /// Recently delivered changes, used to suppress duplicates.
-    sightings: Mutex<Sightings>,
-    /// Log ranges that are known to contain no backlog for a reader.
-    quiet: Mutex<QuietSpans>,
+    /// Rotates which set a reader serves first, so that a small limit starves none.
+    turn: AtomicUsize,
     /// The cache of replication destinations and consumer progress.
     deliveries: DeliveryCache,
 }
 
 impl Feed {
-    pub(super) fn new(set: Arc<ErasureSet>, system: Arc<SystemObjects>) -> Self {
-        Feed { set, system, sightings: Mutex::default(), quiet: Mutex::default(), deliveries: DeliveryCache::default() }
-    }
-
-    fn sightings(&self) -> MutexGuard<'_, Sightings> {
-        self.sightings.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn quiet(&self) -> MutexGuard<'_, QuietSpans> {
-        self.quiet.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn new(sets: Arc<Sets>, system: Arc<SystemObjects>) -> Self {
+        Feed { sets, system, turn: AtomicUsize::default(), deliveries: DeliveryCache::default() }
     }
 }

@@ -85,7 +85,7 @@ pub(crate) async fn write(objects: &Objects, bucket: &Bucket, key: &str, id: New
         test: None,
         traceparent: None,
     };
-    objects.0.set.write(draft).await.expect("four drives answer")
+    objects.0.sets.write(draft).await.expect("four drives answer")
 }
 
 /// Every live version of a bucket, as (key, id).

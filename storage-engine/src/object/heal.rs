@@ -54,7 +54,7 @@ const HUNG_DIRECTORY_WAIT: Duration = Duration::from_millis(100);
 /// How long the formatting of one new drive may delay that of the next.
 const FORMAT_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// The background task that rebuilds, repairs and scrubs the drives of one store.
+/// The background task that rebuilds, repairs and scrubs the drives of one erasure set.
 pub struct Healer {
     objects: Objects,
     /// The erasure set whose drives are in `slots`.
@@ -77,13 +77,16 @@ pub struct Healer {
 }
 
 impl Healer {
-    /// Creates a healer for the drive slots of `objects`.
+    /// Creates a healer for the drive slots of one erasure set of `objects`.
     pub fn new(objects: Objects, slots: Vec<Arc<DriveSlot>>, scrub_days: u32) -> Self {
         let store = &objects.0;
-        store.directories.set(&slots);
-        let copier = Copier { set: store.set.clone(), tiers: store.tiers.clone() };
+        let has_slots = |set: &Arc<ErasureSet>| set.slots.iter().zip(&slots).any(|(own, slot)| Arc::ptr_eq(own, slot));
+        let set = store.sets.view().attached.iter().flat_map(|pool| pool.sets.clone()).find(has_slots);
+        let set = set.unwrap_or_else(|| store.sets.first());
+        store.directories.set(set.id, &slots);
+        let copier = Copier { set: set.clone(), tiers: store.tiers.clone() };
         let healer = Healer {
-            set: store.set.clone(),
+            set,
             claims: slots.iter().map(|_| Default::default()).collect(),
             memberships: slots.iter().map(|_| Default::default()).collect(),
             repairer: Repairer::new(copier, store.damage.clone(), slots.clone()),
@@ -134,16 +137,16 @@ impl Healer {
     }
 
     async fn keep_occupied(&self, slot: &Arc<DriveSlot>) {
-        let worker = Worker::start(format!("drive-check/{}", slot.slot()));
+        let worker = Worker::start_temporary(format!("drive-check/{}", self.set.drive_number(slot.slot())));
         // The checks below log only changes.
         if let SlotState::Nobody { why } = slot.state() {
-            tracing::warn!(drive = slot.slot(), why, "Drive is unavailable.");
+            tracing::warn!(drive = self.set.drive_number(slot.slot()), why, "Drive is unavailable.");
         }
         loop {
             let begun = Instant::now();
             let check = async {
                 self.look_at(slot).await;
-                report_if_offline(slot);
+                report_if_offline(&self.set, slot);
             };
             worker.pass(check).await;
             // A log that is read in vain may be long.
@@ -152,7 +155,8 @@ impl Healer {
     }
 
     async fn keep_whole(&self) {
-        let (healing, tombstones) = (Worker::start("heal"), Worker::start("tombstones"));
+        let [healing, tombstones] =
+            ["heal", "tombstones"].map(|job| Worker::start_temporary(self.set.worker_name(job)));
         healing.pass(self.heal_drives(false)).await;
         let heal = async {
             loop {
@@ -211,7 +215,7 @@ impl Healer {
 
     /// Runs a round of healing, and further rounds beside it for as long as it takes.
     async fn heal_drives(&self, retries_at_once: bool) {
-        self.slots.iter().for_each(|slot| report_if_offline(slot));
+        self.slots.iter().for_each(|slot| report_if_offline(&self.set, slot));
         let begun = self.forgetting.begin_heal();
         if let Err(error) = self.store().damage.load().await {
             worker::fail("Cannot read the list of damaged versions; it will be retried.", error);
@@ -237,7 +241,10 @@ impl Healer {
                 let is_confirmed = confirm(&*drive, self.set.epoch()).await;
                 // A local drive that has not replied is offline or has the request queued. A remote one may never get it.
                 if !is_confirmed && drive.maintenance().is_none() {
-                    return worker::fail_quietly(format_args!("drive {} does not respond", slot.slot()));
+                    return worker::fail_quietly(format_args!(
+                        "drive {} does not respond",
+                        self.set.drive_number(slot.slot())
+                    ));
                 }
                 Ok(drive)
             }
@@ -251,14 +258,16 @@ impl Healer {
     fn settle(&self, slot: &DriveSlot, opened: Result<Arc<dyn StoreDrive>, OpenError>) {
         let state = SlotState::of(opened);
         match &state {
-            SlotState::Voting { .. } => tracing::info!(drive = slot.slot(), "Drive is back online."),
+            SlotState::Voting { .. } => {
+                tracing::info!(drive = self.set.drive_number(slot.slot()), "Drive is back online.")
+            }
             SlotState::Joining { .. } => {
-                tracing::info!(drive = slot.slot(), "Drive rebuild started.");
+                tracing::info!(drive = self.set.drive_number(slot.slot()), "Drive rebuild started.");
                 self.joined.notify_one();
             }
             SlotState::Nobody { why } => {
                 if !matches!(slot.state(), SlotState::Nobody { why: before } if before == *why) {
-                    tracing::warn!(drive = slot.slot(), why, "Drive is unavailable.");
+                    tracing::warn!(drive = self.set.drive_number(slot.slot()), why, "Drive is unavailable.");
                 }
             }
         }
@@ -337,20 +346,20 @@ impl Healer {
         let saved = self.change_membership(drive, change).await;
         if let Err(err) = &saved {
             let warning = "Cannot save the progress of healing or scrubbing.";
-            worker::fail(warning, format_args!("drive {}: {err}", drive.slot()));
+            worker::fail(warning, format_args!("drive {}: {err}", self.set.drive_number(drive.slot())));
         }
         saved.is_ok()
     }
 }
 
 /// Fails the current pass if the slot has no drive that responds, because the pass has to skip that slot.
-fn report_if_offline(slot: &DriveSlot) {
+fn report_if_offline(set: &ErasureSet, slot: &DriveSlot) {
     let offline = match slot.state() {
         SlotState::Voting { drive, .. } | SlotState::Joining { drive, .. } => drive.health().offline,
         SlotState::Nobody { why } => Some(why),
     };
     if let Some(why) = offline {
-        worker::fail_quietly(format_args!("drive {} is offline: {why}", slot.slot()));
+        worker::fail_quietly(format_args!("drive {} is offline: {why}", set.drive_number(slot.slot())));
     }
 }
 

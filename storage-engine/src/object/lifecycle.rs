@@ -179,7 +179,7 @@ impl Expirer {
         loop {
             worker::progress(format_args!("bucket {}: {} keys scanned", bucket.name, pass.keys));
             let (place, until) = (pass.place.as_ref(), pass.begun_millis);
-            let page = DueFinder { set: &store.set, tiers: &store.tiers }
+            let page = DueFinder { sets: &store.sets, tiers: &store.tiers }
                 .due_page(bucket.id, &set.rules, place, until, &mut |_| {})
                 .await?;
             if !self.move_all(bucket, &page.moves, begun + turn, pass).await? {
@@ -229,7 +229,7 @@ impl Expirer {
             return Ok(false);
         }
         let floors = store.feed.floors(bucket.id).await?;
-        let remover = Remover { set: &store.set, writer: &store.writer, feed: &store.feed, origin: &store.origin };
+        let remover = Remover { sets: &store.sets, writer: &store.writer, feed: &store.feed, origin: &store.origin };
         let remove = |due| remover.remove(bucket, &set.rules, &floors, due);
         let removals: Vec<_> = due.iter().map(remove).collect();
         let mut removals = futures::stream::iter(removals).buffer_unordered(at_once);
@@ -273,7 +273,7 @@ impl Expirer {
 
     /// Leaves the drives alone for a moment, and sees whether clients use them.
     async fn has_clients(&self, worked: Duration) -> bool {
-        let requests = || self.objects.0.set.requests();
+        let requests = || self.objects.0.sets.requests();
         let before = requests();
         sleep(worked / 10).await;
         requests() != before

@@ -6,9 +6,11 @@ use super::coordination::Coordinator;
 use super::damage::DamageList;
 use super::encryption::Encryptor;
 use super::feed::Feed;
+use super::forecast::SharedHistory;
 use super::lifecycle::KnownLifecycles;
 use super::migration::Migrations;
 use super::operation::writer::VersionWriter;
+use super::pools::{Pool, Sets};
 use super::problems::Problems;
 use super::redundancy::Directories;
 use super::replica::completeness::CompletenessState;
@@ -19,14 +21,14 @@ use super::tier::Tiers;
 use super::{Fences, Neighbour};
 use crate::clock::{Clock, ClockDoubt, HlcClock};
 use crate::drive::interface::StoreDrive;
-use crate::drive::{Drive, from_drive, to_drive};
+use crate::drive::{Drive, OpenedStore, from_drive, to_drive};
 use crate::metrics::Metrics;
 use crate::seal::Keyring;
 use crate::version::{Hlc, Origin};
 use crate::worker::Workers;
 use std::sync::{Arc, OnceLock};
 
-/// A handle to the buckets and objects on one set of drives. Cheap to clone.
+/// A handle to the buckets and objects of a store. Cheap to clone.
 #[derive(Clone)]
 pub struct Objects(pub(crate) Arc<Store>);
 
@@ -36,7 +38,7 @@ pub(crate) struct Store {
     /// The origin (site ID) that this store records in the versions that it creates.
     pub(super) origin: Origin,
     pub(super) metrics: Arc<Metrics>,
-    pub(crate) set: Arc<ErasureSet>,
+    pub(crate) sets: Arc<Sets>,
     pub(crate) system: Arc<SystemObjects>,
     pub(super) buckets: Arc<Buckets>,
     pub(super) feed: Arc<Feed>,
@@ -51,6 +53,7 @@ pub(crate) struct Store {
     pub(super) leftovers: Leftovers,
     pub(super) damage: Arc<DamageList>,
     pub(super) directories: Directories,
+    pub(super) growth: SharedHistory,
     pub(crate) problems: Problems,
     pub(super) completeness: CompletenessState,
     pub(super) migrations: Migrations,
@@ -87,33 +90,49 @@ impl Objects {
 
     /// Creates the object layer on top of an erasure set.
     pub(super) fn with_set(set: ErasureSet, origin: Origin) -> Self {
-        let (clock, metrics, set) = (set.clock.clone(), set.metrics.clone(), Arc::new(set));
-        let system = Arc::new(SystemObjects::new(set.clone(), origin.clone()));
+        Objects::with_sets(Sets::single(set), origin)
+    }
+
+    /// Creates the object layer over the pools of one machine. There must be at least one, with at least one set.
+    pub fn over_pools(pools: Vec<Pool<OpenedStore>>, clock: Arc<dyn Clock>, origin: Origin) -> Self {
+        let slots = pools.iter().flat_map(|pool| &pool.sets).flat_map(|set| &set.slots);
+        let clock = HlcClock::new(clock, slots.map(|slot| slot.ceiling()).max().unwrap_or(Hlc::ZERO));
+        clock.log_oddities();
+        let metrics = Arc::<Metrics>::default();
+        let open = |_, set: OpenedStore| ErasureSet::in_slots(set.slots, set.parity, clock.clone(), metrics.clone());
+        Objects::with_sets(Sets::new(pools.into_iter().map(|pool| pool.map(open)).collect()), origin)
+    }
+
+    pub(super) fn with_sets(sets: Sets, origin: Origin) -> Self {
+        let (clock, metrics, sets) = (sets.clock.clone(), sets.metrics.clone(), Arc::new(sets));
+        let is_new = sets.in_use().iter().all(|set| set::is_new(&set.drives));
+        let system = Arc::new(SystemObjects::new(sets.clone(), origin.clone()));
         let buckets = Arc::new(Buckets::new(system.clone()));
-        let feed = Arc::new(Feed::new(set.clone(), system.clone()));
+        let feed = Arc::new(Feed::new(sets.clone(), system.clone()));
         Objects(Arc::new(Store {
-            writer: VersionWriter::new(set.clone(), feed.clone(), origin.clone()),
-            encryptor: Encryptor::new(set.clone(), system.clone()),
+            writer: VersionWriter::new(sets.clone(), feed.clone(), origin.clone()),
+            encryptor: Encryptor::new(system.clone()),
             started: tokio::time::Instant::now(),
-            quotas: Quotas::new(set.clone(), system.clone()),
-            packs: Packs::new(set.clone(), system.clone(), buckets.clone()),
-            tiers: Arc::new(Tiers::new(set.clone(), system.clone(), buckets.clone())),
+            quotas: Quotas::new(sets.clone(), system.clone()),
+            packs: Packs::new(sets.clone(), system.clone(), buckets.clone()),
+            tiers: Arc::new(Tiers::new(sets.clone(), system.clone(), buckets.clone())),
             lifecycles: KnownLifecycles::default(),
             leftovers: Leftovers::default(),
-            damage: Arc::new(DamageList::new(system.clone(), buckets.clone(), set::is_new(&set.drives))),
+            damage: Arc::new(DamageList::new(system.clone(), buckets.clone(), is_new)),
             directories: Directories::default(),
+            growth: SharedHistory::default(),
             problems: Problems::new(metrics.clone()),
             completeness: CompletenessState::default(),
             migrations: Migrations::default(),
             coordinator: Coordinator::default(),
             fences: Arc::default(),
             workers: Workers::new(clock.wall_clock()),
-            compat_drives: set.drives.iter().cloned().map(to_drive).collect(),
+            compat_drives: sets.first().drives.iter().cloned().map(to_drive).collect(),
             neighbour: OnceLock::new(),
             clock,
             origin,
             metrics,
-            set,
+            sets,
             system,
             buckets,
             feed,
@@ -125,14 +144,14 @@ impl Objects {
         &self.0.origin
     }
 
-    /// Returns the store's drives, indexed by slot.
+    /// Returns the drives of the erasure set that was the first at the start, indexed by slot. [`Objects::pools`] has all.
     pub fn drives(&self) -> &[Arc<dyn Drive>] {
         &self.0.compat_drives
     }
 
-    /// Returns the store's drives, indexed by slot, with the traits that the engine uses.
-    pub(crate) fn store_drives(&self) -> &[Arc<dyn StoreDrive>] {
-        &self.0.set.drives
+    /// Returns the drives of all attached erasure sets.
+    pub(crate) fn store_drives(&self) -> Vec<Arc<dyn StoreDrive>> {
+        self.0.sets.view().attached.iter().flat_map(|pool| &pool.sets).flat_map(|set| set.drives.clone()).collect()
     }
 
     /// Returns the store's metrics.
@@ -164,7 +183,7 @@ impl Objects {
     /// Waits, up to a timeout, for slow drives to finish the writes that a quorum of other drives has already
     /// acknowledged.
     pub async fn settle(&self) {
-        self.0.set.settle().await;
+        self.0.sets.settle().await;
     }
 
     /// Returns the store's master keys for server-side encryption.

@@ -2,16 +2,20 @@
 //!
 //! A version survives as long as k drives hold its record and an intact shard. The number is therefore the count of
 //! the drives that are known to hold everything, minus k, and is lower if a listed version has damaged shards on those
-//! drives. It is a lower bound: two drives that missed different writes are both left out.
+//! drives. It is a lower bound: two drives that missed different writes are both left out, and data that was written with
+//! more parity while drives were down survives more.
 use super::Objects;
 use super::damage::{Damage, DamageCounts};
+use super::pools::SetId;
+use super::set::ErasureSet;
 use super::set::misses::Lag;
 use crate::drive::DriveSlot;
 use crate::drive::interface::{DriveMirror, StoreDrive};
 use crate::drive::planted::{self, Planted};
 use crate::quorum::SetQuorum;
 use futures::future::join_all;
-use std::sync::{Arc, OnceLock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
@@ -70,6 +74,8 @@ const REASONS: [(Content, &str, &str); 6] = [
 
 /// Everything from which the redundancy follows.
 struct Evidence {
+    /// The number of the drive in slot 0.
+    first_drive: usize,
     quorum: SetQuorum,
     /// Indexed by slot.
     drives: Vec<Content>,
@@ -96,7 +102,7 @@ fn content(drive: &dyn StoreDrive, lag: impl FnOnce() -> Lag, recent: Duration) 
 }
 
 fn assess(evidence: &Evidence) -> Redundancy {
-    let Evidence { quorum, drives, damage, has_overdue_write } = evidence;
+    let Evidence { first_drive, quorum, drives, damage, has_overdue_write } = evidence;
     let slots = |wanted: Content| (0..drives.len()).filter(move |slot| drives[*slot] == wanted);
     let complete = slots(Content::Complete).fold(0u64, |bits, slot| bits | 1 << slot);
     let (mut holders, mut lost_versions, mut damaged_versions) = (complete.count_ones(), 0, 0);
@@ -119,7 +125,7 @@ fn assess(evidence: &Evidence) -> Redundancy {
     versions(lost_versions, "is lost", "are lost");
     versions(damaged_versions, "has a damaged shard", "have damaged shards");
     for (content, one, several) in REASONS {
-        match &slots(content).map(|slot| slot.to_string()).collect::<Vec<_>>()[..] {
+        match &slots(content).map(|slot| (first_drive + slot).to_string()).collect::<Vec<_>>()[..] {
             [] => {}
             [slot] => reasons.push(format!("drive {slot} {one}")),
             slots => reasons.push(format!("drives {} {several}", slots.join(", "))),
@@ -143,19 +149,39 @@ fn assess(evidence: &Evidence) -> Redundancy {
     Redundancy { tolerated_failures, parity: quorum.n as u32 - needed, lost_versions, damaged_versions, reason }
 }
 
+/// Combines the sets of a store. The weakest says how many drives may fail. If a set lacks redundancy, its parity is given, so that
+/// the store is not reported as fully redundant.
+fn worst(sets: &[Redundancy]) -> Redundancy {
+    let mut reasons: Vec<&str> = sets.iter().filter_map(|set| set.reason.as_deref()).collect();
+    reasons.dedup();
+    let lost_versions = sets.iter().map(|set| set.lost_versions).sum();
+    let tolerated_failures = sets.iter().map(|set| set.tolerated_failures).min().flatten();
+    Redundancy {
+        tolerated_failures: if lost_versions > 0 { Some(0) } else { tolerated_failures },
+        parity: sets.iter().min_by_key(|set| (set.is_full(), set.tolerated_failures)).map_or(0, |set| set.parity),
+        lost_versions,
+        damaged_versions: sets.iter().map(|set| set.damaged_versions).sum(),
+        reason: (!reasons.is_empty()).then(|| reasons.join("; ")),
+    }
+}
+
 /// Checks on demand that the slots' directories still hold their drives. A drive notices by itself only after seconds.
 #[derive(Default)]
-pub(super) struct Directories(OnceLock<Vec<(Arc<DriveSlot>, Arc<Mutex<()>>)>>);
+pub(super) struct Directories(std::sync::Mutex<BTreeMap<SetId, Vec<CheckedSlot>>>);
+
+type CheckedSlot = (Arc<DriveSlot>, Arc<Mutex<()>>);
 
 impl Directories {
-    /// Sets the slots. Only the first call has an effect.
-    pub(super) fn set(&self, slots: &[Arc<DriveSlot>]) {
-        self.0.get_or_init(|| slots.iter().map(|slot| (slot.clone(), Arc::default())).collect());
+    /// Sets the slots of an erasure set. Only the first call has an effect.
+    pub(super) fn set(&self, set: SetId, slots: &[Arc<DriveSlot>]) {
+        let mut sets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        sets.entry(set).or_insert_with(|| slots.iter().map(|slot| (slot.clone(), Arc::default())).collect());
     }
 
-    /// Returns the slots whose online drives are not known to be in place.
-    async fn check(&self) -> Vec<(usize, Content)> {
-        let checks = self.0.get().into_iter().flatten().map(async |(slot, checking)| {
+    /// Returns the slots of a set whose online drives are not known to be in place.
+    async fn check(&self, set: SetId) -> Vec<(usize, Content)> {
+        let slots = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&set).cloned().unwrap_or_default();
+        let checks = slots.iter().map(async |(slot, checking)| {
             let incarnation = slot.incarnation().filter(|_| slot.health().offline.is_none())?;
             let holds = async {
                 // The lock keeps a hung disk from blocking more than one thread.
@@ -180,25 +206,43 @@ impl Objects {
 
     /// Returns how safe the data is, apart from the writes of the last `recent`.
     pub fn redundancy_apart_from(&self, recent: Duration) -> Redundancy {
-        assess(&self.evidence(recent))
+        self.of_store(self.0.sets.in_use().iter().map(|set| assess(&self.evidence(set, recent))).collect())
+    }
+
+    pub(super) fn redundancy_of(&self, set: &ErasureSet) -> Redundancy {
+        assess(&self.evidence(set, RECENT_WRITES))
+    }
+
+    fn of_store(&self, mut sets: Vec<Redundancy>) -> Redundancy {
+        let parity = sets.iter().map(|set| set.parity).min().unwrap_or(0);
+        sets.extend(self.pools_problem().map(|why| Redundancy { reason: Some(why), parity, ..Redundancy::default() }));
+        worst(&sets)
     }
 
     /// Returns how safe the data is, after checking that each drive's directory still holds the drive.
     pub async fn check_redundancy(&self) -> Redundancy {
-        let absent = self.0.directories.check().await;
-        let mut evidence = self.evidence(RECENT_WRITES);
-        for (slot, content) in absent {
-            evidence.drives[slot] = content;
-        }
-        assess(&evidence)
+        let checks = self.0.sets.in_use().into_iter().map(async |set| {
+            let absent = self.0.directories.check(set.id).await;
+            let mut evidence = self.evidence(&set, RECENT_WRITES);
+            for (slot, content) in absent {
+                evidence.drives[slot] = content;
+            }
+            assess(&evidence)
+        });
+        self.of_store(join_all(checks.collect::<Vec<_>>()).await)
     }
 
-    fn evidence(&self, recent: Duration) -> Evidence {
-        let set = &self.0.set;
+    fn evidence(&self, set: &ErasureSet, recent: Duration) -> Evidence {
         // Evidence moves from a write to the lag of a drive, and from there to the list. It is read in the same order.
         let has_overdue_write = set.misses.has_write_older_than(recent) && !planted::has(Planted::InFlightIgnored);
         let drives = set.drives.iter().map(|drive| content(&**drive, || set.misses.lag(drive.slot()).lag, recent));
-        Evidence { quorum: set.quorum, drives: drives.collect(), damage: self.0.damage.counts(), has_overdue_write }
+        Evidence {
+            first_drive: set.drive_number(0),
+            quorum: set.quorum,
+            drives: drives.collect(),
+            damage: self.0.damage.counts(set.id),
+            has_overdue_write,
+        }
     }
 }
 
@@ -211,7 +255,7 @@ mod tests {
     fn evidence(absent: &[Content], damage: &[(Damage, u64)]) -> Evidence {
         let drives = absent.iter().copied().chain([Complete; 8]).take(8).collect();
         let damage = Some(damage.iter().copied().collect());
-        Evidence { quorum: Quorum { n: 8, k: 4 }.into(), drives, damage, has_overdue_write: false }
+        Evidence { first_drive: 0, quorum: Quorum { n: 8, k: 4 }.into(), drives, damage, has_overdue_write: false }
     }
 
     fn verdict(evidence: &Evidence) -> (Option<u32>, String) {
@@ -248,7 +292,12 @@ mod tests {
 
     #[test]
     fn a_store_without_parity_is_not_full_while_a_version_is_lost() {
-        let single = Evidence { quorum: Quorum { n: 1, k: 1 }.into(), drives: vec![Complete], ..evidence(&[], &[]) };
+        let single = Evidence {
+            first_drive: 0,
+            quorum: Quorum { n: 1, k: 1 }.into(),
+            drives: vec![Complete],
+            ..evidence(&[], &[])
+        };
         assert!(assess(&single).is_full());
         assert!(!assess(&Evidence { damage: Some([(Damage::Lost, 1)].into()), ..single }).is_full());
     }

@@ -7,13 +7,17 @@
 //! - `hedge` keeps slow drives from delaying a request.
 //! - `admission` refuses writes that cannot reach a quorum, and `withdraw` takes back those that missed it.
 //! - `nodes` has what differs if the drives are on several nodes, and `inherited` decides the writes of earlier primaries.
+//! - `across` and `union` deal with versions of the same key in other sets, and `capacity` measures the space.
+//! - `staging` keeps new data safe on nodes with low parity.
 //! - `blob` writes, reads and rebuilds object data.
 //! - `backpressure`, `flags`, `misses` and `pins` track the operations that are in flight.
 //! - `faults` passes the damage that reads meet to the healer, and `changed` the versions that change while it works.
+pub(super) mod across;
 mod admission;
 mod backpressure;
 pub(super) mod ballot;
 pub(super) mod blob;
+mod capacity;
 mod changed;
 pub(super) mod faults;
 mod flags;
@@ -23,16 +27,21 @@ mod join;
 mod logs;
 pub(super) mod misses;
 mod nodes;
-mod older;
-mod pins;
+pub(super) mod older;
+pub(super) mod pins;
 pub(super) mod resolve;
 pub(super) mod scan;
+mod staging;
+pub(super) mod union;
 pub(super) mod withdraw;
 
 use crate::clock::HlcClock;
-use crate::drive::Count;
 use crate::drive::interface::StoreDrive;
+use crate::drive::{Count, DriveSlot};
 use crate::erasure::code::{self, Code};
+use crate::feed::backlog::QuietSpans;
+use crate::feed::sets::SetId;
+use crate::feed::sightings::Sightings;
 use crate::metrics::Metrics;
 use crate::quorum::{Quorum, SetQuorum};
 use crate::record::{BucketId, Record};
@@ -46,10 +55,10 @@ use futures::FutureExt;
 use futures::future::join_all;
 use misses::Misses;
 use pins::Pins;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 use withdraw::SharedOutcomes;
 
@@ -65,6 +74,9 @@ const COUNT_WAIT_MAX_MILLIS: u64 = 250;
 
 /// The drives that share one erasure code and one quorum, and the state of the operations that are in flight on them.
 pub(crate) struct ErasureSet {
+    pub(crate) id: SetId,
+    /// The drives again, if they can be replaced and healed. Otherwise it is empty.
+    pub(crate) slots: Vec<Arc<DriveSlot>>,
     /// The set's drives, indexed by slot.
     pub(super) drives: Vec<Arc<dyn StoreDrive>>,
     pub(crate) quorum: SetQuorum,
@@ -102,6 +114,13 @@ pub(crate) struct ErasureSet {
     pub(super) backpressure: Backpressure,
     /// Bounds the bytes kept for slow drives, in KiB.
     stragglers: Arc<Semaphore>,
+    last_capacity: capacity::LastCapacity,
+    /// Recently delivered changes, used to suppress duplicates.
+    sightings: Mutex<Sightings>,
+    /// Log ranges that are known to contain no backlog for a reader.
+    quiet: Mutex<QuietSpans>,
+    /// Notified when the set's damaged versions may have been restored or deleted.
+    pub(super) review: Notify,
 }
 
 /// Whether all drives are present, and none has ever stored anything.
@@ -117,6 +136,12 @@ impl ErasureSet {
         let started_at = drives.iter().map(|d| d.ceiling()).fold(Ballot::from_millis(clock.now_millis()), Ballot::max);
         ErasureSet {
             quorum: quorum.into(),
+            id: SetId::FIRST,
+            slots: Vec::new(),
+            last_capacity: Default::default(),
+            sightings: Mutex::default(),
+            quiet: Mutex::default(),
+            review: Notify::new(),
             nodes: None,
             code: Code::new(quorum.k, parity).map(Arc::new),
             clock,
@@ -137,6 +162,27 @@ impl ErasureSet {
             stragglers: Arc::new(Semaphore::new(STRAGGLERS_KIB)),
             drives,
         }
+    }
+
+    /// Creates a set whose drives can be replaced.
+    pub(super) fn in_slots(slots: Vec<Arc<DriveSlot>>, parity: usize, clock: HlcClock, metrics: Arc<Metrics>) -> Self {
+        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn StoreDrive>).collect();
+        ErasureSet { slots, ..ErasureSet::new(drives, parity, clock, metrics) }
+    }
+
+    /// Gives the set its place in a store, and the pins that all of the store's sets share.
+    pub(super) fn in_pool(self, id: SetId, pins: Pins) -> Self {
+        ErasureSet { id, pins, ..self }
+    }
+
+    /// Returns the number by which reports and logs know the drive in a slot.
+    pub(crate) fn drive_number(&self, slot: usize) -> usize {
+        self.id.first_drive(self.drives.len()) + slot
+    }
+
+    /// Returns the name of a background worker of which each set has one.
+    pub(crate) fn worker_name(&self, job: &str) -> String {
+        if self.id == SetId::FIRST { job.to_owned() } else { format!("{job}/{}.{}", self.id.pool, self.id.index) }
     }
 
     /// Returns the drive set's current epoch, a counter that increases when a new drive joins. An operation reads it at

@@ -3,22 +3,21 @@ pub(crate) mod document;
 pub(crate) mod secret;
 mod turns;
 
-use super::set::ErasureSet;
+use super::pools::Sets;
 use crate::version::Origin;
 use std::sync::Arc;
 use turns::Turns;
 
 /// Reads and writes the system objects of a store.
 pub(crate) struct SystemObjects {
-    /// The erasure set that holds the system objects.
-    pub(super) set: Arc<ErasureSet>,
+    pub(super) sets: Arc<Sets>,
     origin: Origin,
     /// Serializes concurrent requests that need the same change to a system object.
     pub(super) turns: Turns,
 }
 
 impl SystemObjects {
-    pub(super) fn new(set: Arc<ErasureSet>, origin: Origin) -> Self {
-        SystemObjects { set, origin, turns: Turns::default() }
+    pub(super) fn new(sets: Arc<Sets>, origin: Origin) -> Self {
+        SystemObjects { sets, origin, turns: Turns::default() }
     }
 }

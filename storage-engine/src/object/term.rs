@@ -1,17 +1,18 @@
 //! The object layer of a store that spans several nodes. Each primary creates a new one, so no cache survives a takeover.
 use super::Objects;
 use super::cluster::{ClusterReport, ClusterView};
+use super::pools::{Pool, SetId, Sets};
 use super::set::ErasureSet;
 use crate::clock::HlcClock;
 use crate::drive::DriveSlot;
-use crate::drive::interface::StoreDrive;
+use crate::drive::interface::DriveMirror;
 use crate::drive::planted::{self, Planted};
 use crate::drive::superblock::FIRST_CLUSTER_EPOCH;
 use crate::quorum::SetQuorum;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The drives of all nodes, as one primary or one read-only node uses them.
+/// The drives of one erasure set on all its nodes, as one primary or one read-only node uses them.
 #[derive(Clone)]
 pub struct Term {
     pub slots: Vec<Arc<DriveSlot>>,
@@ -26,15 +27,23 @@ impl Objects {
     /// Creates the object layer for `term`. It shares this one's clock, origin, metrics, master keys, tiers and view of the
     /// nodes, and nothing that was read from drives.
     pub fn for_term(&self, term: &Term) -> Objects {
-        let drives: Vec<_> = term.slots.iter().map(|slot| slot.clone() as Arc<dyn StoreDrive>).collect();
-        let ceiling = drives.iter().map(|drive| drive.ceiling()).max().unwrap_or_default();
+        self.for_pools(&[Pool { id: SetId::FIRST.pool, sets: vec![term.clone()] }])
+    }
+
+    /// Creates the object layer like [`Objects::for_term`], over at least one pool. All sets have the same epoch.
+    pub fn for_pools(&self, pools: &[Pool<Term>]) -> Objects {
+        let slots = pools.iter().flat_map(|pool| &pool.sets).flat_map(|term| &term.slots);
+        let ceiling = slots.map(|slot| slot.ceiling()).max().unwrap_or_default();
         let mut clock = HlcClock::new(self.0.clock.wall_clock(), ceiling);
-        if let Some(epoch) = term.epoch.filter(|_| !planted::has(Planted::EqualBallots)) {
+        if let Some(epoch) = pools[0].sets[0].epoch.filter(|_| !planted::has(Planted::EqualBallots)) {
             clock = clock.in_term(epoch / FIRST_CLUSTER_EPOCH);
         }
-        let set = ErasureSet::new(drives, term.quorum.n - term.quorum.k, clock, self.0.metrics.clone());
-        let set = set.across_nodes(term.quorum, term.epoch, term.local_slots.clone());
-        let objects = Objects::with_set(set, self.0.origin.clone());
+        let open = |_, Term { slots, quorum, epoch, local_slots }| {
+            let set = ErasureSet::in_slots(slots, quorum.n - quorum.k, clock.clone(), self.0.metrics.clone());
+            set.across_nodes(quorum, epoch, local_slots)
+        };
+        let sets = Sets::new(pools.iter().map(|pool| pool.clone().map(open)).collect());
+        let objects = Objects::with_sets(sets, self.0.origin.clone());
         objects.keys().copy_from(self.keys());
         objects.set_tiers(self.0.tiers.all());
         if let Some(connector) = self.0.migrations.connector.get() {
@@ -48,7 +57,7 @@ impl Objects {
 
     /// Whether the term must end, because a write of an earlier one was adopted that the caches may have missed (rule 39).
     pub fn has_stale_caches(&self) -> bool {
-        self.0.set.has_stale_caches()
+        self.0.sets.view().in_use().any(|set| set.has_stale_caches())
     }
 
     /// Sets the view of the store's nodes. Only the first call has an effect.

@@ -50,7 +50,7 @@ async fn get(objects: &Objects, id: Option<VersionId>) -> Result<Vec<u8>, Error>
 
 async fn record(objects: &Objects) -> Record {
     let bucket = objects.bucket("bucket").await.expect("it was made");
-    objects.0.set.read_latest(bucket.id, "k").await.expect("a read quorum").expect("it was written").into_record()
+    objects.0.sets.read_latest(bucket.id, "k").await.expect("a read quorum").expect("it was written").into_record()
 }
 /// Waits until every drive holds the latest version of the key.
 async fn until_all_hold_it(set: &Set, objects: &Objects) {

@@ -15,8 +15,8 @@ pub use copy::{ColdCopy, Restore};
 pub use keeper::TierKeeper;
 
 use super::bucket::Buckets;
+use super::pools::Sets;
 use super::problems::LastErrors;
-use super::set::ErasureSet;
 use super::system::SystemObjects;
 use super::{Error, Objects};
 use crate::lifecycle::Lifecycle;
@@ -40,7 +40,7 @@ pub trait Tier: Send + Sync + 'static {
 
 /// The storage tiers that are configured for a store, and the data that has been moved to them.
 pub(crate) struct Tiers {
-    set: Arc<ErasureSet>,
+    sets: Arc<Sets>,
     system: Arc<SystemObjects>,
     buckets: Arc<Buckets>,
     by_class: OnceLock<BTreeMap<String, Arc<dyn Tier>>>,
@@ -49,9 +49,9 @@ pub(crate) struct Tiers {
 }
 
 impl Tiers {
-    pub(super) fn new(set: Arc<ErasureSet>, system: Arc<SystemObjects>, buckets: Arc<Buckets>) -> Self {
+    pub(super) fn new(sets: Arc<Sets>, system: Arc<SystemObjects>, buckets: Arc<Buckets>) -> Self {
         let (by_class, restores, troubles) = Default::default();
-        Tiers { set, system, buckets, by_class, restores, troubles }
+        Tiers { sets, system, buckets, by_class, restores, troubles }
     }
 
     pub(super) fn all(&self) -> BTreeMap<String, Arc<dyn Tier>> {

@@ -5,6 +5,7 @@
 //! so it does not blame its drives.
 mod verdict;
 
+use super::set::ErasureSet;
 use crate::drive::deadline::{Responsiveness, WatchedDrive};
 use crate::drive::interface::{DriveMirror, DriveRequests, StoreDrive};
 use crate::drive::{DriveSlot, HealingStage};
@@ -19,11 +20,15 @@ use verdict::{DriveRecord, Sample};
 
 /// The unit of all drive deadlines.
 const TICK: Duration = Duration::from_millis(100);
+const WORKER: &str = "drive-deadlines";
 
 /// The background task that enforces the deadlines of a set's drives. Without it, requests wait for as long as a drive takes.
 pub struct Watchdog {
     quorum: SetQuorum,
     tick: Duration,
+    name: String,
+    /// The number by which logs know the drive in slot 0.
+    first_drive: usize,
     slots: Vec<WatchedSlot>,
     /// What is known about the drive in each slot.
     records: Vec<DriveRecord>,
@@ -45,9 +50,16 @@ impl Watchdog {
         Watchdog {
             quorum: Quorum { n: slots.len(), k: slots.len() - parity }.into(),
             tick: TICK,
+            name: WORKER.to_owned(),
+            first_drive: 0,
             records: vec![DriveRecord::default(); slots.len()],
             slots: slots.into_iter().map(watched).collect(),
         }
+    }
+
+    pub(crate) fn of_set(set: &ErasureSet) -> Watchdog {
+        let watchdog = Watchdog::new(set.slots.clone(), set.quorum.n - set.quorum.k).with_quorum(set.quorum);
+        Watchdog { name: set.worker_name(WORKER), first_drive: set.drive_number(0), ..watchdog }
     }
 
     /// Sets the quorum of a set that spans several nodes.
@@ -62,7 +74,7 @@ impl Watchdog {
 
     /// Watches the drives until the future is dropped.
     pub async fn run(mut self) {
-        let worker = Worker::start("drive-deadlines");
+        let worker = Worker::start_temporary(&self.name);
         loop {
             worker.sync_pass(|| self.step());
             sleep(self.tick).await;
@@ -75,7 +87,7 @@ impl Watchdog {
         let probes = verdict::step(&mut self.records, &samples, self.quorum);
         for ((slot, record), probe) in self.slots.iter_mut().zip(&self.records).zip(probes) {
             let Some(drive) = slot.drive.clone() else { continue };
-            slot.apply(&drive, record.responsiveness(self.tick));
+            slot.apply(&drive, self.first_drive, record.responsiveness(self.tick));
             if let Some(probe) = probe {
                 #[allow(clippy::disallowed_methods)] // at most one for each drive
                 let task = tokio::spawn(async move { drive.probe(probe).await.is_ok() });
@@ -107,11 +119,11 @@ impl WatchedSlot {
         }
     }
 
-    fn apply(&mut self, watched: &WatchedDrive, new: Responsiveness) {
+    fn apply(&mut self, watched: &WatchedDrive, first_drive: usize, new: Responsiveness) {
         if new == self.applied {
             return;
         }
-        let (old, drive) = (std::mem::replace(&mut self.applied, new.clone()), self.slot.slot());
+        let (old, drive) = (std::mem::replace(&mut self.applied, new.clone()), first_drive + self.slot.slot());
         if old.hung.is_some() != new.hung.is_some() {
             // Before the drive is online again, so that it never appears to be in sync.
             self.slot.note_miss(HealingStage::CatchingUp);

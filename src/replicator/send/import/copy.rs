@@ -102,6 +102,7 @@ impl Transfer {
             (Step::Copy(version), Some((wanted, birth))) if birth.kind == VersionKind::Object => {
                 let size = birth.size_bytes;
                 let layout = PieceLayout::about(size, PIECE_BYTES).filter(|_| size > WHOLE_BYTES_MAX);
+                let layout = layout.map(|layout| layout.for_key(&version.key));
                 let admission = async {
                     if layout.is_none() {
                         self.limits.pass(weight_of(wanted)).await;

@@ -37,7 +37,7 @@ async fn interrupt_write(
 }
 
 /// Checks all invariants on a new primary, while only the node `down` is off.
-async fn check_without(cluster: &mut Cluster, down: usize, key: Key) -> Verdict {
+pub async fn check_without(cluster: &mut Cluster, down: usize, key: Key) -> Verdict {
     cluster.power_cut(down, Loss::None);
     cluster.network.repair();
     for node in (0..NODES).filter(|node| *node != down) {
@@ -203,6 +203,7 @@ macro_rules! finds {
         }
     )*};
 }
+pub(crate) use finds;
 
 finds! {
     finds_reads_that_are_not_fenced: UnfencedReads, recreate_a_cached_bucket(false) => NotLinearizable;

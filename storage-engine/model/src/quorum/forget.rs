@@ -24,7 +24,7 @@ pub struct DeletedVersion {
 /// Whether a version is deleted and no longer visible. A delete marker is a visible version, except in the system
 /// bucket, where it marks a deleted system object.
 pub fn is_deleted(bucket: BucketId, version: &Version) -> bool {
-    version.purged().is_some() || (bucket == BucketId::SYSTEM && version.is_delete_marker())
+    version.purged().is_some() || version.is_stub() || (bucket == BucketId::SYSTEM && version.is_delete_marker())
 }
 
 impl KeyView {
@@ -40,7 +40,7 @@ impl KeyView {
         // A permanent delete applies to all write attempts of its version. Each null version is checked separately.
         let is_over = match id.is_null() {
             true => held().all(|r| is_deleted(bucket, &r.version)),
-            false => held().next().is_none() || self.tombstoned(id),
+            false => held().all(|r| r.version.is_stub()) || self.tombstoned(id),
         };
         is_low && is_over
     }

@@ -250,7 +250,7 @@ pub fn decide(view: &KeyView, context: &DriveContext, request: &DriveRequest) ->
         DriveOp::Join { version, pending_since, passed, traceparent } => {
             let mut record = Record::new(request.bucket, components(version), NO_BIRTH);
             (record.pending_since, record.traceparent) = (*pending_since, traceparent.clone());
-            if context.place > *passed {
+            if context.place > *passed && !view.records.iter().any(|r| r.id() == version.id && r.is_moved()) {
                 // The version waits for a consumer already: it keeps its age, and its trace if the change has none.
                 let since = view.pending_since(version.id);
                 record.pending_since = since.map_or(*pending_since, |since| since.min(*pending_since));
@@ -278,6 +278,9 @@ fn accept(view: &KeyView, context: &DriveContext, record: &EncodedRecord, shards
         return Decision::answer(DriveVerdict::Aborted);
     }
     if let Some(held) = view.held(id, ballot) {
+        if held.is_staged() && ballot < context.promise.max(context.ceiling_at_start) {
+            return Decision::answer(DriveVerdict::Stale { max: floor(view, context) }); // rule 43
+        }
         // A reader may have forwarded it without the shard that comes with it here.
         return complete(view, held, record, shards).unwrap_or_else(|| Decision::answer(DriveVerdict::Ok));
     }
@@ -316,7 +319,7 @@ fn fence(view: &KeyView, context: &DriveContext, id: VersionId, ballot: Ballot) 
     if view.tombstoned(id) {
         return Decision::answer(DriveVerdict::Tombstoned);
     }
-    if held.is_some() {
+    if held.is_some_and(|r| !r.is_staged()) {
         return Decision::answer(DriveVerdict::Held { acked: false });
     }
     if view.has_forgotten(id, ballot) {
@@ -557,7 +560,7 @@ impl KeyView {
         let order = |r: &Record| r.version.birth.as_ref().map(|b| b.order.clone());
         let is_above =
             |r: &&EncodedRecord| r.id().is_null() && r.acked && r.ballot > record.ballot && order(r) > order(record);
-        record.id().is_null() && self.records.iter().any(|r| is_above(&r))
+        self.records.iter().any(|r| record.id().is_null() && is_above(&r) || r.acked && r.replaces_by_move(record))
     }
 
     /// Whether storing `record` would drop guards that protect a version held here: by another birth with the same id
@@ -675,6 +678,9 @@ impl KeyView {
     /// attempts as well). This keeps a null key that is often overwritten at a few records.
     fn supersede(&mut self, id: VersionId, ballot: Ballot) {
         if !id.is_null() {
+            if let Some(top) = self.records.iter().find(|r| r.ballot == ballot && r.id() == id).cloned() {
+                self.records.retain(|r| !top.replaces_by_move(r));
+            }
             return;
         }
         let order = |r: &Record| r.version.birth.as_ref().map(|b| b.order.clone());

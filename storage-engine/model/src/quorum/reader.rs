@@ -245,8 +245,7 @@ pub struct AttemptResolver {
     attempt: AttemptId,
     /// Order of the attempt if it is a null version.
     null_order: Option<Order>,
-    /// Drives that must hold record and shard before the record may be written forward: k for a record with bytes,
-    /// else one.
+    /// Drives that must hold record and shard before the record may be written forward.
     holders_needed: usize,
     has_bytes: bool,
     held: u64,
@@ -284,7 +283,7 @@ impl AttemptResolver {
     pub fn new(quorum: impl Into<SetQuorum>, epoch: u64, record: &Record) -> Self {
         let quorum = quorum.into();
         let has_bytes = !record.blobs.is_empty();
-        let holders_needed = if has_bytes { quorum.k } else { 1 };
+        let holders_needed = quorum.shards_to_copy(&record.blobs);
         let attempt = (record.id(), record.ballot);
         let born = record.version.birth.as_ref().filter(|_| attempt.0.is_null());
         AttemptResolver {
@@ -312,7 +311,7 @@ impl AttemptResolver {
         } else if view.tombstoned(self.attempt.0) {
             self.fate = Some(AttemptFate::Tombstoned);
         } else if let Some(held) = view.held(self.attempt.0, self.attempt.1) {
-            self.held |= 1 << slot;
+            self.held |= u64::from(!held.is_staged()) << slot;
             self.with_shard |= u64::from(held.missing & (1 << slot) == 0) << slot;
             if held.acked {
                 self.fate = Some(AttemptFate::Committed);
@@ -328,8 +327,20 @@ impl AttemptResolver {
         self.fate()
     }
 
-    /// Whether the drive holds a committed null version above this null attempt.
+    fn is_at_or_below(&self, other: &Record) -> bool {
+        self.null_order.as_ref() <= other.version.birth.as_ref().map(|birth| &birth.order)
+    }
+
+    /// Whether the drive holds a committed null version above this null attempt, or a later move of the attempt's version.
     fn is_hidden(&self, view: &KeyView) -> bool {
+        let (id, ballot) = self.attempt;
+        if view
+            .records
+            .iter()
+            .any(|r| r.acked && r.id() == id && r.ballot > ballot && r.is_moved() && self.is_at_or_below(r))
+        {
+            return true;
+        }
         let Some(mine) = &self.null_order else { return false };
         let above = |r: &&EncodedRecord| r.version.birth.as_ref().is_some_and(|b| b.order > *mine);
         view.records.iter().filter(|r| r.id().is_null() && r.acked).any(|r| above(&r))
@@ -405,7 +416,7 @@ impl AttemptResolver {
     pub fn challenge(&self, answered: usize) -> Challenge {
         let (held, with_shard) = (self.held.count_ones() as usize, self.with_shard.count_ones() as usize);
         let refusable = answered.saturating_sub(held) >= self.quorum.read();
-        if with_shard < self.holders_needed || (self.has_bytes && refusable) || self.withdrawn != 0 {
+        if held == 0 || with_shard < self.holders_needed || (self.has_bytes && refusable) || self.withdrawn != 0 {
             Challenge::Fence
         } else {
             Challenge::Forward

@@ -3,6 +3,7 @@
 //! An interrupted transfer resumes by sending only the missing chunks. `object/replica/pieces.rs` stores them.
 use super::tag;
 use crate::object::PieceLayout;
+use crate::object::pools::KeyHash;
 use crate::version::order::version_id;
 use crate::version::{Version, VersionId};
 use crate::wire::{self, Fields};
@@ -80,15 +81,19 @@ fn put_version(f: &mut Fields, id: VersionId, layout: PieceLayout) {
 fn put_layout(f: &mut Fields, layout: PieceLayout) {
     f.put(tag::SIZE_BYTES, &layout.size_bytes());
     f.put(tag::PIECE_BYTES, &layout.piece_bytes());
+    f.put_some(tag::KEY_HASH, &layout.key_hash.map(|hash| hash.0));
     f.put_some(tag::ENCRYPTED, &layout.is_encrypted.then_some(true));
 }
 
 fn take_layout(f: &mut Fields) -> Result<PieceLayout, wire::Error> {
     let (size, piece) = (f.need(tag::SIZE_BYTES)?, f.need(tag::PIECE_BYTES)?);
     let is_encrypted = f.take(tag::ENCRYPTED)?.unwrap_or_default();
-    PieceLayout::new(size, piece).map(|layout| layout.encrypted(is_encrypted)).ok_or_else(|| {
-        wire::Error::Malformed(format!(
-            "invalid transfer layout: {size} bytes cannot be split into chunks of {piece} bytes"
-        ))
-    })
+    let key_hash = f.take(tag::KEY_HASH)?.map(KeyHash);
+    PieceLayout::new(size, piece).map(|layout| layout.encrypted(is_encrypted).with_key_hash(key_hash)).ok_or_else(
+        || {
+            wire::Error::Malformed(format!(
+                "invalid transfer layout: {size} bytes cannot be split into chunks of {piece} bytes"
+            ))
+        },
+    )
 }

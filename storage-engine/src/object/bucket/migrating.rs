@@ -43,7 +43,7 @@ impl Objects {
 
     async fn check_empty(&self, bucket: &Bucket) -> Result<(), Error> {
         let any = ListQuery { limit: 1, versions: true, ..ListQuery::default() };
-        if list_versions(&self.0.set, bucket.id, any).await?.entries.is_empty() {
+        if list_versions(&self.0.sets, bucket.id, any).await?.entries.is_empty() {
             return Ok(());
         }
         Err(Error::Conflict(format!(

@@ -121,7 +121,7 @@ impl Objects {
         let deadline = Instant::now() + FIRST_COUNT_WAIT_MAX;
         let mut all = Vec::new();
         for (bucket, ledger) in buckets.into_iter().zip(ledgers) {
-            let Usage { objects, mut bytes } = self.0.set.count(bucket.id).into();
+            let Usage { objects, mut bytes } = self.0.sets.count(bucket.id).into();
             if let Some(ledger) = ledger {
                 let counted = ledger.uploads.last_bytes(deadline).await;
                 bytes += counted
@@ -139,7 +139,7 @@ impl Objects {
         if ledger.uploads.needs_count() {
             let (system, ledger, id) = (self.0.system.clone(), ledger.clone(), bucket.id);
             // If the count fails, the next call starts another one.
-            self.0.set.background(0, async move { drop(ledger.uploads.bytes(&system, id).await) });
+            self.0.sets.first().background(0, async move { drop(ledger.uploads.bytes(&system, id).await) });
         }
         Some(ledger)
     }

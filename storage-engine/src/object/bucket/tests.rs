@@ -41,7 +41,7 @@ async fn only_a_bucket_without_live_versions_is_deleted_and_its_successor_is_emp
 
     let mut purge = Version::blank("k", marker.id());
     purge.purges = Stamp::new(Hlc::from_millis(1), Origin::new("here")).into();
-    objects.0.set.join_components(bucket.id, purge, |_| 0).await.unwrap();
+    objects.0.sets.first().join_components(bucket.id, purge, |_| 0).await.unwrap();
     objects.delete_bucket("abc").await.unwrap();
     assert!(matches!(objects.bucket("abc").await, Err(Error::NoSuchBucket(_))));
     assert!(matches!(objects.delete_bucket("abc").await, Err(Error::NoSuchBucket(_))));

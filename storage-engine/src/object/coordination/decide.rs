@@ -205,7 +205,7 @@ impl Objects {
             test: Some(&test),
             traceparent,
         };
-        match self.0.set.write(draft).await {
+        match self.0.sets.write(draft).await {
             Ok(record) => {
                 let birth = record.version.birth.expect("a proposed version has a creation record");
                 Ok(Verdict::Made(birth.order, birth.base))
@@ -220,7 +220,7 @@ impl Objects {
         let id = order.version_id;
         loop {
             let version =
-                self.0.set.read_one(bucket.id, key, id).await?.map(|(record, _)| record.into_record().version);
+                self.0.sets.read_one(bucket.id, key, id).await?.map(|(record, _)| record.into_record().version);
             let is_here = |it: Version| it.birth.map_or(!it.purges.is_empty(), |birth| birth.order >= *order);
             if version.is_some_and(is_here) || self.0.packs.packed(bucket, key, id, Some(order.hlc)).await?.is_some() {
                 return Ok(true);

@@ -134,7 +134,7 @@ impl Objects {
     /// Returns the order of the key's latest version, if this site wrote it and `link` may not have delivered it yet.
     async fn undelivered(&self, bucket: &Bucket, key: &str, link: &Target) -> Result<Option<Order>, Error> {
         let passed_millis = self.0.coordinator.links.passed(&link.id).map_or(0, |barrier| barrier.millis);
-        let latest = self.0.set.read_latest(bucket.id, key).await?;
+        let latest = self.0.sets.read_latest(bucket.id, key).await?;
         let order = latest.and_then(|record| Some(record.version.birth.as_ref()?.order.clone()));
         Ok(order.filter(|it| it.origin == self.0.origin && it.hlc.millis() + DATED_EARLY_MILLIS > passed_millis))
     }

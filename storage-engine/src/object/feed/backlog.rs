@@ -2,9 +2,14 @@
 //! compute their lag from it.
 //!
 //! For a long backlog, the oldest part is counted and the rest is estimated.
+use super::end::Resumed;
 use crate::feed::backlog::QuietSpan;
+use crate::feed::cursor::Position;
 use crate::feed::{Backlog, Cursor, Interest};
+use crate::object::set::ErasureSet;
 use crate::object::{Error, Objects};
+use crate::record::{BucketId, Record};
+use futures::future::try_join_all;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -25,43 +30,60 @@ impl Objects {
     /// Fails if `cursor` has expired ([`Error::Expired`]), too few drives answer, or the bucket does not exist.
     pub async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error> {
         let bucket = self.bucket(bucket).await?.id;
-        let store = &self.0;
-        let start = store.set.position(cursor)?;
-        let reader = (bucket, interest.clone());
-        let known = store.feed.quiet().covering(&reader, &start).unwrap_or_else(|| QuietSpan::empty(&start));
-        let QuietSpan { from, to: begin, asked_at } = known.for_reader_at(&start, &store.set.heads());
-        let mut ask_all = asked_at.is_none_or(|at| at.elapsed() >= RECHECK);
-        let asked_at = asked_at.filter(|_| !ask_all).or_else(|| Some(Instant::now()));
-        let mut position = begin.clone();
-        let (mut backlog, mut counted) = (Backlog::default(), BTreeSet::new());
-        loop {
-            let tails = store.set.tails(bucket, &position, &store.set.heads(), ENTRIES_MAX, ask_all).await?;
-            ask_all = false;
-            let sightings = store.feed.sightings();
-            for logged in tails.iter().flat_map(|t| &t.entries).filter(|l| interest.covers(&l.record.version)) {
-                let record = &logged.record;
-                let name = (record.key().to_owned(), record.id());
-                if !counted.contains(&name) && !sightings.is_past(bucket, &record.version, &start) {
-                    counted.insert(name);
-                    backlog.add(&record.version, record.pending_since);
-                }
+        let Resumed { positions, rest } = Resumed::new(&*self.0.sets.ready().await?, cursor)?;
+        let has_pools = positions.len() > 1 || !rest.retired.is_empty();
+        let parts = positions
+            .iter()
+            .map(|(set, start)| backlog_in(set, bucket, start.clone(), interest, has_pools && rest.first_rounds > 0));
+        Ok(try_join_all(parts.collect::<Vec<_>>()).await?.into_iter().fold(Backlog::default(), Backlog::and))
+    }
+}
+
+async fn backlog_in(
+    set: &ErasureSet,
+    bucket: BucketId,
+    start: Position,
+    interest: &Interest,
+    with_moved: bool,
+) -> Result<Backlog, Error> {
+    let counts = |record: &Record| {
+        !record.version.is_stub() && (with_moved || !record.is_moved()) && interest.covers(&record.version)
+    };
+    let reader = (bucket, interest.clone());
+    // Another reader may have found a span quiet because it skips the versions that have moved there.
+    let known =
+        set.quiet().covering(&reader, &start).filter(|_| !with_moved).unwrap_or_else(|| QuietSpan::empty(&start));
+    let QuietSpan { from, to: begin, asked_at } = known.for_reader_at(&start, &set.heads());
+    let mut ask_all = asked_at.is_none_or(|at| at.elapsed() >= RECHECK);
+    let asked_at = asked_at.filter(|_| !ask_all).or_else(|| Some(Instant::now()));
+    let mut position = begin.clone();
+    let (mut backlog, mut counted) = (Backlog::default(), BTreeSet::new());
+    loop {
+        let tails = set.tails(bucket, &position, &set.heads(), ENTRIES_MAX, ask_all).await?;
+        ask_all = false;
+        let sightings = set.sightings();
+        for logged in tails.iter().flat_map(|t| &t.entries).filter(|l| counts(&l.record)) {
+            let record = &logged.record;
+            let name = (record.key().to_owned(), record.id());
+            if !counted.contains(&name) && !sightings.is_past(bucket, &record.version, &start) {
+                counted.insert(name);
+                backlog.add(&record.version, record.pending_since);
             }
-            drop(sightings);
-            tails.iter().for_each(|tail| position.set(tail.slot, tail.through));
-            if backlog.versions == 0 {
-                let span = QuietSpan { from: from.clone(), to: position.clone(), asked_at };
-                store.feed.quiet().insert(reader.clone(), span);
-            }
-            if tails.iter().all(|t| t.entries.len() < ENTRIES_MAX) {
-                return Ok(backlog);
-            }
-            if backlog.versions > 0 {
-                let passed = tails.iter().map(|t| t.through - begin.place(t.slot)).sum();
-                let left =
-                    tails.iter().map(|t| store.set.drives[t.slot].head().borrow().saturating_sub(t.through)).sum();
-                backlog.extrapolate(passed, left);
-                return Ok(backlog);
-            }
+        }
+        drop(sightings);
+        tails.iter().for_each(|tail| position.set(tail.slot, tail.through));
+        if backlog.versions == 0 {
+            let span = QuietSpan { from: from.clone(), to: position.clone(), asked_at };
+            set.quiet().insert(reader.clone(), span);
+        }
+        if tails.iter().all(|t| t.entries.len() < ENTRIES_MAX) {
+            return Ok(backlog);
+        }
+        if backlog.versions > 0 {
+            let passed = tails.iter().map(|t| t.through - begin.place(t.slot)).sum();
+            let left = tails.iter().map(|t| set.drives[t.slot].head().borrow().saturating_sub(t.through)).sum();
+            backlog.extrapolate(passed, left);
+            return Ok(backlog);
         }
     }
 }
@@ -95,7 +117,7 @@ mod tests {
         let own = Interest { made_at: Some(objects.0.origin.clone()), ..Interest::default() };
         let count = async || objects.backlog("bucket", None, &own).await.expect("a read quorum").versions;
         assert_eq!(count().await, 0);
-        let walked = objects.0.feed.quiet().spans().next().cloned();
+        let walked = objects.0.sets.first().quiet().spans().next().cloned();
         assert!(walked.expect("remembered").to.place(0) >= 2 * ENTRIES_MAX as Lsn);
         for n in 1..=2 {
             objects.put("bucket", "ours", NewObject::default(), body("bytes")).await.expect("W");

@@ -3,26 +3,20 @@
 //!
 //! `feed/merge.rs` decides what can be delivered, and `resolve` commits or aborts interrupted writes. The cursor never
 //! passes a change that has not been delivered, so the feed stalls while a change cannot be resolved.
-use super::Feed;
-use crate::drive::Lsn;
-use crate::feed::cursor::Position;
-use crate::feed::key_order::{self, Reach};
-use crate::feed::merge::{Decisions, DriveTail, MergedFeed, UndecidedChange, merge};
-use crate::feed::{Cursor, FeedBatch};
+use super::end::Resumed;
+use super::follow::Follower;
+use crate::feed::sets::StoreCursor;
+use crate::feed::{Cursor, FeedBatch, FeedEvent};
 use crate::object::{Bucket, Error, Objects};
 use crate::record::BucketId;
-use crate::version::{Hlc, Version};
-use futures::future::select_all;
+use crate::version::Hlc;
+use futures::future::{select_all, try_join_all};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Most changes in a batch; with records of a few KiB that is some MiB.
 const BATCH_MAX: usize = 1_000;
-
-/// How long a change may be without a write quorum before it is resolved. A commit takes milliseconds and its flag
-/// follows within 100 ms; resolving it earlier would abort writes under way.
-const GRACE: Duration = Duration::from_millis(150);
 
 /// Pause between the notification of a drive and reading all drives: a commit reaches them within about this time, so
 /// that one round reads it from all. It adds to the lag of a quiet feed; a busy one gets more changes per round.
@@ -57,7 +51,7 @@ impl Objects {
     ///
     /// # Errors
     /// As [`Objects::changes`].
-    pub(crate) async fn changes_in_order(
+    pub async fn changes_in_order(
         &self,
         name: &str,
         cursor: Option<&Cursor>,
@@ -78,72 +72,49 @@ impl Objects {
         if cursor.is_none() && packed_through.is_some() {
             return Err(Error::Expired);
         }
-        let batch = |events, position: &Position| FeedBatch {
+        let batch = |events, reader: &Reader| FeedBatch {
             events,
-            cursor: position.to_cursor(),
+            cursor: reader.cursor(),
             bucket: bucket.0.as_simple().to_string(),
         };
-        let store = &self.0;
-        let incarnations = || store.set.drives.iter().map(|drive| drive.incarnation());
-        let subscribe = || store.set.drives.iter().map(|drive| drive.head_of(bucket)).collect::<Vec<_>>();
-        let mut known: Vec<_> = incarnations().collect();
-        let mut position = store.set.position(cursor)?;
-        let mut notices = subscribe();
+        let mut pools = self.0.sets.changes();
+        let mut reader = self.reader(bucket, cursor).await?;
         let limit = limit.clamp(1, BATCH_MAX);
-        // Pages of the logs have a limit as well. It must not be the younger changes that are shown first.
-        let most = if in_order { usize::MAX } else { limit };
-        let mut waits_since: Option<Instant> = None;
         let mut asks_all = true;
         let mut report_at: Option<Instant> = None;
         loop {
-            // Changes after this line notify again; changes before it are at or below the heads read next.
-            notices.iter_mut().for_each(watch::Receiver::mark_unchanged);
-            let read_at = if in_order { store.clock.tick(Hlc::ZERO) } else { Hlc::ZERO };
-            let heads = store.set.heads();
-            let tails = store.set.tails(bucket, &position, &heads, limit, asks_all).await?;
-            let mut merged = store.feed.merge(bucket, &tails, &position, most, &Decisions::new());
-            let is_overdue = waits_since.is_some_and(|since| since.elapsed() >= GRACE);
-            let overdue = overdue(&merged.undecided, is_overdue, store.clock.now_millis());
-            if !overdue.is_empty() {
-                let decided = store.set.decide(bucket, overdue, merged.settled.is_empty()).await?;
-                merged = store.feed.merge(bucket, &tails, &position, most, &decided);
+            let was_first = reader.rest.first_rounds;
+            let events = self.next_events(&mut reader, limit, asks_all, in_order).await?;
+            if pools.has_changed().unwrap_or(false) {
+                // A pool that was not read may have older changes, or versions that have moved there.
+                pools.mark_unchanged();
+                (reader, asks_all) = (self.reader(bucket, cursor).await?, true);
+                continue;
             }
-            if in_order {
-                let has_no_tail = |slot: &usize| position.reads(*slot) && tails.iter().all(|tail| tail.slot != *slot);
-                let silent = (0..heads.len()).filter(|slot| heads[*slot] <= position.place(*slot)).filter(has_no_tail);
-                let (read_quorum, origin) = (store.set.quorum.read(), &store.origin);
-                let reach = Reach { heads: &heads, read_at, silent: silent.count(), read_quorum, origin };
-                key_order::keep(&mut merged, &tails, &reach);
+            let ends_round = reader.spans_pools && reader.rest.first_rounds < was_first;
+            if !events.is_empty() || (ends_round && reader.rest.first_rounds == 0) {
+                return Ok(batch(events, &reader));
             }
-            merged.places.iter().for_each(|(slot, lsn)| position.set(*slot, *lsn));
-            if !merged.settled.is_empty() {
-                return Ok(batch(merged.settled.into_iter().map(|s| s.event).collect(), &position));
-            }
-            let is_passed = |t: &DriveTail| t.entries.first().is_some_and(|e| e.lsn <= position.place(t.slot));
-            if report_at.is_none() && tails.iter().any(is_passed) {
+            if report_at.is_none() && reader.sets.iter().any(Follower::has_advanced) {
                 report_at = Some(Instant::now() + REPORT_DELAY);
             }
             let until_report = report_at.map(|at| at.saturating_duration_since(Instant::now()));
             if until_report.is_some_and(|left| left.is_zero()) {
-                return Ok(batch(Vec::new(), &position));
+                return Ok(batch(Vec::new(), &reader));
             }
-            let patience = match merged.undecided.is_empty() {
-                true => until_report.unwrap_or(RECHECK),
-                false => GRACE.saturating_sub(waits_since.get_or_insert_with(Instant::now).elapsed()),
-            };
-            if merged.undecided.is_empty() {
-                waits_since = None;
-            }
+            let undecided = reader.sets.iter_mut().filter_map(Follower::patience).min();
             // After a full page there may be more entries, which will not cause another notification.
-            let has_more = tails.iter().any(|t| t.entries.len() >= limit);
-            asks_all = if has_more && merged.undecided.is_empty() {
+            let has_more = ends_round || reader.sets.iter().any(|set| set.entries() >= limit);
+            asks_all = if has_more && undecided.is_none() {
                 false
             } else {
-                let moving = wait_for_change(&mut notices, patience);
+                let moving = wait_for_change(&mut reader.sets, undecided.or(until_report).unwrap_or(RECHECK));
                 tokio::pin!(moving);
+                let mut pools = pools.clone();
                 let has_moved = loop {
                     tokio::select! {
                         has_moved = &mut moving => break has_moved,
+                        _ = pools.changed() => break true,
                         // Some bucket has changed; that alone is no reason to read the logs.
                         _ = buckets.changed() => if self.bucket(name).await?.id != bucket {
                             return Err(Error::NoSuchBucket(name.to_owned()));
@@ -152,13 +123,53 @@ impl Objects {
                 };
                 !has_moved && until_report.is_none()
             };
-            // The log of a drive that has returned counts as backlog until it is read.
-            if incarnations().zip(&known).any(|(now, before)| now.is_some() && now != *before) {
-                known = incarnations().collect();
-                position = store.set.position(Some(&position.to_cursor()))?;
-                notices = subscribe();
+            if reader.sets.iter().any(Follower::has_new_drive) {
+                reader = self.reader(bucket, Some(&reader.cursor())).await?;
             }
         }
+    }
+
+    async fn reader(&self, bucket: BucketId, cursor: Option<&Cursor>) -> Result<Reader, Error> {
+        let Resumed { positions, rest } = Resumed::new(&*self.0.sets.ready().await?, cursor)?;
+        let mut sets: Vec<_> = positions.into_iter().map(|(set, at)| Follower::new(set, bucket, at)).collect();
+        let turn = self.0.feed.turn.fetch_add(1, Ordering::Relaxed) % sets.len();
+        sets.rotate_left(turn);
+        let spans_pools = !rest.retired.is_empty() || sets.iter().any(|it| it.set.id.pool != sets[0].set.id.pool);
+        Ok(Reader { sets, rest, spans_pools })
+    }
+
+    /// Reads a page of every log, and advances the reader past the events that it returns.
+    async fn next_events(
+        &self,
+        reader: &mut Reader,
+        limit: usize,
+        asks_all: bool,
+        in_order: bool,
+    ) -> Result<Vec<FeedEvent>, Error> {
+        let (store, Reader { sets, rest, spans_pools }) = (&self.0, reader);
+        let read_at = if in_order { store.clock.tick(Hlc::ZERO) } else { Hlc::ZERO };
+        try_join_all(sets.iter_mut().map(|set| set.read(limit, asks_all)).collect::<Vec<_>>()).await?;
+        let (mut room, mut busy) = (limit, sets.iter().filter(|set| set.entries() > 0).count());
+        for set in sets.iter_mut() {
+            // Pages of the logs have a limit as well. It must not be the younger changes that are shown first.
+            let most = if in_order { usize::MAX } else { room.div_ceil(busy.max(1)) };
+            room = room.saturating_sub(set.select(most).await?);
+            busy -= usize::from(set.entries() > 0);
+        }
+        if in_order {
+            let through = sets.iter_mut().map(|set| set.keep_order(read_at, &store.origin)).min();
+            if let Some(through) = through.filter(|_| *spans_pools) {
+                sets.iter_mut().for_each(|set| set.keep_until(through, &store.origin));
+            }
+        }
+        let mut events: Vec<_> = sets.iter_mut().flat_map(|set| set.advance(rest.first_rounds > 0)).collect();
+        if sets.len() > 1 {
+            events.sort_by_cached_key(|event| event.version.max_hlc());
+        }
+        if rest.first_rounds > 0 && sets.iter().all(Follower::is_at_end) {
+            rest.first_rounds = if *spans_pools { rest.first_rounds - 1 } else { 0 };
+        }
+        Ok(events)
     }
 
     /// Returns a cursor at the current end of a bucket's change feed. Changes acknowledged before the call lie before
@@ -168,39 +179,30 @@ impl Objects {
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`]: call again.
     pub async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
         self.bucket(bucket).await?;
-        Ok(self.0.set.end().to_cursor())
+        Ok(self.end())
     }
 }
 
-impl Feed {
-    fn merge(
-        &self,
-        bucket: BucketId,
-        tails: &[DriveTail],
-        position: &Position,
-        limit: usize,
-        decided: &Decisions,
-    ) -> MergedFeed {
-        let mut sightings = self.sightings();
-        let is_past = |version: &Version| sightings.is_past(bucket, version, position);
-        let merged = merge(tails, self.set.quorum.write(), limit, &is_past, decided);
-        for settled in &merged.settled {
-            sightings.note(bucket, &settled.event.version, &settled.seen, position);
-        }
-        merged
-    }
+/// A reader's place in all erasure sets.
+struct Reader {
+    sets: Vec<Follower>,
+    /// The cursor's other fields.
+    rest: StoreCursor,
+    /// Whether the changes of one key can be in several sets.
+    spans_pools: bool,
 }
 
-/// The undecided attempts whose grace is over.
-fn overdue(undecided: &[UndecidedChange], all: bool, now_millis: u64) -> Vec<UndecidedChange> {
-    let grace = u64::try_from(GRACE.as_millis()).expect("a constant below a second");
-    undecided.iter().filter(|u| all || u.begun.millis() + grace < now_millis).cloned().collect()
+impl Reader {
+    fn cursor(&self) -> Cursor {
+        let sets = self.sets.iter().map(|follower| (follower.set.id, follower.position.to_cursor())).collect();
+        StoreCursor { sets, ..self.rest.clone() }.to_cursor()
+    }
 }
 
 /// Waits until a drive has something new of the bucket; `false`: `patience` ended first.
-async fn wait_for_change(notices: &mut [watch::Receiver<Lsn>], patience: Duration) -> bool {
+async fn wait_for_change(sets: &mut [Follower], patience: Duration) -> bool {
     // A closed drive notifies no more.
-    let open = notices.iter_mut().filter(|m| m.has_changed().is_ok());
+    let open = sets.iter_mut().flat_map(|set| &mut set.notices).filter(|m| m.has_changed().is_ok());
     let waits: Vec<_> = open.map(|head| Box::pin(head.changed())).collect();
     if waits.is_empty() {
         tokio::time::sleep(patience).await;
@@ -231,16 +233,16 @@ mod tests {
         let quiet = objects.bucket("quiet").await.expect("made").id;
         let notices: Vec<_> = set.drives.iter().map(|d| d.head_of(quiet)).collect();
         let notified = || notices.iter().filter(|m| m.has_changed().expect("open")).count();
-        let heads = objects.0.set.heads();
+        let heads = objects.0.sets.first().heads();
         objects.put("busy", "k", NewObject::default(), body("bytes")).await.expect("W");
-        let moved = objects.0.set.heads().iter().zip(&heads).filter(|(now, before)| now > before).count();
+        let moved = objects.0.sets.first().heads().iter().zip(&heads).filter(|(now, before)| now > before).count();
         assert!(
-            moved >= objects.0.set.quorum.write() && notified() == 0,
+            moved >= objects.0.sets.first().quorum.write() && notified() == 0,
             "{moved} drives have moved, {} of them here",
             notified()
         );
         objects.put("quiet", "k", NewObject::default(), body("bytes")).await.expect("W");
-        assert!(notified() >= objects.0.set.quorum.write(), "{} drives notify", notified());
+        assert!(notified() >= objects.0.sets.first().quorum.write(), "{} drives notify", notified());
     }
 
     #[tokio::test]
@@ -279,7 +281,7 @@ mod tests {
         let read = async {
             loop {
                 // The position of a reader that got the change from this drive, which may be the last one to log it.
-                let mut position = objects.0.set.position(None).expect("of this store");
+                let mut position = objects.0.sets.first().position(None).expect("of this store");
                 position.set(0, *set.drives[0].head().borrow());
                 let read = objects.changes("bucket", Some(&position.to_cursor()), 10).await.expect("it answers");
                 if read.events.is_empty() {

@@ -3,18 +3,15 @@
 //! Each registration is a system object (`document.rs`), so it is as durable as any object and is updated by
 //! compare-and-set.
 use super::Feed;
-use crate::drive::Lsn;
-use crate::feed::cursor::Position;
+use super::end::Resumed;
 use crate::feed::delivery::Progress;
 use crate::feed::{Backlog, Cursor, Interest};
 use crate::object::bucket::Buckets;
 use crate::object::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use crate::object::{Error, Objects};
 use crate::record::BucketId;
-use crate::version::Version;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -111,7 +108,7 @@ impl Objects {
     /// - [`Error::NoSuchBucket`].
     /// - [`Error::Unavailable`]: the position may or may not have been committed; retry.
     pub async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
-        self.0.feed.check_cursors([cursor, floor])?;
+        self.0.feed.check_cursors([cursor, floor]).await?;
         // A consumer that no longer reports its progress would not withdraw an earlier report either.
         let place =
             |held| Consumer { cursor: Some(cursor.clone()), floor: Some(floor.clone()), progress: None, ..held };
@@ -131,7 +128,7 @@ impl Objects {
         progress: Progress,
     ) -> Result<(), Error> {
         if let Some((cursor, floor)) = &place {
-            self.0.feed.check_cursors([cursor, floor])?;
+            self.0.feed.check_cursors([cursor, floor]).await?;
         }
         let (cursor, floor) = place.unzip();
         let change = |held: Consumer| {
@@ -206,9 +203,6 @@ impl Objects {
     }
 }
 
-/// A snapshot of how far each consumer of a bucket has durably processed the change feed. These positions only advance.
-pub(crate) struct Floors(Vec<(Option<Position>, String)>);
-
 /// Maps a consumer to its new state; `None`: it is not, or no longer, registered.
 type ConsumerChange<'a> = &'a (dyn Fn(Option<Consumer>) -> Result<Option<Consumer>, Error> + Sync);
 
@@ -250,84 +244,10 @@ impl Feed {
         Ok(self.consumers(bucket).await?.iter().any(|c| c.keeps_versioning))
     }
 
-    /// Returns, for each drive slot, the lowest log position (LSN) that the bucket's consumers have durably processed.
-    /// Consumers that already have the version state `held` are ignored. The position is [`Lsn::MAX`] if all of them
-    /// have it.
-    ///
-    /// A slow drive may log a change after a consumer's position, although the consumer already received the change
-    /// from another drive. A consumer therefore counts as having `held` once it has passed any position at which
-    /// exactly that state was delivered.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
-    pub(in crate::object) async fn passed(&self, bucket: BucketId, held: &Version) -> Result<Vec<Lsn>, Error> {
-        let logs = self.set.logs();
-        let mut passed = vec![Lsn::MAX; logs.len()];
-        for consumer in self.consumers(bucket).await? {
-            let floor = consumer.floor.and_then(|f| Position::resume(&f, self.set.set_logs(&logs)).ok());
-            let sightings = self.sightings();
-            if floor.as_ref().is_some_and(|floor| sightings.is_past(bucket, held, floor)) {
-                continue;
-            }
-            for (slot, passed) in passed.iter_mut().enumerate() {
-                *passed = (*passed).min(floor.as_ref().map_or(0, |f| f.place(slot)));
-            }
-        }
-        Ok(passed)
-    }
-
-    /// Returns how far each consumer of the bucket has durably processed the change feed.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
-    pub(in crate::object) async fn floors(&self, bucket: BucketId) -> Result<Floors, Error> {
-        let logs = self.set.logs();
-        let floor = |c: &Consumer| Position::resume(c.floor.as_ref()?, self.set.set_logs(&logs)).ok();
-        Ok(Floors(self.consumers(bucket).await?.into_iter().map(|c| (floor(&c), c.name)).collect()))
-    }
-
-    /// Returns the first consumer that may lack the current state of this version, or `None` if all have it.
-    ///
-    /// A consumer has it once it has durably passed a position at which some drive logged exactly this state.
-    pub(in crate::object) async fn lacking(
-        &self,
-        floors: &Floors,
-        bucket: BucketId,
-        version: &Version,
-    ) -> Option<String> {
-        if floors.0.is_empty() {
-            return None;
-        }
-        let logged = self.set.drives.iter().map(async |drive| {
-            let change = drive.last_change(bucket, &version.key, version.id).await.ok()??;
-            (change.record.version == *version).then_some((drive.slot(), change.lsn))
-        });
-        let places: Vec<(usize, Lsn)> = join_all(logged).await.into_iter().flatten().collect();
-        let has_it =
-            |floor: &Position| places.iter().any(|(slot, lsn)| floor.reads(*slot) && *lsn <= floor.place(*slot));
-        let lacks = floors.0.iter().find(|(floor, _)| !floor.as_ref().is_some_and(has_it));
-        lacks.map(|(_, name)| name.clone())
-    }
-
-    /// Returns the LSN up to which all consumers of the bucket have read a drive's log, or [`Lsn::MAX`] if there are
-    /// none.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
-    pub(in crate::object) async fn read_by_all(&self, bucket: BucketId, slot: usize) -> Result<Lsn, Error> {
-        let logs = self.set.logs();
-        let place = |consumer: Consumer| {
-            let floor = consumer.floor.and_then(|floor| Position::resume(&floor, self.set.set_logs(&logs)).ok());
-            floor.map_or(0, |floor| floor.place(slot))
-        };
-        Ok(self.consumers(bucket).await?.into_iter().map(place).min().unwrap_or(Lsn::MAX))
-    }
-
     /// Refuses cursors of another store with [`Error::Expired`].
-    fn check_cursors(&self, cursors: [&Cursor; 2]) -> Result<(), Error> {
-        let logs = self.set.logs();
-        let is_known = |cursor| Position::resume(cursor, self.set.set_logs(&logs)).is_ok();
-        if cursors.into_iter().all(is_known) { Ok(()) } else { Err(Error::Expired) }
+    async fn check_cursors(&self, cursors: [&Cursor; 2]) -> Result<(), Error> {
+        let view = self.sets.ready().await?;
+        cursors.into_iter().try_for_each(|cursor| Resumed::new(&view, Some(cursor)).map(drop))
     }
 
     /// Moves a registered consumer on.

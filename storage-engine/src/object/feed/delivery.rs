@@ -6,10 +6,12 @@
 //! then cached, which relies on all reports going through this process.
 use super::Feed;
 use crate::drive::Lsn;
-use crate::drive::interface::{RequestError, StoreDrive};
+use crate::drive::interface::RequestError;
 use crate::feed::Cursor;
 use crate::feed::delivery::{Destination, Destinations, Progress, ReplicationStatus, Side, status};
+use crate::feed::sets::StoreCursor;
 use crate::object::bucket::CACHED_BUCKETS_MAX;
+use crate::object::set::ErasureSet;
 use crate::object::system::document::DocumentContent;
 use crate::object::{Error, Objects, OpenedVersion};
 use crate::record::{BucketId, Record};
@@ -182,54 +184,63 @@ impl Feed {
         let reports = self.reports(record.bucket).await.unwrap_or_default();
         let report_of = |id: &str| reports.iter().map(Arc::as_ref).find(|report| report.destination == id);
         let pairs: Vec<_> = destinations.iter().map(|destination| (destination, report_of(&destination.id))).collect();
-        let decide = |logged: &LoggedAt| status(version, pairs.iter().copied(), &|cursor| self.side(logged, cursor));
-        let mut logged = LoggedAt::default();
+        // A version that has moved was logged earlier too, perhaps before the end of a backfill.
+        let ends_backfill =
+            |at: &Cursor| reports.iter().flat_map(|it| &it.backfill).any(|backfill| backfill.until == *at);
+        let side = |logged: &LoggedAt, cursor: &Cursor| match logged.side(cursor) {
+            Side::After if record.is_moved() && ends_backfill(cursor) => Side::Unknown,
+            side => side,
+        };
+        let decide = |logged: &LoggedAt| status(version, pairs.iter().copied(), &|cursor| side(logged, cursor));
+        let sets = self.sets.view().for_key(record.bucket, record.key());
+        let mut logged = LoggedAt { unanswered: sets.iter().map(|set| set.drives.len()).sum(), places: Vec::new() };
         let mut status = decide(&logged);
         if status != Some(ReplicationStatus::Pending) {
             return status;
         }
         let mut lookups: FuturesUnordered<_> =
-            self.set.drives.iter().map(|drive| locate(drive.as_ref(), record)).collect();
+            sets.iter().flat_map(|set| (0..set.drives.len()).map(move |slot| locate(set, slot, record))).collect();
         let deadline = Instant::now() + LOCATE_TIMEOUT;
         while status == Some(ReplicationStatus::Pending)
             && let Ok(Some(answer)) = timeout_at(deadline, lookups.next()).await
         {
             if let Ok(place) = answer {
-                logged.answers += 1;
+                logged.unanswered -= 1;
                 logged.places.extend(place);
                 status = decide(&logged);
             }
         }
         status
     }
+}
 
-    fn side(&self, logged: &LoggedAt, cursor: &Cursor) -> Side {
-        if logged.places.is_empty() {
-            return Side::Unknown;
-        }
-        let Ok(position) = self.set.position(Some(cursor)) else { return Side::Unknown };
-        let mut places = logged.places.iter().filter(|(slot, _)| position.reads(*slot)).peekable();
-        let is_certain = places.peek().is_some() && logged.answers == self.set.drives.len();
-        if places.any(|(slot, lsn)| *lsn <= position.place(*slot)) {
-            Side::Before
-        } else if is_certain {
-            Side::After
-        } else {
-            Side::Unknown
+/// A set, a slot and a position in that drive's log.
+type LogPlace = (Arc<ErasureSet>, usize, Lsn);
+
+/// What the drives have said so far about one state of a version.
+struct LoggedAt {
+    unanswered: usize,
+    /// Where exactly this state is logged.
+    places: Vec<LogPlace>,
+}
+
+impl LoggedAt {
+    fn side(&self, cursor: &Cursor) -> Side {
+        let Ok(cursor) = StoreCursor::parse(Some(cursor)) else { return Side::Unknown };
+        let is_before = |(set, slot, lsn): &LogPlace| {
+            let position = set.position(cursor.sets.get(&set.id)).ok()?;
+            position.reads(*slot).then(|| *lsn <= position.place(*slot))
+        };
+        match self.places.iter().filter_map(is_before).max() {
+            Some(true) => Side::Before,
+            Some(false) if self.unanswered == 0 => Side::After,
+            _ => Side::Unknown,
         }
     }
 }
 
-/// What the drives have said so far about one state of a version.
-#[derive(Default)]
-struct LoggedAt {
-    answers: usize,
-    /// The slots and log positions at which exactly this state is logged.
-    places: Vec<(usize, Lsn)>,
-}
-
 /// Where a drive has logged exactly this state of a version.
-async fn locate(drive: &dyn StoreDrive, record: &Record) -> Result<Option<(usize, Lsn)>, RequestError> {
-    let change = drive.last_change(record.bucket, record.key(), record.id()).await?;
-    Ok(change.filter(|change| change.record.version == record.version).map(|change| (drive.slot(), change.lsn)))
+async fn locate(set: &Arc<ErasureSet>, slot: usize, record: &Record) -> Result<Option<LogPlace>, RequestError> {
+    let change = set.drives[slot].last_change(record.bucket, record.key(), record.id()).await?;
+    Ok(change.filter(|change| change.record.version == record.version).map(|change| (set.clone(), slot, change.lsn)))
 }

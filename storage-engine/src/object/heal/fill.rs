@@ -8,6 +8,7 @@ use crate::drive::{LogPlaces, Logged, Lsn};
 use crate::feed::cursor::Position;
 use crate::feed::merge::{Decisions, DriveTail, SettledChange, merge};
 use crate::object::error::unavailable;
+use crate::object::set::ErasureSet;
 use crate::object::{Bucket, Error};
 use crate::record::{BucketId, Record};
 use crate::version::VersionId;
@@ -57,8 +58,9 @@ impl Target {
         self.failure.get()
     }
 
-    fn fail(&self, record: &Record, why: &dyn std::fmt::Display) {
-        let failure = format!("cannot copy key {:?} to drive {}: {why}", record.key(), self.drive.slot());
+    fn fail(&self, set: &ErasureSet, record: &Record, why: &dyn std::fmt::Display) {
+        let failure =
+            format!("cannot copy key {:?} to drive {}: {why}", record.key(), set.drive_number(self.drive.slot()));
         worker::fail("Cannot copy a version to the drive that is being healed.", &failure);
         _ = self.failure.set(failure);
     }
@@ -282,7 +284,9 @@ impl Healer {
                 ));
             }
             // Drives log the same change at different positions, so it can be found several times.
-            found.settled.retain(|change| seen.insert((change.event.version.id, change.event.version.state_hash())));
+            found.settled.retain(|change| {
+                seen.insert((change.record.ballot, change.event.version.id, change.event.version.state_hash()))
+            });
             let copies = needed(&found.settled, &tails, targets, span.keeps_purged);
             let (from, to) = (span.fraction(&before), span.fraction(&position));
             self.copy_in_batches(&copies, &|part| (span.note)(from + (to - from) * part)).await;
@@ -313,15 +317,15 @@ impl Healer {
             Ok(()) => {}
             Err(CopyError::Record(why)) => {
                 target.lacks_records.store(true, Ordering::Relaxed);
-                target.fail(record, &why);
+                target.fail(&self.set, record, &why);
             }
             Err(CopyError::Shard(_)) if self.repairer.copier.is_outdated(record).await => {}
-            Err(CopyError::Shard(error @ Error::Unavailable(_))) => target.fail(record, &error),
+            Err(CopyError::Shard(error @ Error::Unavailable(_))) => target.fail(&self.set, record, &error),
             // The drive's position may only pass the version once the list of damaged versions has it.
             Err(CopyError::Shard(error)) => {
                 worker::fail_quietly(format_args!("cannot rebuild a shard of key {:?}: {error}", record.key()));
                 if let Err(error) = self.repairer.record_damage(record, &record.blobs, 1 << to.drive.slot()).await {
-                    target.fail(record, &error);
+                    target.fail(&self.set, record, &error);
                 }
             }
         }

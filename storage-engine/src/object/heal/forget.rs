@@ -204,11 +204,24 @@ impl Healer {
             if !is_there {
                 self.store().packs.delete_packs(id).await?;
             }
-            if is_done {
+            if is_done && (is_there || !self.is_in_other_sets(id).await?) {
                 self.store().system.delete_document(&document).await?;
             }
         }
         Ok(count)
+    }
+
+    /// Whether another erasure set still has tombstones of a bucket.
+    async fn is_in_other_sets(&self, bucket: BucketId) -> Result<bool, Error> {
+        for set in self.store().sets.in_use() {
+            if set.id != self.set.id {
+                let first = set.drives[0].tail(bucket, 0, PAGE).await.map_err(unavailable)?;
+                if first.iter().any(|logged| is_deleted(bucket, &logged.record.version)) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// Forgets what can be forgotten of the deleted versions of a bucket that this drive knows of. Also says whether those
@@ -222,7 +235,7 @@ impl Healer {
     ) -> Result<(usize, bool), Error> {
         let place = (bucket, source.slot());
         // Every replication link and every notification target must receive a delete first.
-        let read_by_all = self.store().feed.read_by_all(bucket, source.slot()).await?;
+        let read_by_all = self.store().feed.floors(bucket).await?.read_by_all(self.set.id, source.slot());
         let mut after = self.forgetting.state().places.get(&place).copied().unwrap_or(0);
         let (mut count, mut is_all) = (0, true);
         let (mut batch, mut changes) = (Vec::new(), 0);
@@ -233,7 +246,7 @@ impl Healer {
             let is_over = |logged: &&Logged| {
                 let (key, version) = (logged.record.key(), &logged.record.version);
                 let is_used_up = bucket != BucketId::SYSTEM || PREFIXES.iter().any(|prefix| key.starts_with(prefix));
-                is_used_up && is_deleted(bucket, version)
+                version.is_stub() || (is_used_up && is_deleted(bucket, version))
             };
             let is_late = |logged: &&Logged| {
                 let (record, is_read) = (&logged.record, logged.lsn <= read_by_all);
@@ -244,11 +257,15 @@ impl Healer {
             };
             let late = found.iter().filter(is_over).find(is_late).map(|logged| logged.lsn);
             let deleted = found.iter().filter(is_over).take_while(|logged| late.is_none_or(|late| logged.lsn < late));
-            batch.extend(deleted.map(|Logged { record, .. }| DeletedVersion {
+            let (stubs, deleted): (Vec<_>, Vec<_>) = deleted.partition(|logged| logged.record.version.is_stub());
+            let name = |Logged { record, .. }: &Logged| DeletedVersion {
                 bucket,
                 key: record.key().to_owned(),
                 id: record.id(),
-            }));
+            };
+            batch.extend(deleted.into_iter().map(name));
+            // No other site needs a stub.
+            count += self.forget_versions(stubs.into_iter().map(name).collect(), floor).await?;
             after = late.map(|late| late - 1).or(found.last().map(|logged| logged.lsn)).unwrap_or(after);
             let is_last = late.is_some() || found.is_empty();
             if !is_last {
@@ -310,7 +327,9 @@ impl Healer {
         let (mut packed, mut tombstones) = (Vec::new(), Vec::new());
         // The tombstone of the null version orders the next write of its key.
         for deleted in deleted.into_iter().filter(|deleted| !deleted.id.is_null()) {
-            let Some((record, _)) = self.set.read_one(bucket.id, &deleted.key, deleted.id).await? else { continue };
+            let Some((record, _)) = self.store().sets.read_one(bucket.id, &deleted.key, deleted.id).await? else {
+                continue;
+            };
             let version = record.into_record().version;
             if version.purged().is_some()
                 && version.max_hlc() <= floor
@@ -332,7 +351,7 @@ impl Healer {
         match marker.base.as_ref().filter(|_| removed.is_expiry_marker()) {
             None => Ok(removed.is_by_lifecycle()),
             Some(base) => {
-                let expired = self.set.read_one(bucket, &removed.key, base.version_id).await?;
+                let expired = self.store().sets.read_one(bucket, &removed.key, base.version_id).await?;
                 Ok(expired.is_some_and(|(record, _)| record.version.is_live()))
             }
         }
@@ -356,6 +375,7 @@ impl Healer {
                 // What is decided is flagged, and then drives drop what lies below it.
                 drop(self.set.read_key(*bucket, key).await);
             }
+            let may_go = may_go && matches!(self.store().sets.may_forget(*bucket, key, *id).await, Ok(true));
             may_go.then_some(version)
         });
         let agreed: Vec<DeletedVersion> = join_all(checks).await.into_iter().flatten().collect();

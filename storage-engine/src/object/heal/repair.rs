@@ -48,7 +48,8 @@ impl Repairer {
 
     /// Repairs what reads report, and reviews the list of damaged versions, until the future is dropped.
     pub(super) async fn run(&self) {
-        let (repairs, reviews) = (Worker::start("read-repair"), Worker::start("damage-review"));
+        let [repairs, reviews] =
+            ["read-repair", "damage-review"].map(|job| Worker::start_temporary(self.set().worker_name(job)));
         let repair = async {
             loop {
                 repairs.pass(self.repair_reported()).await;
@@ -62,7 +63,7 @@ impl Repairer {
                 // A long list takes at most half of the time if reviews are requested, and a tenth otherwise.
                 let took = begun.elapsed();
                 sleep(took).await;
-                drop(timeout(REVIEW_EVERY.max(took * 8), self.damage.review.notified()).await);
+                drop(timeout(REVIEW_EVERY.max(took * 8), self.set().review.notified()).await);
             }
         };
         tokio::join!(repair, review);
@@ -130,7 +131,7 @@ impl Repairer {
                 worker::fail_quietly(format_args!(
                     "cannot repair key {:?} on drive {}: {error}",
                     record.key(),
-                    slot.slot()
+                    self.set().drive_number(slot.slot())
                 ));
             }
         }
@@ -152,7 +153,12 @@ impl Repairer {
             let damage = self.set().check_shard(blob, drive).await?;
             let stripes = self.set().repair_shard(blob, record.missing, drive, damage).await?;
             if stripes > 0 {
-                tracing::warn!(drive = drive.slot(), key = record.key(), stripes, "Repaired a damaged shard.");
+                tracing::warn!(
+                    drive = self.set().drive_number(drive.slot()),
+                    key = record.key(),
+                    stripes,
+                    "Repaired a damaged shard."
+                );
                 self.set().metrics.mended(stripes);
             }
         }
@@ -206,8 +212,9 @@ impl Repairer {
     pub(super) async fn review(&self) -> Result<(), Error> {
         self.damage.load().await?;
         let (mut after, mut outcome) = (None, Ok(()));
-        while self.damage.counts().is_some_and(|counts| !counts.is_empty()) {
-            let (entries, next) = self.damage.page(after.as_deref(), PAGE).await?;
+        while !self.damage.is_empty() {
+            let (mut entries, next) = self.damage.page(after.as_deref(), PAGE).await?;
+            entries.retain(|entry| self.damage.is_reviewed_by(entry, self.set().id));
             let reviews = stream::iter(entries).map(async |entry| {
                 let now = self.review_one(&entry).await?;
                 self.damage.replace(&entry, now).await
@@ -281,7 +288,7 @@ impl Repairer {
         }
         if self.distrusted.fetch_or(1 << slot, Ordering::AcqRel) & (1 << slot) == 0 {
             tracing::warn!(
-                drive = slot,
+                drive = self.set().drive_number(slot),
                 key = record.key(),
                 "A drive has lost a shard. All its shards will be checked."
             );

@@ -130,7 +130,7 @@ impl Healer {
                 Ok(()) => match self.let_vote(&claim).await {
                     Ok(()) => voting.push(claim),
                     Err(why) => {
-                        let why = format!("drive {}: {why}", claim.slot.slot());
+                        let why = format!("drive {}: {why}", self.set.drive_number(claim.slot.slot()));
                         worker::fail(NOT_ADDED, &why);
                         claim.finish(Some(why));
                     }
@@ -153,7 +153,10 @@ impl Healer {
         let votes = |membership| Membership { joins_above: None, filled, ..membership };
         self.change_membership(&**drive, votes).await.map_err(|error| error.to_string())?;
         slot.set_state(SlotState::Voting { drive: drive.clone(), healing: Some(Healing::default()) });
-        tracing::info!(drive = slot.slot(), "Drive rebuild finished; the drive counts towards quorum again.");
+        tracing::info!(
+            drive = self.set.drive_number(slot.slot()),
+            "Drive rebuild finished; the drive counts towards quorum again."
+        );
         // This deletes many files and may hang, so healing continues beside it.
         drop(timeout(CONFIRM_MAX, slot.with_source(|source| source.clean())).await);
         Ok(())
@@ -242,7 +245,7 @@ impl Healer {
     async fn show(&self, drives: &[Arc<dyn StoreDrive>], progress: &Progress, begun: Instant) {
         let (places, part) = progress.read();
         let seconds_left = (part > 0.0).then(|| (begun.elapsed().as_secs_f64() * (1.0 - part) / part) as u64);
-        let names: Vec<String> = drives.iter().map(|drive| drive.slot().to_string()).collect();
+        let names: Vec<String> = drives.iter().map(|drive| self.set.drive_number(drive.slot()).to_string()).collect();
         worker::progress(format_args!("{:.1} % copied to drive {}", part * 100.0, names.join(", ")));
         for drive in drives {
             if places.is_some() && places != drive.standing().whole_through {

@@ -43,7 +43,7 @@ impl From<RequestError> for Ended {
 impl Healer {
     /// Scrubs a drive continuously, with one pass every `days` days.
     pub(super) async fn keep_scrubbed(&self, slot: &Arc<DriveSlot>, days: u32) {
-        let worker = Worker::start(format!("scrub/{}", slot.slot()));
+        let worker = Worker::start_temporary(format!("scrub/{}", self.set.drive_number(slot.slot())));
         loop {
             sleep(TURN).await;
             worker.pass(async { while self.scrub_if_due(slot, u64::from(days) * DAY_MILLIS).await {} }).await;
@@ -58,7 +58,7 @@ impl Healer {
         };
         let (now, head, place) = (self.set.clock.now_millis(), *drive.head().borrow(), drive.standing().scrub);
         if let Some(why) = drive.health().offline {
-            worker::fail_quietly(format_args!("drive {} is offline: {why}", slot.slot()));
+            worker::fail_quietly(format_args!("drive {} is offline: {why}", self.set.drive_number(slot.slot())));
         }
         let scrub = match next(place, now, period_millis, head) {
             Next::Wait => return false,
@@ -86,7 +86,7 @@ impl Healer {
             }
             Err(Ended::Damaged(what)) if self.is_done() => {
                 tracing::warn!(
-                    drive = slot.slot(),
+                    drive = self.set.drive_number(slot.slot()),
                     what,
                     "Scrub found a damaged drive. It will be rebuilt from the other drives."
                 );
@@ -98,7 +98,12 @@ impl Healer {
             }
             Err(Ended::Damaged(what)) => {
                 let advice = "The drive will be rebuilt at its next scrub, once all other drives are healthy.";
-                tracing::error!(drive = slot.slot(), what, advice, "Scrub found a damaged drive.");
+                tracing::error!(
+                    drive = self.set.drive_number(slot.slot()),
+                    what,
+                    advice,
+                    "Scrub found a damaged drive."
+                );
                 worker::fail_quietly(format_args!("the drive is damaged: {what}"));
                 true
             }
@@ -196,7 +201,12 @@ impl Healer {
             match repaired {
                 Ok(0) => {}
                 Ok(pieces) => {
-                    tracing::warn!(drive = drive.slot(), key = record.key(), pieces, "Scrub repaired a damaged shard.");
+                    tracing::warn!(
+                        drive = self.set.drive_number(drive.slot()),
+                        key = record.key(),
+                        pieces,
+                        "Scrub repaired a damaged shard."
+                    );
                     self.set.metrics.mended(pieces);
                 }
                 Err(RebuildError::Target(error)) => return Err(error.into()),
@@ -205,7 +215,7 @@ impl Healer {
                     return Ok(());
                 }
                 Err(RebuildError::Source(error)) => {
-                    tracing::error!(drive = drive.slot(), key = record.key(), %error, "Scrub found a damaged shard and cannot repair it now.");
+                    tracing::error!(drive = self.set.drive_number(drive.slot()), key = record.key(), %error, "Scrub found a damaged shard and cannot repair it now.");
                     worker::fail_quietly(format_args!("cannot repair a shard of key {:?}: {error}", record.key()));
                     self.set.metrics.shard_lost();
                     let listed = self.repairer.record_damage(record, std::slice::from_ref(blob), 1 << drive.slot());

@@ -156,7 +156,7 @@ impl Objects {
         let mut sees = |key: &str| {
             found.iter_mut().filter(|rule| key.starts_with(&rule.prefix)).for_each(|rule| rule.objects += 1);
         };
-        let page = DueFinder { set: &self.0.set, tiers: &self.0.tiers }
+        let page = DueFinder { sets: &self.0.sets, tiers: &self.0.tiers }
             .due_page(bucket.id, &rules, place, until_millis, &mut sees)
             .await?;
         page.moves.iter().for_each(|(_, transition)| found[transition.rule].moves += 1);

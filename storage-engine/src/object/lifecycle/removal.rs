@@ -6,10 +6,10 @@
 //! the delete is cancelled by writing an Object Lock entry that it had not seen, and the version survives.
 use crate::lifecycle::{Due, Fate, Lifecycle};
 use crate::object::feed::Feed;
-use crate::object::feed::consumer::Floors;
+use crate::object::feed::floors::Floors;
 use crate::object::operation::put::marker;
 use crate::object::operation::writer::VersionWriter;
-use crate::object::set::ErasureSet;
+use crate::object::pools::Sets;
 use crate::object::set::ballot::{NewId, RecordDraft, Test};
 use crate::object::set::blob::BlobSet;
 use crate::object::set::resolve::newest;
@@ -56,7 +56,7 @@ impl Removed {
 
 /// Removes the versions that lifecycle rules have made due.
 pub(in crate::object) struct Remover<'a> {
-    pub(crate) set: &'a ErasureSet,
+    pub(crate) sets: &'a Sets,
     pub(crate) writer: &'a VersionWriter,
     /// Knows which consumers have not received a version yet.
     pub(crate) feed: &'a Feed,
@@ -116,7 +116,7 @@ impl Remover<'_> {
                 *due_now.lock().unwrap_or_else(PoisonError::into_inner) = now;
                 if now == Some(at) { Ok(()) } else { Err(Error::PreconditionFailed(RACE)) }
             };
-            match self.set.write(draft(bucket, key, NewId::Given(marker.id), &make, &test)).await {
+            match self.sets.write(draft(bucket, key, NewId::Given(marker.id), &make, &test)).await {
                 Ok(_) => {
                     return Ok(match self.is_covered(bucket, rules, due).await? {
                         true => Removed::Expired,
@@ -129,7 +129,7 @@ impl Remover<'_> {
                 // Somebody had removed this marker, so it is due at another time.
                 Err(Error::PreconditionFailed(RACE)) => {
                     let now = due_now.into_inner().unwrap_or_else(PoisonError::into_inner);
-                    match now.filter(|now| *now != at && now.millis() <= self.set.clock.now_millis()) {
+                    match now.filter(|now| *now != at && now.millis() <= self.sets.clock.now_millis()) {
                         Some(now) => at = now,
                         None => return Ok(Removed::Changed),
                     }
@@ -145,7 +145,7 @@ impl Remover<'_> {
         let Some(rule) = due.rule.map(|rule| &rules.rules[rule]).filter(|rule| !rule.covers.tags.is_empty()) else {
             return Ok(true);
         };
-        let now = self.set.read_one(bucket, &due.version.key, due.version.id).await?;
+        let now = self.sets.read_one(bucket, &due.version.key, due.version.id).await?;
         Ok(now.is_none_or(|(record, _)| rule.covers.has(&record.version)))
     }
 
@@ -195,7 +195,7 @@ impl Remover<'_> {
 
     async fn purge_due(&self, bucket: BucketId, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
         let (key, id) = (due.version.key.as_str(), due.version.id);
-        let Some((now, is_latest)) = self.set.read_one(bucket, key, id).await? else { return Ok(Removed::Changed) };
+        let Some((now, is_latest)) = self.sets.read_one(bucket, key, id).await? else { return Ok(Removed::Changed) };
         if !now.version.is_live() || !is_still_due(rules, due, &now.version, is_latest) {
             return Ok(Removed::Changed);
         }
@@ -213,7 +213,7 @@ impl Remover<'_> {
     ) -> Result<Removed, Error> {
         let (key, id) = (due.version.key.as_str(), due.version.id);
         let (after, latest) =
-            futures::future::try_join(self.set.read_one(bucket, key, id), self.set.read_latest(bucket, key)).await?;
+            futures::future::try_join(self.sets.read_one(bucket, key, id), self.sets.read_latest(bucket, key)).await?;
         let Some((after, _)) = after else { return Ok(Removed::Purged) };
         if after.version.has_void_purge() {
             return Ok(Removed::Guarded);
@@ -247,7 +247,7 @@ impl Remover<'_> {
     /// Cancels the permanent delete of a version by setting a legal hold and removing it at once. The delete becomes
     /// invalid because its author had not seen that hold.
     async fn revive(&self, bucket: BucketId, purged: &Version) -> Result<(), Error> {
-        let stamp = self.writer.stamp(self.set.clock.stamp(purged.max_hlc()));
+        let stamp = self.writer.stamp(self.sets.clock.stamp(purged.max_hlc()));
         let mut later_guards = Guards::default().hold(true, &stamp);
         later_guards.join(&later_guards.hold(false, &stamp));
         let guard = Version { later_guards, ..Version::blank(&purged.key, purged.id) };

@@ -1,7 +1,7 @@
 //! Scans the prefixes of a bucket's lifecycle rules, page by page, for versions that are due.
 use crate::lifecycle::{Due, History, Lifecycle, Transition};
 use crate::object::Error;
-use crate::object::set::ErasureSet;
+use crate::object::pools::Sets;
 use crate::object::set::scan::Depth;
 use crate::object::tier::Tiers;
 use crate::record::{BucketId, Record};
@@ -40,7 +40,7 @@ pub(in crate::object) struct DuePage {
 
 /// Finds the versions that lifecycle rules have made due. It changes nothing, so a dry run uses it too.
 pub(in crate::object) struct DueFinder<'a> {
-    pub(crate) set: &'a ErasureSet,
+    pub(crate) sets: &'a Sets,
     /// Knows which versions have been moved to a tier already.
     pub(crate) tiers: &'a Tiers,
 }
@@ -65,7 +65,7 @@ impl DueFinder<'_> {
         let is_ahead = |prefix: &&str| place.is_none_or(|place| *prefix >= place.prefix.as_str());
         let Some(prefix) = prefixes.find(is_ahead) else { return Ok(page) };
         let after = place.filter(|place| place.prefix == prefix).and_then(|place| place.after.as_deref());
-        let scan = self.set.scan(bucket, prefix, after, KEYS, Depth::Few).await?;
+        let scan = self.sets.scan(bucket, prefix, after, KEYS, Depth::Few).await?;
         for scanned in scan.keys {
             let mut key = KeyWalk {
                 history: History::new(rules),
@@ -105,7 +105,7 @@ impl DueFinder<'_> {
     async fn take_all(&self, bucket: BucketId, name: &str, key: &mut KeyWalk<'_>) -> Result<bool, Error> {
         let mut from = None;
         loop {
-            let older = self.set.older_versions(bucket, name, from, VERSIONS).await?;
+            let older = self.sets.older_versions(bucket, name, from, VERSIONS).await?;
             self.take_some(&older.records, key).await?;
             match older.next {
                 Some(_) if key.due.len() + key.moves.len() >= DUE_OF_KEY_MAX => return Ok(false),

@@ -88,7 +88,7 @@ impl Objects {
     /// Waits until the bucket's synchronous rules can replicate the permanent delete of a version, if it has a record.
     async fn admit_purge(&self, bucket: &Bucket, key: &str, id: VersionId) -> Result<Option<Box<Admitted>>, Error> {
         let Some(policy) = self.policy(&bucket.name).await? else { return Ok(None) };
-        let Some((record, _)) = self.0.set.read_one(bucket.id, key, id).await? else { return Ok(None) };
+        let Some((record, _)) = self.0.sets.read_one(bucket.id, key, id).await? else { return Ok(None) };
         // A repeated delete is judged like the first one, whose confirmation may still be missing.
         let version = Version { purges: Purges::default(), ..record.into_record().version };
         self.admit_under(&policy, &version, Change::Purge, None).await
@@ -118,12 +118,12 @@ impl VersionWriter {
         options: &DeleteOptions,
     ) -> Result<(Deleted, Option<Version>), Error> {
         let mut change = None;
-        let found = self.set.read_one(bucket.id, key, id).await?.map(|(record, _)| record);
+        let found = self.sets.read_one(bucket.id, key, id).await?.map(|(record, _)| record);
         check(found.as_deref(), &options.conditions)?;
         let is_marker = found.as_ref().is_some_and(|r| r.version.is_delete_marker());
         if let Some(found) = found.filter(|r| r.version.purged().is_none()) {
-            let (later_guards, seen) = guards_for_purge(&found.version, options.bypass, self.set.clock.present())?;
-            let stamp = self.stamp(self.set.clock.stamp(found.version.max_hlc())).removing(&found.version);
+            let (later_guards, seen) = guards_for_purge(&found.version, options.bypass, self.sets.clock.present())?;
+            let stamp = self.stamp(self.sets.clock.stamp(found.version.max_hlc())).removing(&found.version);
             let is_guarded = !seen.is_empty();
             let purges = Purges::one(seen, stamp);
             let purge = Version { later_guards, purges, ..Version::blank(key, id) };
@@ -139,10 +139,10 @@ impl VersionWriter {
     /// Checks that the permanent delete just written is in effect. A retention or legal hold may have been set
     /// meanwhile.
     async fn confirm_purge(&self, bucket: &Bucket, key: &str, id: VersionId) -> Result<(), Error> {
-        match self.set.read_one(bucket.id, key, id).await? {
+        match self.sets.read_one(bucket.id, key, id).await? {
             Some((now, _)) if now.version.has_void_purge() => {
                 self.report_void_purge(&now.version);
-                Err(now.version.guards().permit_purge(self.set.clock.now_millis()).err().map_or_else(
+                Err(now.version.guards().permit_purge(self.sets.clock.now_millis()).err().map_or_else(
                     || {
                         Error::Conflict(
                             "the version's retention or legal hold was changed concurrently; retry the request".into(),
@@ -166,8 +166,8 @@ impl VersionWriter {
         // The order of the null version that was there when a purge with an unknown outcome was sent.
         let mut sent: Option<Order> = None;
         for attempt in 0..RACES_MAX {
-            self.set.pause(attempt, Ballot::ZERO).await;
-            let null = self.set.read_one(bucket.id, key, VersionId::NULL).await?.map(|(record, _)| record);
+            self.sets.first().pause(attempt, Ballot::ZERO).await;
+            let null = self.sets.read_one(bucket.id, key, VersionId::NULL).await?.map(|(record, _)| record);
             let null = null.filter(|r| r.version.is_live());
             let deleted = Deleted {
                 version_id: named.then_some(VersionId::NULL),
@@ -201,7 +201,7 @@ impl VersionWriter {
         null: &Record,
         options: &DeleteOptions,
     ) -> Result<bool, Error> {
-        let (lifted, _) = guards_for_purge(&null.version, options.bypass, self.set.clock.present())?;
+        let (lifted, _) = guards_for_purge(&null.version, options.bypass, self.sets.clock.present())?;
         let lift = |_, version: &mut Version| version.later_guards.join(&lifted);
         Ok(lifted.is_empty() || self.rewrite_null(bucket, null, &lift, options.traceparent.clone()).await?)
     }

@@ -40,11 +40,12 @@ impl Objects {
     pub async fn open(&self, bucket: &str, key: &str, version: Option<VersionId>) -> Result<OpenedVersion, Error> {
         let bucket = self.0.buckets.bucket_to_read(bucket).await?;
         let (record, is_latest) = match version {
-            None => {
-                (self.0.set.read_latest_with(bucket.id, key, InDoubt::ReadObject).await?.ok_or(Error::NoSuchKey)?, true)
-            }
+            None => (
+                self.0.sets.read_latest_with(bucket.id, key, InDoubt::ReadObject).await?.ok_or(Error::NoSuchKey)?,
+                true,
+            ),
             Some(id) => {
-                let found = self.0.set.read_one_with(bucket.id, key, id, InDoubt::ReadObject).await?;
+                let found = self.0.sets.read_one_with(bucket.id, key, id, InDoubt::ReadObject).await?;
                 found.filter(|(r, _)| r.version.is_live()).ok_or(Error::NoSuchVersion)?
             }
         };
@@ -144,7 +145,7 @@ impl Objects {
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn stat(&self, bucket: &str, key: &str, version: VersionId) -> Result<Option<Version>, Error> {
         let bucket = self.0.buckets.bucket_by_name(bucket).await?;
-        match self.0.set.read_one(bucket.id, key, version).await?.map(|(record, _)| record.into_record().version) {
+        match self.0.sets.read_one(bucket.id, key, version).await?.map(|(record, _)| record.into_record().version) {
             Some(held) if held.birth.is_some() => Ok(Some(held)),
             held => Ok(packed::joined(held, self.0.packs.packed(&bucket, key, version, None).await?)),
         }
@@ -156,7 +157,7 @@ impl Objects {
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn versions(&self, bucket: &str, key: &str) -> Result<Vec<Version>, Error> {
         let bucket = self.0.buckets.bucket_by_name(bucket).await?;
-        let records = self.0.set.read_key(bucket.id, key).await?;
+        let records = self.0.sets.read_key(bucket.id, key).await?;
         Ok(records.into_iter().map(|record| record.version).filter(Version::is_live).collect())
     }
 
@@ -167,7 +168,7 @@ impl Objects {
     /// few drives answered.
     pub async fn read_version(&self, bucket: &str, key: &str, version: VersionId) -> Result<OpenedVersion, Error> {
         let bucket = self.0.buckets.bucket_by_name(bucket).await?;
-        let found = self.0.set.read_one(bucket.id, key, version).await?;
+        let found = self.0.sets.read_one(bucket.id, key, version).await?;
         let (record, is_latest) = found.filter(|(r, _)| r.version.is_live()).ok_or(Error::NoSuchVersion)?;
         self.opened(&bucket, record, is_latest).await
     }
@@ -240,7 +241,7 @@ impl Objects {
         let (bucket, mut from, mut found) = (self.0.buckets.bucket_by_name(bucket).await?.id, None, Vec::new());
         loop {
             // Usually there are two; each page is as long as all before it.
-            let page = self.0.set.older_versions(bucket, key, from, found.len().max(4)).await?;
+            let page = self.0.sets.older_versions(bucket, key, from, found.len().max(4)).await?;
             found.extend(page.records.into_iter().map(|record| record.version).filter(Version::is_live));
             from = page.next.filter(|next| *next >= since);
             if from.is_none() {

@@ -2,7 +2,7 @@
 //!
 //! [`ListWalk`] does no I/O: it takes keys in order, groups them into entries and common prefixes, and decides where
 //! the page ends. The rest of this file feeds it with keys from `scan.rs`.
-use crate::object::set::ErasureSet;
+use crate::object::pools::Sets;
 use crate::object::set::resolve::newest;
 use crate::object::set::scan::Depth;
 use crate::object::tier::ColdId;
@@ -91,7 +91,7 @@ impl Objects {
     }
 
     async fn list_with(&self, bucket: &Bucket, list: ListQuery, in_doubt: InDoubt) -> Result<ListPage, Error> {
-        let mut page = list_page(&self.0.set, bucket.id, list, in_doubt).await?;
+        let mut page = list_page(&self.0.sets, bucket.id, list, in_doubt).await?;
         if bucket.uses_tiers {
             for entry in &mut page.entries {
                 entry.cold = self.0.tiers.cold_copy_to_read(entry.cold_id).await?.map(Box::new);
@@ -119,14 +119,14 @@ impl Objects {
 
 /// Returns one page of a listing, for a bucket given by its ID. It fails if a write in its range is in doubt.
 pub(in crate::object) async fn list_versions(
-    set: &ErasureSet,
+    sets: &Sets,
     bucket: BucketId,
     list: ListQuery,
 ) -> Result<ListPage, Error> {
-    list_page(set, bucket, list, InDoubt::Fail).await
+    list_page(sets, bucket, list, InDoubt::Fail).await
 }
 
-async fn list_page(set: &ErasureSet, bucket: BucketId, list: ListQuery, in_doubt: InDoubt) -> Result<ListPage, Error> {
+async fn list_page(sets: &Sets, bucket: BucketId, list: ListQuery, in_doubt: InDoubt) -> Result<ListPage, Error> {
     let mut after = list.after.as_ref().map(|m| m.key.clone());
     let resumed = list.after.clone().filter(|m| list.versions && m.version.is_some());
     let mut walk = ListWalk::new(list);
@@ -134,11 +134,11 @@ async fn list_page(set: &ErasureSet, bucket: BucketId, list: ListQuery, in_doubt
         return Ok(ListPage::default());
     }
     if let Some(ListMarker { key, version: Some(version) }) = resumed {
-        match set.read_one_with(bucket, &key, version, in_doubt).await?.map(|(record, _)| record.into_record()) {
+        match sets.read_one_with(bucket, &key, version, in_doubt).await?.map(|(record, _)| record.into_record()) {
             // If the version no longer exists, its key is repeated rather than partly skipped.
-            None => take_versions(set, bucket, &key, None, in_doubt, &mut walk).await?,
+            None => take_versions(sets, bucket, &key, None, in_doubt, &mut walk).await?,
             Some(Record { version: Version { birth: Some(birth), .. }, .. }) => {
-                take_versions(set, bucket, &key, Some(birth.order), in_doubt, &mut walk).await?;
+                take_versions(sets, bucket, &key, Some(birth.order), in_doubt, &mut walk).await?;
             }
             // Records without a `birth` sort after all others.
             Some(_) => {}
@@ -152,7 +152,7 @@ async fn list_page(set: &ErasureSet, bucket: BucketId, list: ListQuery, in_doubt
             after = Some(under);
             chunk = chunk.min(KEYS_AT_FIRST);
         }
-        let scan = set.scan_with(bucket, &walk.list.prefix, after.as_deref(), chunk, depth, in_doubt).await?;
+        let scan = sets.scan_with(bucket, &walk.list.prefix, after.as_deref(), chunk, depth, in_doubt).await?;
         walk.page.entries.reserve_exact(if scan.through.is_some() {
             walk.room()
         } else {
@@ -161,7 +161,7 @@ async fn list_page(set: &ErasureSet, bucket: BucketId, list: ListQuery, in_doubt
         for scanned in scan.keys {
             // Under a common prefix it is enough to know that there is a version.
             match walk.list.versions && scanned.has_more && walk.common_prefix(&scanned.key).is_none() {
-                true => take_versions(set, bucket, &scanned.key, None, in_doubt, &mut walk).await?,
+                true => take_versions(sets, bucket, &scanned.key, None, in_doubt, &mut walk).await?,
                 false => walk.take(&scanned.key, scanned.records),
             }
             if walk.more {
@@ -180,7 +180,7 @@ async fn list_page(set: &ErasureSet, bucket: BucketId, list: ListQuery, in_doubt
 
 /// Shows the versions of a key below this one, as far as the page has room.
 async fn take_versions(
-    set: &ErasureSet,
+    sets: &Sets,
     bucket: BucketId,
     key: &str,
     below: Option<Order>,
@@ -189,11 +189,11 @@ async fn take_versions(
 ) -> Result<(), Error> {
     let mut latest = None;
     if below.is_some() {
-        latest = set.read_latest_with(bucket, key, in_doubt).await?.map(|record| record.id());
+        latest = sets.read_latest_with(bucket, key, in_doubt).await?.map(|record| record.id());
     }
     let mut from = below.as_ref().map(|order| order.hlc);
     loop {
-        let mut page = set.older_versions_with(bucket, key, from, walk.room() + 1, in_doubt).await?;
+        let mut page = sets.older_versions_with(bucket, key, from, walk.room() + 1, in_doubt).await?;
         page.records
             .retain(|r| below.as_ref().is_none_or(|below| r.version.birth.as_ref().is_some_and(|b| b.order < *below)));
         latest = latest.or_else(|| newest(&page.records).map(Record::id));
@@ -384,7 +384,7 @@ mod tests {
             assert_eq!(versions(&set.start_without(&away), "bucket").await.len(), 30, "without {away:?}");
         }
         let list = ListQuery { limit: 9, ..ListQuery::default() };
-        let listed = list_versions(&set.start_without(&[0, 1, 3]).0.set, bucket.id, list).await;
+        let listed = list_versions(&set.start_without(&[0, 1, 3]).0.sets, bucket.id, list).await;
         assert!(matches!(listed, Err(Error::Unavailable(_))), "{listed:?}");
     }
 

@@ -93,7 +93,7 @@ impl Objects {
                 opened = self.open(&bucket.name, key, Some(opened.version().id)).await?;
             }
             // The guard voids a delete that overtakes it, and then the bytes are needed.
-            let _pin = self.0.set.pins.keep_all(&opened.record.blobs);
+            let _pin = self.0.sets.pins.keep_all(&opened.record.blobs);
             let (id, guards) = (opened.version().id, opened.version().guards());
             let stamp = self.0.writer.stamp(self.0.clock.stamp(opened.version().max_hlc()));
             // What is allowed depends on the time it is now, even if the version is dated later.

@@ -28,6 +28,7 @@ use crate::object::bucket::quota::QuotaWrite;
 use crate::object::collect::Leftover;
 use crate::object::coordination::{Admitted, Change, Expected};
 use crate::object::encryption::{Owner, Sealing};
+use crate::object::pools::KeyHash;
 use crate::object::set::ballot::{NewId, RecordDraft};
 use crate::object::system::SystemObjects;
 use crate::object::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
@@ -196,7 +197,8 @@ impl Objects {
             Some(customer) => Some(Sealing::ByCustomer(customer, key)),
             None => self.0.encryptor.sealing(open.upload.encryption.as_ref(), Owner::Key(bucket.id, key)).await?,
         };
-        let (stored, seal) = self.0.encryptor.store_sealed(body, expect, sealing).await?;
+        let set = self.0.sets.place(bucket.id, key, expect.size_bytes).await?;
+        let (stored, seal) = self.0.encryptor.store_sealed(&set, body, expect, sealing).await?;
         let sealed = seal.map(|seal| Part {
             number,
             size_bytes: stored.size_bytes,
@@ -206,6 +208,7 @@ impl Objects {
             unknown: Fields::default(),
         });
         let part = DocumentContent {
+            fields: KeyHash::of(key).to_fields(),
             size_bytes: stored.size_bytes,
             etag: stored.etag,
             crc64nvme: stored.crc64nvme,
@@ -402,8 +405,10 @@ impl Store {
     ) -> Result<(Order, UploadDocument), Error> {
         let upload = &open.upload;
         let stored = part_documents(&self.system, &upload.id).await?;
-        let content = assemble::assemble(parts, &stored, upload.checksum.as_ref(), stated)?;
-        let records = self.set.read_key(bucket.id, &upload.key).await?;
+        let mut content = assemble::assemble(parts, &stored, upload.checksum.as_ref(), stated)?;
+        content.data = self.sets.gather(bucket.id, &upload.key, content.data).await?;
+        let is_copied = content.data.fresh.is_some();
+        let records = self.sets.read_key(bucket.id, &upload.key).await?;
         if is_decided_here {
             conditions_hold(&records, conditions)?;
         }
@@ -420,7 +425,12 @@ impl Store {
         let whole = AssembledObject { order, base: newest, conditions: conditions.clone(), guards, content };
         let next = UploadDocument { state: UploadState::Completing(Box::new(whole)), ..open.clone() };
         let key = upload_key(bucket.id, &upload.key, &upload.id);
-        Ok((self.system.swap_document(&key, Some(seen), Some(&next.to_content())).await?, next))
+        let order = self.system.swap_document(&key, Some(seen), Some(&next.to_content())).await?;
+        if !is_copied {
+            return Ok((order, next));
+        }
+        // The drives have the copies now, so the object must only refer to them.
+        read_upload(&self.system, bucket.id, &upload.key, &upload.id).await
     }
 }
 
@@ -475,7 +485,7 @@ impl Objects {
             let write = self.write_conditionally(bucket, (&policy, &scope), write, &whole.conditions, traceparent);
             return Box::pin(write).await;
         }
-        if is_made(&self.0.set.read_key(bucket.id, key).await?, &whole.order) {
+        if is_made(&self.0.sets.read_key(bucket.id, key).await?, &whole.order) {
             return Ok(version);
         }
         let make = |_: Hlc, _: VersionId, _: Option<Order>| version.clone();
@@ -548,7 +558,7 @@ async fn is_completed_unrecorded(
     document: &UploadDocument,
 ) -> Result<bool, Error> {
     let UploadState::Completing(whole) = &document.state else { return Ok(false) };
-    Ok(is_made(&system.set.read_key(bucket, &document.upload.key).await?, &whole.order))
+    Ok(is_made(&system.sets.read_key(bucket, &document.upload.key).await?, &whole.order))
 }
 
 /// Checks that a part comes with the key that its upload began with, or with none if it needs none.

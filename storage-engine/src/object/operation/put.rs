@@ -102,8 +102,9 @@ impl Objects {
             Some(_) => body,
             None => self.within_quota(&bucket, key, |key, size_bytes| QuotaWrite::Object { key, size_bytes }, body),
         };
+        let set = store.sets.place(bucket.id, key, expect.size_bytes).await?;
         let (StoredBody { data, size_bytes, etag, crc64nvme, checksums, .. }, seal) =
-            store.encryptor.store_sealed(body, expect, sealing).await?;
+            store.encryptor.store_sealed(&set, body, expect, sealing).await?;
         let part = Part {
             number: 1,
             size_bytes,

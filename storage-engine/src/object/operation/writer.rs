@@ -1,5 +1,6 @@
 //! Writes versions, and changes to them, on behalf of clients, other sites and lifecycle rules.
 use crate::object::feed::Feed;
+use crate::object::pools::Sets;
 use crate::object::set::ErasureSet;
 use crate::object::set::ballot::{NewId, RecordDraft};
 use crate::object::set::blob::BlobSet;
@@ -12,15 +13,15 @@ use std::sync::Arc;
 
 /// Commits new versions, and changes to existing ones, to an erasure set.
 pub(in crate::object) struct VersionWriter {
-    pub(super) set: Arc<ErasureSet>,
+    pub(super) sets: Arc<Sets>,
     /// Knows which states of a version the change feed's consumers have received.
     feed: Arc<Feed>,
     pub(super) origin: Origin,
 }
 
 impl VersionWriter {
-    pub(crate) fn new(set: Arc<ErasureSet>, feed: Arc<Feed>, origin: Origin) -> Self {
-        VersionWriter { set, feed, origin }
+    pub(crate) fn new(sets: Arc<Sets>, feed: Arc<Feed>, origin: Origin) -> Self {
+        VersionWriter { sets, feed, origin }
     }
 
     /// Creates a [`Stamp`], which records the time of a change and this store as its origin.
@@ -45,15 +46,15 @@ impl VersionWriter {
     ) -> Result<(), Error> {
         merge::join(&mut version, &later_components(held));
         let traced = trace::commit(version.id, traceparent.as_deref());
-        let joined = match self.feed.passed(bucket, held).await {
-            Ok(passed) => self.set.join_traced(bucket, version, |slot| passed[slot], traceparent).await,
-            // A purge must not fail because the floors of consumers are unknown: its version may then look older than
-            // it is, never younger.
-            Err(_) => self.set.join_traced(bucket, version, |_| 0, traceparent).await,
-        };
+        // A purge must not fail because the floors of consumers are unknown: its version may then look older than it is,
+        // never younger.
+        let floors = self.feed.floors(bucket).await.ok();
+        let passed =
+            |set: &ErasureSet| floors.map_or_else(|| vec![0; set.drives.len()], |it| it.passed(set, bucket, held));
+        let joined = self.sets.join(bucket, version, passed, traceparent).await;
         if let Some(work) = traced {
             match &joined {
-                Ok(acks) => work.acked(*acks, self.set.drives.len()),
+                Ok((acks, drives)) => work.acked(*acks, *drives),
                 Err(e) => work.failed(&e.to_string()),
             }
         }
@@ -66,7 +67,7 @@ impl VersionWriter {
     /// written too. It keeps the old content from coming back, and replicates like any permanent delete.
     pub(super) async fn write_for_client(&self, bucket: &Bucket, draft: RecordDraft<'_>) -> Result<Record, Error> {
         if !matches!(draft.id, NewId::Null) || !bucket.may_share_null_versions() {
-            return self.set.write(draft).await;
+            return self.sets.write(draft).await;
         }
         // Boxed, so that this rare path does not enlarge the future of every write.
         Box::pin(self.replace_null(bucket, draft, self.origin.clone())).await
@@ -81,12 +82,12 @@ impl VersionWriter {
         by: Origin,
     ) -> Result<Record, Error> {
         let before = self.null_record(bucket, draft.key).await?;
-        let written = self.set.write(draft).await?;
+        let written = self.sets.write(draft).await?;
         let order = |record: &Record| record.version.birth.as_ref().map(|birth| birth.order.clone());
         let replaced = before.filter(|before| bucket.may_share_null_versions() && order(before) < order(&written));
-        let stamp = Stamp::new(self.set.clock.stamp(written.version.max_hlc()), by);
+        let stamp = Stamp::new(self.sets.clock.stamp(written.version.max_hlc()), by);
         if let Some(tombstone) = replaced.and_then(|before| before.version.displaced_tombstone(stamp)) {
-            let held = self.set.read_one(bucket.id, &tombstone.key, tombstone.id).await?;
+            let held = self.sets.read_one(bucket.id, &tombstone.key, tombstone.id).await?;
             let blank = || Version::blank(&tombstone.key, tombstone.id);
             let held = held.map_or_else(blank, |(record, _)| record.into_record().version);
             self.join(bucket.id, tombstone, &held, None).await?;
@@ -96,7 +97,7 @@ impl VersionWriter {
 
     /// Reads the null version of a key, which may be a tombstone.
     pub(in crate::object) async fn null_record(&self, bucket: &Bucket, key: &str) -> Result<Option<Record>, Error> {
-        Ok(self.set.read_one(bucket.id, key, VersionId::NULL).await?.map(|(record, _)| record.into_record()))
+        Ok(self.sets.read_one(bucket.id, key, VersionId::NULL).await?.map(|(record, _)| record.into_record()))
     }
 
     /// Rewrites the null version with changed tags, ACL or Object Lock state, keeping its order and data. Returns
@@ -130,7 +131,7 @@ impl VersionWriter {
             test: Some(&unchanged),
             traceparent,
         };
-        match self.set.write(draft).await {
+        match self.sets.rewrite(draft).await {
             Ok(_) => Ok(true),
             Err(Error::PreconditionFailed(RACE)) => Ok(false),
             Err(err) => Err(err),
@@ -139,7 +140,7 @@ impl VersionWriter {
 
     /// Logs that a retention period or legal hold has cancelled a permanent delete, and counts it in the metrics.
     pub(in crate::object) fn report_void_purge(&self, version: &Version) {
-        self.set.metrics.purge_voided();
+        self.sets.metrics.purge_voided();
         tracing::warn!(
             key = version.key,
             version_id = %version.id,

@@ -9,6 +9,7 @@ use crate::object::encryption::Owner;
 use crate::object::set::ballot::{NewId, RecordDraft, Test};
 use crate::object::set::blob::{BlobSet, StoredBody};
 use crate::object::{Body, BodyClaims, Bucket, Error, Objects, PieceLayout, Protection, Store, Versioning};
+use crate::record::BucketId;
 use crate::version::{Birth, Encryption, Hlc, Version, VersionKind, merge};
 
 /// The outcome of applying a replica from another site.
@@ -108,7 +109,7 @@ impl Store {
         protect: Protect,
         traceparent: Option<String>,
     ) -> Result<Applied, Error> {
-        let found = self.set.read_one(bucket.id, &version.key, version.id).await?;
+        let found = self.sets.read_one(bucket.id, &version.key, version.id).await?;
         let mut held =
             found.map_or_else(|| Version::blank(&version.key, version.id), |(record, _)| record.into_record().version);
         if held.birth.is_none()
@@ -196,7 +197,7 @@ impl Store {
     ) -> Result<(), Error> {
         let id = if version.id.is_null() { NewId::Null } else { NewId::Given(version.id) };
         let make = |_, _, _| version.clone();
-        self.set
+        self.sets
             .write(RecordDraft { bucket: bucket.id, key: &version.key, id, make: &make, data, test, traceparent })
             .await?;
         Ok(())
@@ -222,8 +223,7 @@ impl Store {
         let data = match source {
             BytesSource::Stored(data) => return Ok(Some(data)),
             BytesSource::Stream(body) | BytesSource::Copy(body, _) => {
-                let owner = Owner::Key(bucket.id, &version.key);
-                Some(self.store_replica_body(birth, body, encryption, owner).await?.data)
+                Some(self.store_replica_body(birth, body, encryption, (bucket.id, &version.key)).await?.data)
             }
             BytesSource::Pieces(layout) => {
                 gather_pieces(&self.system, &self.encryptor, bucket, version, birth, encryption, layout).await?
@@ -238,12 +238,13 @@ impl Store {
         birth: &Birth,
         body: Body,
         encryption: Option<&Encryption>,
-        owner: Owner<'_>,
+        (bucket, key): (BucketId, &str),
     ) -> Result<StoredBody, Error> {
         // What only a client can open is stored as it comes.
         let expect = BodyClaims { size_bytes: Some(birth.sent_bytes()), is_replica: true, ..BodyClaims::default() };
-        let sealing = self.encryptor.sealing(encryption, owner).await?;
-        let (stored, _) = self.encryptor.store_sealed(body, expect, sealing).await?;
+        let sealing = self.encryptor.sealing(encryption, Owner::Key(bucket, key)).await?;
+        let set = self.sets.place(bucket, key, expect.size_bytes).await?;
+        let (stored, _) = self.encryptor.store_sealed(&set, body, expect, sealing).await?;
         if stored.crc64nvme != birth.sent_crc64nvme() {
             return Err(Error::BadDigest("crc64nvme".into()));
         }

@@ -49,7 +49,7 @@ impl Objects {
                 Arrival::Replace { keep } => keep.filter(|older| !is_overwritten(older)),
             };
             // Changes that a third site made to this write may have arrived before it.
-            if let Some((early, _)) = store.set.read_one(bucket.id, &version.key, derived).await? {
+            if let Some((early, _)) = store.sets.read_one(bucket.id, &version.key, derived).await? {
                 let change = early.version.as_change_to(&version);
                 merge::join(&mut version, &change);
             }

@@ -10,7 +10,7 @@
 mod pack;
 
 use crate::object::bucket::Buckets;
-use crate::object::set::ErasureSet;
+use crate::object::pools::Sets;
 use crate::object::set::scan::Depth;
 use crate::object::system::SystemObjects;
 use crate::object::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
@@ -56,14 +56,14 @@ pub(crate) fn joined(held: Option<Version>, packed: Option<Version>) -> Option<V
 
 /// Reads and writes the tombstone packs of all buckets.
 pub(in crate::object) struct Packs {
-    set: Arc<ErasureSet>,
+    sets: Arc<Sets>,
     system: Arc<SystemObjects>,
     buckets: Arc<Buckets>,
 }
 
 impl Packs {
-    pub(crate) fn new(set: Arc<ErasureSet>, system: Arc<SystemObjects>, buckets: Arc<Buckets>) -> Self {
-        Packs { set, system, buckets }
+    pub(crate) fn new(sets: Arc<Sets>, system: Arc<SystemObjects>, buckets: Arc<Buckets>) -> Self {
+        Packs { sets, system, buckets }
     }
 
     /// Writes tombstones that are no newer than `floor` to the bucket's tombstone archives (packs). On return they are
@@ -115,12 +115,12 @@ impl Packs {
         let bytes = Bytes::from(stored.pack.to_bytes().map_err(Error::Body)?);
         let size_bytes = bytes.len() as u64;
         let expect = BodyClaims { size_bytes: Some(size_bytes), is_replica: true, ..BodyClaims::default() };
-        let data = self.set.store_body(stream::iter([Ok(bytes)]).boxed(), expect, None).await?.data;
+        let key = documents_of(bucket) + &stored.range.end;
+        let set = self.sets.place(BucketId::SYSTEM, &key, Some(size_bytes)).await?;
+        let data = set.store_body(stream::iter([Ok(bytes)]).boxed(), expect, None).await?.data;
         let fields = BTreeMap::from([(FROM.to_owned(), stored.range.start.clone())]);
         let content = DocumentContent { fields, size_bytes, data, ..DocumentContent::default() };
-        self.system
-            .swap_document(&(documents_of(bucket) + &stored.range.end), stored.seen.as_ref(), Some(&content))
-            .await
+        self.system.swap_document(&key, stored.seen.as_ref(), Some(&content)).await
     }
 
     /// Returns the pack whose range contains the sort key `place`.
@@ -139,13 +139,13 @@ impl Packs {
         let prefix = documents_of(bucket);
         let mut after = Some(format!("{prefix}{place}"));
         while after.is_some() {
-            let scan = self.set.scan(BucketId::SYSTEM, &prefix, after.as_deref(), 1, Depth::All).await?;
+            let scan = self.sets.scan(BucketId::SYSTEM, &prefix, after.as_deref(), 1, Depth::All).await?;
             if let Some((document, record)) =
                 scan.keys.iter().find_map(|key| SystemDocument::of(&key.records).zip(key.records.first()))
             {
                 let SystemDocument { key, order, mut content } = document;
                 let read: Result<Vec<Bytes>, _> =
-                    self.set.read_blobs(record, 0..content.size_bytes).try_collect().await;
+                    self.sets.read_blobs(record, 0..content.size_bytes).try_collect().await;
                 let pack = Pack::from_bytes(&read.map_err(|err| Error::Unavailable(err.to_string()))?.concat());
                 let pack = pack.ok_or_else(|| Error::Corrupt(format!("cannot decode system object {key:?}")))?;
                 let range = content.fields.remove(FROM).unwrap_or_default()..key[prefix.len()..].to_owned();

@@ -13,6 +13,7 @@ use super::apply::BytesSource;
 use crate::entropy;
 use crate::object::collect::Leftover;
 use crate::object::encryption::{Encryptor, Owner};
+use crate::object::pools::KeyHash;
 use crate::object::set::blob::{BlobSet, StoredBody};
 use crate::object::system::SystemObjects;
 use crate::object::system::document::{DocumentContent, SystemDocument};
@@ -53,8 +54,11 @@ impl Objects {
         };
         let encryption = stored_in(&bucket, layout).is_encrypted.then(Encryption::by_store);
         let sealing = self.0.encryptor.sealing(encryption.as_ref(), Owner::Version(bucket.id, version)).await?;
-        let (stored, _) = self.0.encryptor.store_sealed(body, expect, sealing).await?;
+        let key_hash = layout.key_hash.unwrap_or_else(|| KeyHash::of(&version.to_string()));
+        let set = self.0.sets.place_by_hash(key_hash).await?;
+        let (stored, _) = self.0.encryptor.store_sealed(&set, body, expect, sealing).await?;
         let piece = DocumentContent {
+            fields: key_hash.to_fields(),
             size_bytes: stored.size_bytes,
             crc64nvme: stored.crc64nvme,
             data: stored.data,
@@ -141,7 +145,7 @@ fn is_applied(document: &SystemDocument) -> bool {
 /// # Errors
 /// [`Error::Unavailable`].
 pub(in crate::object) async fn clean_pieces(system: &SystemObjects, buckets: &BTreeSet<BucketId>) -> Result<(), Error> {
-    let before = system.set.clock.now_millis().saturating_sub(APPLY_MILLIS_MAX);
+    let before = system.sets.clock.now_millis().saturating_sub(APPLY_MILLIS_MAX);
     let is_over = |pieces: &[SystemDocument]| {
         let has_bucket = version_of(&pieces[0]).is_none_or(|(bucket, _)| buckets.contains(&bucket));
         !has_bucket || pieces.iter().any(|piece| is_applied(piece) && piece.order.hlc.millis() < before)

@@ -37,7 +37,7 @@ impl Objects {
         }
         let record: &Record = &opened.record;
         let Some(birth) = record.version.birth.as_ref().filter(|_| !record.blobs.is_empty()) else { return Ok(()) };
-        let _pin = self.0.set.pins.keep_all(&record.blobs);
+        let _pin = self.0.sets.pins.keep_all(&record.blobs);
         let data_keys = record.blobs.iter().map(|blob| self.0.encryptor.data_key(record, blob));
         let data_keys: Vec<Option<DataKey>> = data_keys.collect::<Result<_, _>>()?;
 
@@ -45,7 +45,8 @@ impl Objects {
         let verified = self.store_verified(record, birth, body).await?;
         let source = Record { blobs: verified.blobs.clone(), missing: verified.missing, ..record.clone() };
         self.current_record(bucket, record).await?;
-        let mut rewrite = ShardRewrite::new(&self.0.set, &record.blobs);
+        let set = self.0.sets.of_data(record).ok_or(Error::NoSuchVersion)?;
+        let mut rewrite = ShardRewrite::new(&set, &record.blobs);
         let mut offset = 0;
         for (blob, data_key) in record.blobs.iter().zip(&data_keys) {
             offset = self.rewrite_blob(&mut rewrite, blob, data_key.as_ref(), &source, offset).await?;
@@ -69,7 +70,8 @@ impl Objects {
         let master_key = record.blobs.iter().find_map(|blob| blob.seal.as_ref()).map(|seal| seal.master_key.clone());
         let sealing = master_key.map(|name| Sealing::ByStore(Owner::Key(record.bucket, record.key()), Some(name)));
         let expect = BodyClaims { size_bytes: Some(birth.sent_bytes()), is_replica: true, ..BodyClaims::default() };
-        let (stored, _) = self.0.encryptor.store_sealed(body.boxed(), expect, sealing).await?;
+        let set = self.0.sets.place(record.bucket, record.key(), expect.size_bytes).await?;
+        let (stored, _) = self.0.encryptor.store_sealed(&set, body.boxed(), expect, sealing).await?;
         // This comes before the checks, so that garbage collection also frees rejected data soon.
         hold_temporarily(&self.0.system, record.bucket, &stored).await?;
         if stored.crc64nvme != birth.sent_crc64nvme() {

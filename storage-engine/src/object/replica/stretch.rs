@@ -27,7 +27,7 @@ impl Objects {
         limit: usize,
     ) -> Result<Stretch, Error> {
         let bucket = self.0.buckets.bucket_by_name(bucket).await?;
-        let scan = self.0.set.scan(bucket.id, prefix, after, limit.max(1), Depth::All).await?;
+        let scan = self.0.sets.scan(bucket.id, prefix, after, limit.max(1), Depth::All).await?;
         let records = scan.keys.into_iter().flat_map(|key| key.records);
         let held = Stretch { versions: records.map(|r| r.version).collect(), through: scan.through };
         self.0.packs.with_packed(&bucket, (prefix, after), limit.max(1), held).await

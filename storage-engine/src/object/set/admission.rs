@@ -76,9 +76,7 @@ impl ErasureSet {
     /// # Errors
     /// [`Error::Full`].
     pub(super) fn check_space(&self, record: &Record) -> Result<(), Error> {
-        // Deletes use the reserve of a full drive.
-        let is_delete = || record.version.purged().is_some() || record.version.is_delete_marker();
-        if !self.was_full.load(Ordering::Relaxed) || is_delete() {
+        if !self.was_full.load(Ordering::Relaxed) || record.may_use_reserve() {
             return Ok(());
         }
         if self.is_full() {

@@ -8,10 +8,11 @@
 //! have run ahead of the wall clock, the version gets the current time instead. The write then first reads the key's
 //! newest version from a quorum, so that the new version still sorts after it.
 use super::ErasureSet;
+use super::across::Elsewhere;
 use super::blob::BlobSet;
-use super::hedge::ask_one;
 use super::misses::WriteWatch;
-use super::resolve::{Extent, KeyQuery, cover, newest, view_of};
+use super::resolve::{KeyQuery, cover, newest};
+use super::staging::{Recoded, Staged};
 use crate::drive::interface::{RequestError, StoreDrive};
 use crate::drive::planted::{self, Planted};
 use crate::drive::{self};
@@ -21,7 +22,7 @@ use crate::object::error::unavailable;
 use crate::quorum::participant::{DriveOp, DriveReply, DriveRequest, DriveVerdict, KeyView};
 use crate::quorum::reader::{AttemptFate, ReadScope};
 use crate::quorum::writer::{Tally, TallyState};
-use crate::record::{BucketId, EncodedRecord, Record};
+use crate::record::{BucketId, EncodedRecord, MOVED, Record};
 use crate::trace::{self, TracedWork};
 use crate::version::{Ballot, Hlc, Order, Version, VersionId};
 use futures::FutureExt;
@@ -76,6 +77,11 @@ impl ErasureSet {
     ///   unless a reader has already seen it.
     /// - [`Error::Full`]: too few drives have free space for a write quorum.
     pub(crate) async fn write(&self, draft: RecordDraft<'_>) -> Result<Record, Error> {
+        self.write_beside(&draft, &Elsewhere::default()).await
+    }
+
+    /// Commits a record like [`ErasureSet::write`], for a key that may have versions in other sets.
+    pub(crate) async fn write_beside(&self, draft: &RecordDraft<'_>, elsewhere: &Elsewhere) -> Result<Record, Error> {
         let id = match draft.id {
             NewId::Fresh => VersionId::from_uuid(entropy::id_at(self.clock.now_millis())),
             NewId::Null => VersionId::NULL,
@@ -85,7 +91,7 @@ impl ErasureSet {
         // Other keys that name these bytes may be deleted meanwhile.
         let _pin = self.pins.keep_all(&draft.data.blobs);
         let traced = trace::commit(id, draft.traceparent.as_deref());
-        let written = self.write_version(id, &draft, traced.as_deref()).await;
+        let written = self.write_version(id, draft, elsewhere, traced.as_deref()).await;
         if let (Some(work), Err(e)) = (traced, &written) {
             work.failed(&e.to_string());
         }
@@ -96,19 +102,22 @@ impl ErasureSet {
         &self,
         id: VersionId,
         draft: &RecordDraft<'_>,
+        elsewhere: &Elsewhere,
         work: Option<&dyn TracedWork>,
     ) -> Result<Record, Error> {
         let always = |_: &[Record]| Ok(());
         let is_dated = matches!(draft.id, NewId::Given(_));
         let mut floor = Ballot::ZERO;
+        let mut recoded: Option<Box<Recoded>> = None;
         for attempt in 0..ATTEMPTS_MAX {
+            let data = recoded.as_ref().map_or(&draft.data, |recoded| &recoded.data);
             self.pause(attempt, floor).await;
             // The promises of a preparation hold only within its epoch.
             let epoch = self.epoch();
             let asks_first = !is_dated && self.clock.runs_ahead();
             let (ballot, date, base, tested) = match draft.test.or(asks_first.then_some(&always as Test<'_>)) {
                 None => {
-                    let base = self.base(draft.bucket, draft.key).await?;
+                    let base = elsewhere.base_with(&self.glance(draft.bucket, draft.key).await?);
                     let above = base.as_ref().map_or(Hlc::ZERO, |(order, ballot)| order.hlc.max(*ballot));
                     let ballot = self.clock.tick(floor.max(above));
                     if !is_dated && self.clock.is_ahead(ballot) {
@@ -117,7 +126,7 @@ impl ErasureSet {
                     }
                     (ballot, ballot, base.map(|(order, _)| order), None)
                 }
-                Some(test) => match Box::pin(self.prepare(draft, id, floor, epoch)).await? {
+                Some(test) => match Box::pin(self.prepare(draft, id, floor, epoch, elsewhere)).await? {
                     Prepared::Promised { ballot, records } => {
                         test(&records)?;
                         let tested = newest(&records).map_or(Ballot::ZERO, |r| r.ballot);
@@ -135,13 +144,27 @@ impl ErasureSet {
             };
             let mut record = Record::new(draft.bucket, (draft.make)(date, id, base), ballot);
             record.tested = tested;
-            record.blobs = draft.data.blobs.clone();
-            record.missing = self.missing_shards(&draft.data)?;
+            record.blobs = data.blobs.clone();
+            record.missing = self.missing_shards(data)?;
             record.default_encryption = draft.data.default_encryption.clone();
             record.pending_since = self.clock.now_millis();
             record.traceparent = draft.traceparent.clone();
+            if record.version.is_stub() && record.traceparent.as_deref() != Some(MOVED) {
+                return Err(Error::Invalid("the version has a kind that is reserved for the store itself".into()));
+            }
             let record = EncodedRecord::from(record);
-            match self.accept(&record, &draft.data, work, epoch).await? {
+            let retry_above = match self.drives_to_stage(data) {
+                None => self.accept(&record, data, work, epoch).await?,
+                Some(needed) => match Box::pin(self.stage(&record, data, needed, epoch)).await? {
+                    Staged::Safe { unsent } => self.accept(&record, &unsent, work, epoch).await?,
+                    Staged::Refused { max } => Some(max),
+                    Staged::Short { lacking } => {
+                        recoded = Some(Box::pin(self.recode(&draft.data, recoded.as_deref(), lacking)).await?);
+                        Some(ballot)
+                    }
+                },
+            };
+            match retry_above {
                 None => return Ok(Record { acked: true, ..(*record).clone() }),
                 Some(max) => floor = max.max(ballot),
             }
@@ -153,13 +176,13 @@ impl ErasureSet {
 
     /// Returns a bitmask of the drives that lack their shard. That includes those that were reopened since they got their
     /// shard file of new data, because opening a drive deletes the files that no record names.
-    fn missing_shards(&self, data: &BlobSet) -> Result<u32, Error> {
+    pub(super) fn missing_shards(&self, data: &BlobSet) -> Result<u32, Error> {
         let written_at = data.files_written_at.filter(|_| !planted::has(Planted::AcceptWithoutFile));
         let missing = data.missing | written_at.map_or(0, |resets| self.misses.reset_since(resets));
         if missing != data.missing && missing.count_ones() as usize > self.drives.len() - self.quorum.write() {
             return Err(Error::Unavailable("too many drives restarted during the upload; retry the request".into()));
         }
-        Ok(missing)
+        Ok(self.slots_in(missing))
     }
 
     /// Sends one attempt to all drives. `None`: it is committed. `Some(max)`: it is aborted; an attempt with a ballot
@@ -284,12 +307,32 @@ impl ErasureSet {
         version: VersionId,
         floor: Ballot,
         epoch: u64,
+        elsewhere: &Elsewhere,
     ) -> Result<Prepared, Error> {
         self.check_writable()?;
+        self.wait_for_staging(draft.bucket, draft.key).await;
         let ballot = self.without_adoptions().await.map(|_none_running| self.clock.tick(floor))?;
+        if !elsewhere.sets.is_empty() {
+            return Box::pin(self.promise_everywhere(draft, (version, ballot), epoch, elsewhere)).await;
+        }
+        let mut prepared = self.promise(draft, (version, ballot), epoch, self.quorum.read()).await?;
+        if let Prepared::Promised { records, .. } = &mut prepared {
+            records.retain(|record| !record.version.is_stub());
+        }
+        Ok(prepared)
+    }
+
+    /// Collects the promises of `drives` voting drives for a ballot.
+    pub(super) async fn promise(
+        &self,
+        draft: &RecordDraft<'_>,
+        (version, ballot): (VersionId, Ballot),
+        epoch: u64,
+        drives: usize,
+    ) -> Result<Prepared, Error> {
         let mut asked = self.ask_all_in(epoch, draft.bucket, draft.key, |_| DriveOp::Prepare { ballot, version });
         let (mut views, mut max) = (Vec::new(), Ballot::ZERO);
-        while views.len() < self.quorum.read() {
+        while views.len() < drives {
             match asked.next().await {
                 Some((slot, Some(reply))) => match reply.verdict {
                     DriveVerdict::State(view) if reply.voting && reply.epoch == epoch => views.push((slot, view)),
@@ -332,15 +375,6 @@ impl ErasureSet {
         self.decide_views_for(KeyQuery::exact(ReadScope::All), draft.bucket, draft.key, views).await
     }
 
-    /// The newest version that one drive knows: its order, and the greatest ballot of the key there. If the drive is
-    /// behind, this can report a conflict too many or cost a second attempt, but never hide anything.
-    async fn base(&self, bucket: BucketId, key: &str) -> Result<Option<(Order, Ballot)>, Error> {
-        let read = |drive| view_of(drive, bucket, key, Extent::Newest(Vec::new()));
-        let view = ask_one(self.drives_from(key), read).await?;
-        let order = view.records.iter().filter_map(|r| r.version.birth.as_ref()).map(|b| &b.order).max();
-        Ok(order.map(|o| (o.clone(), view.highest())))
-    }
-
     /// After the ack: slow drives finish, all drives get the flag, and a drive that refused the record because of a
     /// concurrent write gets it by insert, which needs no promise (rule 8).
     fn finish_in_background(&self, asked: Fanout, record: &EncodedRecord, data: &BlobSet, watch: WriteWatch) {
@@ -359,8 +393,8 @@ impl ErasureSet {
                 (tally.lacking(), tally.lacking() & !inserted)
             };
             let ((at_first, lacking), acks) = futures::join!(delivering, acks.drain_and_count());
-            drop(pending);
             let (lacking, unflagged) = (lacking | u64::from(record.missing), acks.lacking() & !at_first);
+            pending.finish(unflagged);
             if lacking != 0 {
                 metrics.committed_below_target();
             }
@@ -450,7 +484,7 @@ async fn insert_where_refused(
     inserted
 }
 
-enum Prepared {
+pub(super) enum Prepared {
     Promised { ballot: Ballot, records: Vec<Record> },
     Stale { max: Ballot },
 }

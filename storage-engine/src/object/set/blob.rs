@@ -3,6 +3,7 @@
 //! `write` hashes and encodes a body and spreads it over the drives. `read` returns it with every block verified. `rebuild`
 //! recreates a drive's missing shard, `digest` computes checksums, and `unread` decides what goes
 //! through the page cache. This module commits nothing: a blob is garbage until a record refers to it.
+mod copy;
 pub(in crate::object) mod delegate;
 pub(crate) mod digest;
 mod read;
@@ -20,6 +21,7 @@ pub(crate) use write::{BodyCipher, StoredBody};
 
 use super::pins::Pin;
 use crate::erasure;
+use crate::feed::sets::SetId;
 use crate::object::Error;
 use crate::record::{Blob, Record};
 use crate::version::Encryption;
@@ -76,6 +78,16 @@ impl BlobSet {
         let default_encryption = record.default_encryption.clone();
         BlobSet { default_encryption, ..BlobSet::held(record.blobs.clone(), record.missing) }
     }
+    /// Returns the size of the data as it is stored, without parity.
+    pub(in crate::object) fn bytes(&self) -> u64 {
+        self.blobs.iter().map(|blob| blob.size_bytes).sum()
+    }
+
+    /// Whether all blobs belong to the set.
+    pub(in crate::object) fn is_in(&self, set: SetId) -> bool {
+        self.blobs.iter().all(|blob| SetId::of_blob(blob.id) == set)
+    }
+
     /// Appends the blobs of another committed record to this set.
     pub(in crate::object) fn append(&mut self, next: &BlobSet) {
         self.blobs.extend(next.blobs.iter().cloned());
@@ -85,7 +97,7 @@ impl BlobSet {
     /// shards the drives in the bitmask `missing` lack.
     ///
     /// For new data, only drives that store their shard count. A write quorum of records therefore implies a write
-    /// quorum of shards. That is at least k+1 shards, one more than a read needs, unless the set has only k drives.
+    /// quorum of shards. Data for which that is too few is staged first (rule 42).
     pub(super) fn can_confirm(&self, slot: usize, missing: u32) -> bool {
         self.fresh.is_none() || missing & (1 << slot) == 0
     }
@@ -98,7 +110,12 @@ impl BlobSet {
     /// Joins the data shards of a new blob that is still only in memory. Returns `None` if the data is on the drives.
     pub(in crate::object) fn inline_bytes(&self) -> Option<Bytes> {
         let [blob] = &self.blobs[..] else { return None };
-        let shard = |index| Some(&self.shards.get(blob.slot(index, self.shards.len().max(1)))?.first()?.1);
+        self.inline_bytes_of(blob)
+    }
+    /// Joins the data shards of one of the blobs, like [`inline_bytes`](Self::inline_bytes).
+    fn inline_bytes_of(&self, blob: &Blob) -> Option<Bytes> {
+        let on_drive = |index| self.shards.get(blob.slot(index, self.shards.len().max(1)));
+        let shard = |index| Some(&on_drive(index)?.iter().find(|(id, _)| *id == blob.id)?.1);
         let shards: Vec<&Bytes> = (0..usize::from(blob.k)).map(shard).collect::<Option<_>>()?;
         let mut bytes = Vec::new();
         for slice in erasure::slices(blob, 0..blob.size_bytes) {

@@ -4,8 +4,10 @@ use super::hedge::Replies;
 use crate::drive::Lsn;
 use crate::drive::interface::{RequestError, StoreDrive};
 use crate::feed::Cursor;
+use crate::feed::backlog::QuietSpans;
 use crate::feed::cursor::{DriveLog, Position, SetLogs};
 use crate::feed::merge::{Decisions, DriveTail, UndecidedChange};
+use crate::feed::sightings::Sightings;
 use crate::object::Error;
 use crate::quorum::reader::AttemptFate;
 use crate::record::{BucketId, EncodedRecord};
@@ -13,7 +15,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard, PoisonError};
 
 /// Attempts resolved at the same time.
 const RESOLVES_AT_ONCE: usize = 16;
@@ -21,6 +23,14 @@ const RESOLVES_AT_ONCE: usize = 16;
 const READS_MAX: usize = 8;
 
 impl ErasureSet {
+    pub(in crate::object) fn sightings(&self) -> MutexGuard<'_, Sightings> {
+        self.sightings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(in crate::object) fn quiet(&self) -> MutexGuard<'_, QuietSpans> {
+        self.quiet.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Returns the currently readable log of each drive, indexed by slot.
     pub(in crate::object) fn logs(&self) -> Vec<Option<DriveLog>> {
         let log = |drive: &Arc<dyn StoreDrive>| {
@@ -171,7 +181,7 @@ impl ErasureSet {
 fn unflagged_on(tails: &[DriveTail], drives: usize) -> Vec<EncodedRecord> {
     let mut holders = BTreeMap::new();
     let records = tails.iter().flat_map(|tail| &tail.entries).map(|logged| &logged.record);
-    for record in records.filter(|record| !record.acked && record.version.birth.is_some()) {
+    for record in records.filter(|record| !record.acked && !record.is_staged() && record.version.birth.is_some()) {
         holders.entry((record.ballot, record.id(), record.key())).or_insert((0, record)).0 += 1;
     }
     holders.into_values().filter(|(count, _)| *count >= drives).map(|(_, record)| record.clone()).collect()

@@ -1,5 +1,6 @@
 //! What an erasure set does differently if its drives are on several nodes.
 use super::ErasureSet;
+use super::staging::Staging;
 use crate::drive::interface::StoreDrive;
 use crate::quorum::SetQuorum;
 use crate::record::BucketId;
@@ -19,6 +20,7 @@ pub(super) struct AcrossNodes {
     sending: [Mutex<()>; SEND_LOCKS],
     /// Held exclusively during an adoption, and shared by whoever relies on a drive's promise (rule 38).
     pub(super) adoption: RwLock<()>,
+    pub(super) staging: Staging,
     /// Whether this node only reads, while another one may be the primary.
     pub(super) is_read_only: bool,
     /// Whether a system object was read from too few drives to meet every attempt that can be adopted.
@@ -51,6 +53,7 @@ impl ErasureSet {
             local,
             sending: Default::default(),
             adoption: RwLock::default(),
+            staging: Staging::default(),
             is_read_only: epoch.is_none(),
             has_read_narrowly: false.into(),
             has_stale_caches: false.into(),
@@ -89,6 +92,10 @@ impl ErasureSet {
         let drives = voters.count().clamp(self.quorum.read(), self.quorum.wide_read());
         nodes.has_read_narrowly.fetch_or(drives < self.quorum.wide_read(), Ordering::Relaxed);
         drives
+    }
+
+    pub(in crate::object) fn spans_nodes(&self) -> bool {
+        self.nodes.is_some()
     }
 
     pub(in crate::object) fn has_stale_caches(&self) -> bool {

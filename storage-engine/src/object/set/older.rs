@@ -30,17 +30,6 @@ impl ErasureSet {
     ///
     /// # Errors
     /// [`Error::Unavailable`] when fewer than a read quorum of drives answer, or one of the versions is in doubt.
-    pub(in crate::object) async fn older_versions(
-        &self,
-        bucket: BucketId,
-        key: &str,
-        from: Option<Hlc>,
-        limit: usize,
-    ) -> Result<VersionsPage, Error> {
-        self.older_versions_with(bucket, key, from, limit, InDoubt::Fail).await
-    }
-
-    /// Returns versions like [`ErasureSet::older_versions`], and treats in-doubt writes as `in_doubt` says.
     pub(in crate::object) async fn older_versions_with(
         &self,
         bucket: BucketId,

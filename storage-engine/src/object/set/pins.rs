@@ -34,6 +34,11 @@ impl Pins {
         Pin { pins: self.clone(), blobs }
     }
 
+    /// Whether a blob that satisfies `is_meant` is being read or written.
+    pub(in crate::object) fn any(&self, is_meant: impl Fn(Uuid) -> bool) -> bool {
+        self.lock().keys().copied().any(is_meant)
+    }
+
     /// Whether the blob is being read or written.
     pub(in crate::object) fn has(&self, blob: Uuid) -> bool {
         self.lock().contains_key(&blob)

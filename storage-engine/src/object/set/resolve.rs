@@ -37,14 +37,14 @@ const WRITER_TIMEOUT_MILLIS: u64 = 100;
 
 /// Which versions of a key a read resolves, and what it does if one of them is in doubt.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct KeyQuery {
-    pub(super) scope: ReadScope,
-    pub(super) in_doubt: InDoubt,
+pub(in crate::object) struct KeyQuery {
+    pub(in crate::object) scope: ReadScope,
+    pub(in crate::object) in_doubt: InDoubt,
 }
 
 impl KeyQuery {
     /// A read that fails rather than presume anything.
-    pub(super) fn exact(scope: ReadScope) -> Self {
+    pub(in crate::object) fn exact(scope: ReadScope) -> Self {
         KeyQuery { scope, in_doubt: InDoubt::Fail }
     }
 }
@@ -77,19 +77,8 @@ impl ErasureSet {
         Ok(records.into_iter().map(EncodedRecord::into_record).collect())
     }
 
-    /// Reads the newest version that is visible in S3, which may be a delete marker. Returns `None` if there is none.
-    ///
-    /// # Errors
-    /// As [`ErasureSet::read_key`], but older attempts that cannot be decided do not matter.
-    pub(in crate::object) async fn read_latest(
-        &self,
-        bucket: BucketId,
-        key: &str,
-    ) -> Result<Option<EncodedRecord>, Error> {
-        self.read_latest_with(bucket, key, InDoubt::Fail).await
-    }
-
-    /// Reads the newest version like [`ErasureSet::read_latest`], and treats in-doubt writes as `in_doubt` says.
+    /// Reads the newest version that is visible in S3, which may be a delete marker. Older attempts that cannot be decided do
+    /// not matter.
     pub(in crate::object) async fn read_latest_with(
         &self,
         bucket: BucketId,
@@ -99,34 +88,7 @@ impl ErasureSet {
         Ok(newest(self.read_for(KeyQuery { scope: ReadScope::Latest, in_doubt }, bucket, key).await?))
     }
 
-    /// Reads one version and tells whether it is the latest. It is returned even if it is a tombstone, or only its tag
-    /// or Object Lock changes have arrived so far.
-    ///
-    /// # Errors
-    /// As [`ErasureSet::read_key`], but other versions that cannot be decided do not matter.
-    pub(in crate::object) async fn read_one(
-        &self,
-        bucket: BucketId,
-        key: &str,
-        id: VersionId,
-    ) -> Result<Option<(EncodedRecord, bool)>, Error> {
-        self.read_one_with(bucket, key, id, InDoubt::Fail).await
-    }
-
-    /// Reads one version like [`ErasureSet::read_one`], and treats in-doubt writes as `in_doubt` says.
-    pub(in crate::object) async fn read_one_with(
-        &self,
-        bucket: BucketId,
-        key: &str,
-        id: VersionId,
-        in_doubt: InDoubt,
-    ) -> Result<Option<(EncodedRecord, bool)>, Error> {
-        let records = self.read_for(KeyQuery { scope: ReadScope::Version(id), in_doubt }, bucket, key).await?;
-        let latest = newest(records.iter().map(Deref::deref)).is_some_and(|r| r.id() == id);
-        Ok(records.into_iter().find(|r| r.id() == id).map(|r| (r, latest)))
-    }
-
-    /// Reads one version for background work. Unlike [`ErasureSet::read_one`], it does not count as a client's request.
+    /// Reads one version for background work, which does not count as a client's request.
     pub(in crate::object) async fn read_stored_version(
         &self,
         bucket: BucketId,
@@ -178,7 +140,12 @@ impl ErasureSet {
         }
     }
 
-    async fn read_for(&self, query: KeyQuery, bucket: BucketId, key: &str) -> Result<Vec<EncodedRecord>, Error> {
+    pub(in crate::object) async fn read_for(
+        &self,
+        query: KeyQuery,
+        bucket: BucketId,
+        key: &str,
+    ) -> Result<Vec<EncodedRecord>, Error> {
         // The store reads its own documents without any client, too.
         self.requests.fetch_add(u64::from(bucket != BucketId::SYSTEM), Ordering::Relaxed);
         let extent = match query.scope {
@@ -352,6 +319,9 @@ impl ErasureSet {
     }
 
     async fn resolve_by_votes(&self, record: &Record) -> Result<AttemptFate, Error> {
+        if record.is_staged() {
+            self.wait_for_staging(record.bucket, record.key()).await;
+        }
         let mut resolver = AttemptResolver::new(self.quorum, self.epoch(), record);
         let mut pause = 1;
         loop {
@@ -463,7 +433,7 @@ impl ErasureSet {
     /// Returns an attempt as it is sent to the drives that lack it: without shards, which it marks as missing there.
     pub(super) fn without_shards(&self, record: &Record, resolver: &AttemptResolver) -> EncodedRecord {
         let all_slots = (1u64 << self.quorum.n) - 1;
-        let mut forward = Record { acked: false, ..record.clone() };
+        let mut forward = Record { acked: false, missing: self.slots_in(record.missing), ..record.clone() };
         if !record.blobs.is_empty() {
             forward.missing |= u32::try_from(all_slots & !resolver.holders_with_shard()).unwrap_or(u32::MAX);
         }
@@ -511,7 +481,8 @@ impl ErasureSet {
         // Conditional writes that were made only because this attempt was not there.
         let rivals = views.iter().flat_map(|view| &view.records).filter(|rival| {
             let has_tested_below = rival.tested.is_some_and(|tested| tested < record.ballot);
-            has_tested_below && record.ballot < rival.ballot
+            // A move changes nothing that a condition could test.
+            has_tested_below && record.ballot < rival.ballot && !record.is_moved()
         });
         // Not every drive has the flag of one that was acked.
         match rivals.map(|rival| rival.acked).max() {

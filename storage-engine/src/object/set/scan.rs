@@ -51,19 +51,8 @@ impl ErasureSet {
     /// but at least one while any remain.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] when fewer than a read quorum of drives answer, or a write to one of the keys is in doubt.
-    pub(in crate::object) async fn scan(
-        &self,
-        bucket: BucketId,
-        prefix: &str,
-        after: Option<&str>,
-        limit: usize,
-        depth: Depth,
-    ) -> Result<Scan, Error> {
-        self.scan_with(bucket, prefix, after, limit, depth, InDoubt::Fail).await
-    }
-
-    /// Scans keys like [`ErasureSet::scan`], and treats in-doubt writes as `in_doubt` says.
+    /// [`Error::Unavailable`] when fewer than a read quorum of drives answer, or a write to one of the keys is in doubt and
+    /// `in_doubt` does not allow that.
     pub(in crate::object) async fn scan_with(
         &self,
         bucket: BucketId,

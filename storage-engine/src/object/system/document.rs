@@ -10,7 +10,7 @@ use crate::object::set::ballot::{NewId, RecordDraft};
 use crate::object::set::blob::BlobSet;
 use crate::object::set::scan::Depth;
 use crate::quorum::doubt::InDoubt;
-use crate::record::{BucketId, Record};
+use crate::record::{BucketId, POOL_MAP, Record};
 use crate::version::{Birth, Encryption, Hlc, Order, Part, Version, VersionId, VersionKind};
 use std::collections::BTreeMap;
 
@@ -79,13 +79,13 @@ const RACE: &str = "system object unchanged since it was read";
 impl SystemObjects {
     /// Reads the system object at `key` from a read quorum.
     pub(crate) async fn document(&self, key: &str) -> Result<Option<SystemDocument>, Error> {
-        Ok(SystemDocument::of(&self.set.read_key(BucketId::SYSTEM, key).await?))
+        Ok(SystemDocument::of(&self.sets.read_key(BucketId::SYSTEM, key).await?))
     }
 
     /// Reads the system object at `key` for a client's read. If a write to it is in doubt, it is returned as a listing
     /// would show it. Never base a write on the result.
     pub(in crate::object) async fn presumed_document(&self, key: &str) -> Result<Option<SystemDocument>, Error> {
-        let latest = self.set.read_latest_with(BucketId::SYSTEM, key, InDoubt::ListObjects).await?;
+        let latest = self.sets.read_latest_with(BucketId::SYSTEM, key, InDoubt::ListObjects).await?;
         Ok(latest.and_then(|record| SystemDocument::of(std::slice::from_ref(&*record))))
     }
 
@@ -117,14 +117,14 @@ impl SystemObjects {
         limit: usize,
         in_doubt: InDoubt,
     ) -> Result<(Vec<SystemDocument>, Option<String>), Error> {
-        let scan = self.set.scan_with(BucketId::SYSTEM, prefix, after, limit, Depth::All, in_doubt).await?;
+        let scan = self.sets.scan_with(BucketId::SYSTEM, prefix, after, limit, Depth::All, in_doubt).await?;
         Ok((scan.keys.iter().filter_map(|key| SystemDocument::of(&key.records)).collect(), scan.through))
     }
 
     /// Whether there is no system object, and therefore no bucket either.
     pub(in crate::object) async fn is_empty(&self) -> Result<bool, Error> {
-        let (documents, more) = self.documents_page_with("", None, 1, InDoubt::ListObjects).await?;
-        Ok(documents.is_empty() && more.is_none())
+        let scan = self.sets.scan_with(BucketId::SYSTEM, "", None, 2, Depth::All, InDoubt::ListObjects).await?;
+        Ok(scan.keys.iter().all(|found| found.key == POOL_MAP) && scan.through.is_none())
     }
 
     /// Returns all system objects under `prefix`, in key order. Only use it for prefixes with a bounded number of
@@ -188,7 +188,7 @@ impl SystemObjects {
         let data = content.map(|c| c.data.clone()).unwrap_or_default();
         let draft =
             RecordDraft { bucket: BucketId::SYSTEM, key, id: NewId::Null, make: &make, data, test, traceparent: None };
-        let record = self.set.write(draft).await?;
+        let record = self.sets.write(draft).await?;
         Ok(record.version.birth.expect("a system object is written with its birth").order)
     }
 

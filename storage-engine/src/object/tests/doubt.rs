@@ -124,8 +124,8 @@ async fn internal_scans_fail_rather_than_miss_a_version_in_doubt() {
     assert!(is_unavailable(objects.stretch("bucket", "", None, 9).await));
     assert!(is_unavailable(objects.stat("bucket", "k", ID).await));
     assert!(is_unavailable(objects.list_exactly("bucket", ListQuery { limit: 9, ..ListQuery::default() }).await));
-    assert!(is_unavailable(objects.0.set.scan(record.bucket, "", None, 9, Depth::Few).await));
-    assert!(is_unavailable(objects.0.set.older_versions(record.bucket, "k", None, 9).await));
+    assert!(is_unavailable(objects.0.sets.scan(record.bucket, "", None, 9, Depth::Few).await));
+    assert!(is_unavailable(objects.0.sets.older_versions(record.bucket, "k", None, 9).await));
 }
 
 #[tokio::test]
@@ -159,7 +159,7 @@ async fn a_bucket_or_upload_in_doubt_blocks_no_read_and_no_listing() {
     put(&objects, b"bytes").await;
     objects.create_upload("bucket", "k", NewObject::default(), None).await.expect("four drives answer");
     objects.settle().await;
-    for key in objects.0.set.scan(BucketId::SYSTEM, "", None, 9, Depth::All).await.expect("four drives answer").keys {
+    for key in objects.0.sets.scan(BucketId::SYSTEM, "", None, 9, Depth::All).await.expect("four drives answer").keys {
         let mut record = Record { acked: false, ballot: objects.0.clock.tick(Hlc::ZERO), ..key.records[0].clone() };
         record.version.birth.as_mut().expect("it was written").order.hlc = record.ballot;
         send(&set, &LEFT, &record, DriveOp::Accept { record: record.clone().into(), shards: Vec::new() }).await;

@@ -183,7 +183,7 @@ async fn sealed_bytes_in_the_place_of_others_are_no_answer() {
         objects.put("bucket", key, encrypted(), body(key.repeat(100))).await.expect("it has a key");
     }
     let bucket = objects.bucket("bucket").await.expect("it was made");
-    let other = objects.0.set.read_latest(bucket.id, "other").await.expect("a read quorum").expect("it was written");
+    let other = objects.0.sets.read_latest(bucket.id, "other").await.expect("a read quorum").expect("it was written");
     let mut forged = record(&objects).await;
     forged.blobs = other.blobs.clone();
     let read: Result<Vec<Bytes>, _> = objects.read_record(&forged, None, 0..200).try_collect().await;

@@ -82,7 +82,7 @@ proptest! {
             let objects = set.start();
             let mut keys = Vec::new();
             for key in KEYS {
-                keys.push((key, objects.0.set.read_key(bucket.id, key).await.expect("four drives")));
+                keys.push((key, objects.0.sets.read_key(bucket.id, key).await.expect("four drives")));
             }
             for marker in std::iter::once(&(String::new(), VersionId::NULL)).chain(&written) {
                 let all = expected(&keys, marker);
@@ -110,7 +110,7 @@ async fn a_purge_on_one_drive_is_decided_before_it_hides_a_version() {
         }
         let mut purge = Version::blank(key, ids[2]);
         purge.purges = Stamp::new(Hlc::from_millis(u64::MAX >> 20), Origin::new("here")).into();
-        let joined = set.start_without(&[1, 2, 3]).0.set.join_components(bucket.id, purge, |_| 0).await;
+        let joined = set.start_without(&[1, 2, 3]).0.sets.first().join_components(bucket.id, purge, |_| 0).await;
         assert!(joined.is_err(), "one drive is no write quorum");
         let list = async |objects: Objects| {
             let query = ListQuery { limit: 9, versions: true, ..ListQuery::default() };

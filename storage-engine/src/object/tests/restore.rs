@@ -153,7 +153,7 @@ async fn write_as(objects: &Objects, like: &Record, key: &str, birth: Birth, dat
     };
     let draft =
         RecordDraft { bucket: like.bucket, key, id: NewId::Fresh, make: &make, data, test: None, traceparent: None };
-    objects.0.set.write(draft).await.expect("four drives answer")
+    objects.0.sets.write(draft).await.expect("four drives answer")
 }
 
 #[tokio::test]

@@ -260,7 +260,7 @@ async fn act(
     let store = &objects.0;
     let learned = match plan {
         Plan::Read => {
-            let records = store.set.read_key(BUCKET, KEY).await?;
+            let records = store.sets.read_key(BUCKET, KEY).await?;
             let order = |r: &Record| r.version.birth.as_ref().map(|b| b.order.clone());
             let live = records.iter().filter(|r| r.version.is_live()).filter_map(order).collect();
             Learned::Saw { live, null: records.iter().find(|r| r.id().is_null()).and_then(order) }
@@ -269,7 +269,7 @@ async fn act(
             begun.lock().unwrap().insert(id);
             let mut version = Version::blank(KEY, id);
             version.purges = Stamp::new(store.clock.tick(Hlc::ZERO), store.origin.clone()).into();
-            store.set.join_components(BUCKET, version, |_| 0).await?;
+            store.sets.first().join_components(BUCKET, version, |_| 0).await?;
             Learned::Purged(id)
         }
         Plan::NewObject | Plan::Create | Plan::PutNull | Plan::PurgeNull => {
@@ -299,7 +299,7 @@ async fn act(
             let data = BlobSet::held(blobs, 0);
             let test = create.then_some(&test as Test<'_>);
             let draft = RecordDraft { bucket: BUCKET, key: KEY, id, make: &make, data, test, traceparent: None };
-            let record = store.set.write(draft).await?;
+            let record = store.sets.write(draft).await?;
             let order = record.version.birth.expect("it was written with its birth").order;
             Learned::Wrote { order, ballot: record.ballot, create }
         }

@@ -17,12 +17,13 @@ pub(crate) struct ColdId(pub(super) u128);
 impl ColdId {
     /// Returns the ID of a record's data, or `None` if it has no data.
     pub(crate) fn of(record: &Record) -> Option<ColdId> {
-        let blobs = record.blobs.iter().map(|blob| blob.id.as_u128()).reduce(|all, id| all.rotate_left(1) ^ id)?;
+        let blobs =
+            record.blobs.iter().map(|blob| blob.first_id().as_u128()).reduce(|all, id| all.rotate_left(1) ^ id)?;
         // Rotated, because both ids begin with about the same time, which would cancel out.
         Some(ColdId(blobs ^ u128::from_be_bytes(*record.id().as_bytes()).rotate_left(64)))
     }
 
-    fn document_key(self) -> String {
+    pub(super) fn document_key(self) -> String {
         format!("{COLD_COPIES}{self}")
     }
 }

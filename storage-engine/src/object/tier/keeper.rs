@@ -146,7 +146,7 @@ impl TierKeeper {
             copy =
                 store.tiers.swap_copy(ColdCopy { restore_until: None, restored: BlobSet::default(), ..copy }).await?;
         }
-        let record = store.set.read_one(copy.bucket, &copy.key, copy.version).await?.map(|(record, _)| record);
+        let record = store.sets.read_one(copy.bucket, &copy.key, copy.version).await?.map(|(record, _)| record);
         let is_same = record.as_deref().and_then(ColdId::of) == Some(copy.id);
         let is_overwritten = copy.version.is_null() && !is_same;
         let needed = record.filter(|r| !is_overwritten && (r.version.is_live() || keep_purged.contains(&r.bucket)));
@@ -160,7 +160,7 @@ impl TierKeeper {
             (Some(_), Some(_)) => drop(store.tiers.swap_copy(ColdCopy { deleted_at: None, ..copy }).await?),
             (Some(record), None) if copy.is_whole && is_same => {
                 store.tiers.get(&copy.class)?;
-                store.set.release_shards(&record).await;
+                store.sets.release_shards(&record).await;
                 if copy.restore() == Some(Restore::Ongoing) {
                     store.tiers.restores.add(copy.id);
                 }

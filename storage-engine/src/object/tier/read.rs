@@ -22,11 +22,11 @@ impl Tiers {
         range: Range<u64>,
     ) -> Body {
         match cold {
-            None => self.set.read_blobs(record, range),
+            None => self.sets.read_blobs(record, range),
             Some(copy) if copy.restored.blobs.is_empty() => self.read_cold(copy, range),
             Some(ColdCopy { restored, .. }) => {
                 let record = Record { blobs: restored.blobs.clone(), missing: restored.missing, ..record.clone() };
-                self.set.read_blobs(&record, range)
+                self.sets.read_blobs(&record, range)
             }
         }
     }

@@ -5,6 +5,7 @@ use super::{ColdCopy, ColdId, Restore, Tiers};
 use crate::lifecycle::midnight_after;
 use crate::object::system::document::{RACES_MAX, is_race};
 use crate::object::{BodyClaims, Error, Objects};
+use crate::record::BucketId;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
@@ -47,7 +48,8 @@ impl Tiers {
         let copy = self.cold_copy(Some(id)).await?;
         let Some(copy) = copy.filter(|copy| copy.restore() == Some(Restore::Ongoing)) else { return Ok(()) };
         let expect = BodyClaims { size_bytes: Some(copy.size_bytes), is_replica: true, ..BodyClaims::default() };
-        let stored = self.set.store_body(self.read_cold(&copy, 0..copy.size_bytes), expect, None).await?;
+        let set = self.sets.place(BucketId::SYSTEM, &copy.id.document_key(), expect.size_bytes).await?;
+        let stored = set.store_body(self.read_cold(&copy, 0..copy.size_bytes), expect, None).await?;
         let keep = |now: ColdCopy| ColdCopy {
             restored: stored.data.clone(),
             restore_until: now.restore_until.or(copy.restore_until),

@@ -21,7 +21,7 @@ impl Tiers {
         class: &str,
     ) -> Result<(), Error> {
         let Some(id) = ColdId::of(record) else { return Ok(()) };
-        let _pin = self.set.pins.keep_all(&record.blobs);
+        let _pin = self.sets.pins.keep_all(&record.blobs);
         let begun = self.begun_copy(id).await?;
         if begun.as_ref().is_some_and(|copy| copy.is_whole) {
             return Ok(());
@@ -35,13 +35,13 @@ impl Tiers {
         }
         for chunk in copy.chunks() {
             let read: Vec<Bytes> =
-                self.set.read_blobs(record, chunk.bytes.clone()).try_collect().await.map_err(Error::Body)?;
+                self.sets.read_blobs(record, chunk.bytes.clone()).try_collect().await.map_err(Error::Body)?;
             let stored = chunk.frame(&read.concat());
             drop(read);
             self.put_checked(class, &chunk.name(), stored).await?;
         }
         self.swap_copy(ColdCopy { is_whole: true, ..copy }).await?;
-        self.set.release_shards(record).await;
+        self.sets.release_shards(record).await;
         Ok(())
     }
 }

@@ -9,7 +9,7 @@
 //! refusing one would leave the copies of a bucket different, but they count once they are stored.
 use super::open_uploads::OpenUploads;
 use super::{Quota, Usage};
-use crate::object::set::ErasureSet;
+use crate::object::pools::Sets;
 use crate::object::system::SystemObjects;
 use crate::object::{Body, Bucket, Error, Objects, Versioning};
 use crate::record::BucketId;
@@ -25,7 +25,7 @@ const CHECK_EVERY_BYTES: u64 = 1 << 20;
 
 /// Enforces the quotas of all buckets.
 pub(in crate::object) struct Quotas {
-    set: Arc<ErasureSet>,
+    sets: Arc<Sets>,
     system: Arc<SystemObjects>,
     /// The accounting state of each bucket that has a quota.
     ledgers: Mutex<BTreeMap<BucketId, Arc<Ledger>>>,
@@ -79,8 +79,8 @@ pub(in crate::object) enum QuotaPermit {
 }
 
 impl Quotas {
-    pub(in crate::object) fn new(set: Arc<ErasureSet>, system: Arc<SystemObjects>) -> Self {
-        Quotas { set, system, ledgers: Mutex::default(), declared: Mutex::default() }
+    pub(in crate::object) fn new(sets: Arc<Sets>, system: Arc<SystemObjects>) -> Self {
+        Quotas { sets, system, ledgers: Mutex::default(), declared: Mutex::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<BucketId, Arc<Ledger>>> {
@@ -140,20 +140,20 @@ impl Quotas {
         let ledger = self.of(bucket.id);
         let adds = write.adds();
         let shared = ledger.commits.clone().read_owned().await;
-        if ledger.try_admit(bucket.quota, Usage::from(self.set.count(bucket.id)), adds, charge) {
+        if ledger.try_admit(bucket.quota, Usage::from(self.sets.count(bucket.id)), adds, charge) {
             return Ok(QuotaPermit::Shared { _lock: shared });
         }
         drop(shared);
 
         let exclusive = ledger.commits.clone().write_owned().await;
-        self.set.settle_bucket(bucket.id).await;
+        self.sets.settle_bucket(bucket.id).await;
         let parts = Usage { objects: 0, bytes: ledger.uploads.bytes(&self.system, bucket.id).await? };
         *ledger.uncounted() = Some(parts);
-        if ledger.try_admit(bucket.quota, Usage::from(self.set.count(bucket.id)), adds, charge) {
+        if ledger.try_admit(bucket.quota, Usage::from(self.sets.count(bucket.id)), adds, charge) {
             return Ok(QuotaPermit::Shared { _lock: exclusive.downgrade() });
         }
         // The count is read first. If the replaced version is deleted in between, the write looks larger, never smaller.
-        let used = Usage::from(self.set.count(bucket.id)).plus(parts);
+        let used = Usage::from(self.sets.count(bucket.id)).plus(parts);
         let growth = adds.minus(self.replaced_by(bucket, write).await?);
         bucket.quota.check(used, growth).map_err(|why| Error::QuotaReached(format!("{} {why}", bucket.name)))?;
         *ledger.uncounted() = Some(parts.plus(charge));
@@ -169,7 +169,7 @@ impl Quotas {
             }
             _ if bucket.versioning == Versioning::Enabled => Ok(Usage::default()),
             QuotaWrite::Object { key, .. } | QuotaWrite::Completion { key } => {
-                let null = self.set.read_one(bucket.id, key, VersionId::NULL).await?;
+                let null = self.sets.read_one(bucket.id, key, VersionId::NULL).await?;
                 let live = null.as_ref().map(|(record, _)| &record.version).filter(|version| version.is_live());
                 let birth = live.and_then(|version| version.birth.as_ref());
                 let object = birth.filter(|birth| birth.kind == VersionKind::Object);

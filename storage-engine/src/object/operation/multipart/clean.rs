@@ -54,7 +54,7 @@ impl UploadCleaner<'_> {
         for part in part_documents(self.system, &upload.upload.id).await?.into_values() {
             self.system.delete_document(&part).await?;
         }
-        match document.order.hlc.millis() + KEPT_MILLIS < self.system.set.clock.now_millis() {
+        match document.order.hlc.millis() + KEPT_MILLIS < self.system.sets.clock.now_millis() {
             true => self.system.delete_document(document).await,
             false => Ok(()),
         }

@@ -51,7 +51,7 @@ async fn complete_makes_one_version_of_all_parts_and_copies_nothing() {
         .complete_upload("bucket", "k", &id, vec![one, two], BTreeMap::new(), Conditions::default())
         .await
         .unwrap();
-    let records = objects.0.set.read_key(bucket.id, "k").await.unwrap();
+    let records = objects.0.sets.read_key(bucket.id, "k").await.unwrap();
     assert_eq!(records.len(), 1);
     assert_eq!(records[0].version, written.version);
     assert_eq!(records[0].blobs.iter().map(|b| b.size_bytes).collect::<Vec<_>>(), [large.len() as u64, 4]);
@@ -81,7 +81,7 @@ async fn complete_again_answers_the_same_and_an_abort_comes_too_late() {
         .await;
         assert_eq!(complete(&objects, &id, &one).await.unwrap(), first);
         assert!(matches!(objects.abort_upload("bucket", "k", &id).await, Err(Error::NoSuchUpload)));
-        assert_eq!(objects.0.set.read_key(bucket.id, "k").await.unwrap()[0].version, newer.version);
+        assert_eq!(objects.0.sets.read_key(bucket.id, "k").await.unwrap()[0].version, newer.version);
     }
 }
 
@@ -149,7 +149,7 @@ async fn a_retry_after_a_crash_makes_the_version_once_and_beneath_what_came_sinc
         let made = complete(&objects, &id, &one).await.unwrap();
         let listed = versions(&objects, "bucket").await;
         assert_eq!(listed, [("k".to_owned(), made.id)], "after {calls} calls");
-        assert_eq!(objects.0.set.read_key(bucket.id, "k").await.unwrap()[0].version, made, "after {calls} calls");
+        assert_eq!(objects.0.sets.read_key(bucket.id, "k").await.unwrap()[0].version, made, "after {calls} calls");
         if let Ok(acked) = acked {
             assert_eq!(acked, made);
             break;

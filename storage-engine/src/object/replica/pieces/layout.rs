@@ -1,4 +1,5 @@
 //! Computes how a large version is split into chunks for transfer.
+use crate::object::pools::KeyHash;
 use std::ops::Range;
 
 /// The minimum size of a transfer chunk, except for the last one.
@@ -13,6 +14,8 @@ pub struct PieceLayout {
     piece_bytes: u64,
     /// Whether the store must encrypt the version, and therefore its chunks.
     pub is_encrypted: bool,
+    /// Without it, the chunks may have to be copied to the erasure set of their key.
+    pub(crate) key_hash: Option<KeyHash>,
 }
 
 impl PieceLayout {
@@ -20,7 +23,7 @@ impl PieceLayout {
     pub fn new(size_bytes: u64, piece_bytes: u64) -> Option<PieceLayout> {
         let is_sound =
             piece_bytes >= PIECE_BYTES_MIN && size_bytes > 0 && size_bytes.div_ceil(piece_bytes) <= PIECES_MAX;
-        is_sound.then_some(PieceLayout { size_bytes, piece_bytes, is_encrypted: false })
+        is_sound.then_some(PieceLayout { size_bytes, piece_bytes, is_encrypted: false, key_hash: None })
     }
     /// Creates a layout with chunks of `piece_bytes`, or larger chunks if there would otherwise be too many.
     pub fn about(size_bytes: u64, piece_bytes: u64) -> Option<PieceLayout> {
@@ -30,6 +33,13 @@ impl PieceLayout {
     /// Returns this layout with the given encryption requirement.
     pub fn encrypted(self, is_encrypted: bool) -> PieceLayout {
         PieceLayout { is_encrypted, ..self }
+    }
+    /// Returns this layout for a version of `key`, so that the store puts the chunks where the version will be.
+    pub fn for_key(self, key: &str) -> PieceLayout {
+        self.with_key_hash(Some(KeyHash::of(key)))
+    }
+    pub(crate) fn with_key_hash(self, key_hash: Option<KeyHash>) -> PieceLayout {
+        PieceLayout { key_hash, ..self }
     }
     pub fn size_bytes(&self) -> u64 {
         self.size_bytes

@@ -1,0 +1,5 @@
+//! Tests of a store that has several pools. `random` is a seeded simulation, and `cases` has particular situations.
+mod cases;
+mod delayed;
+mod random;
+mod rig;
