@@ -200,8 +200,12 @@ async fn locked_and_tiered_versions_move_away_and_back() {
     rig.put(PLAIN, "cold", LARGE).await;
     let rules = format!("<LifecycleConfiguration>{MOVE_ALL}</LifecycleConfiguration>");
     objects.set_bucket_document(PLAIN, DocumentKind::Lifecycle, Some(rules)).await.unwrap();
-    rig.clock.0.fetch_add(1, Relaxed);
-    Expirer::new(objects.clone()).take_turns(super::rig::DEADLINE).await.unwrap();
+    // The first turn only notices the rules.
+    for _ in 0..2 {
+        rig.clock.0.fetch_add(1, Relaxed);
+        Expirer::new(objects.clone()).take_turns(super::rig::DEADLINE).await.unwrap();
+    }
+    assert_eq!(tier.count(), 1);
     rig.collect().await;
     // A consumer that reads nothing keeps the drain from finishing.
     objects.register(VERSIONED, "idle", false).await.unwrap();
