@@ -31,6 +31,8 @@ tokio::task_local! {
     static REGISTRY: Workers;
     /// The worker whose pass the current future is.
     static CURRENT: Arc<Entry>;
+    /// Set while [`dismiss`] drops workers.
+    static DISMISSED: ();
 }
 
 /// The registry of the workers of one store or one replicator. Cheap to clone.
@@ -136,11 +138,16 @@ impl Worker {
     }
 }
 
+/// Drops work that is no longer needed. Its workers leave the list instead of being reported as stopped.
+pub(crate) fn dismiss<T>(work: T) {
+    DISMISSED.sync_scope((), || drop(work));
+}
+
 impl Drop for Worker {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.entry.fail(None, &"the worker's task panicked");
-        } else if self.is_temporary {
+        } else if self.is_temporary || DISMISSED.try_with(|()| ()).is_ok() {
             lock(&self.registry.entries).retain(|entry| !Arc::ptr_eq(entry, &self.entry));
         }
         self.entry.record().end(End::Stopped);

@@ -137,7 +137,7 @@ impl Healer {
     }
 
     async fn keep_occupied(&self, slot: &Arc<DriveSlot>) {
-        let worker = Worker::start_temporary(format!("drive-check/{}", self.set.drive_number(slot.slot())));
+        let worker = Worker::start(format!("drive-check/{}", self.set.drive_number(slot.slot())));
         // The checks below log only changes.
         if let SlotState::Nobody { why } = slot.state() {
             tracing::warn!(drive = self.set.drive_number(slot.slot()), why, "Drive is unavailable.");
@@ -155,8 +155,7 @@ impl Healer {
     }
 
     async fn keep_whole(&self) {
-        let [healing, tombstones] =
-            ["heal", "tombstones"].map(|job| Worker::start_temporary(self.set.worker_name(job)));
+        let [healing, tombstones] = ["heal", "tombstones"].map(|job| Worker::start(self.set.worker_name(job)));
         healing.pass(self.heal_drives(false)).await;
         let heal = async {
             loop {

@@ -36,6 +36,7 @@ use crate::clock::HlcClock;
 use crate::drive::Count;
 use crate::metrics::Metrics;
 use crate::record::BucketId;
+use crate::worker;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -162,12 +163,12 @@ impl Sets {
         let (mut changes, mut begun, mut running) = (self.changes(), BTreeSet::new(), FuturesUnordered::new());
         loop {
             for set in self.in_use().into_iter().filter(|set| begun.insert(set.id)) {
-                let (id, mut changes, work) = (set.id, self.changes(), work(set));
+                let (id, mut changes, mut work) = (set.id, self.changes(), Box::pin(work(set)));
                 running.push(async move {
                     let drained = async { drop(changes.wait_for(|view| view.in_use().all(|set| set.id != id)).await) };
                     tokio::select! {
-                        () = drained => {}
-                        _ = work => {}
+                        () = drained => worker::dismiss(work),
+                        _ = &mut work => {}
                     }
                 });
             }

@@ -74,7 +74,7 @@ impl Watchdog {
 
     /// Watches the drives until the future is dropped.
     pub async fn run(mut self) {
-        let worker = Worker::start_temporary(&self.name);
+        let worker = Worker::start(&self.name);
         loop {
             worker.sync_pass(|| self.step());
             sleep(self.tick).await;

@@ -57,7 +57,7 @@ impl ShardCollector {
     /// Collects garbage until the future is dropped.
     pub(super) async fn run(self: Arc<Self>) {
         let drives = join_all(self.set.drives.iter().map(async |drive| {
-            let worker = Worker::start_temporary(format!("gc/{}", self.set.drive_number(drive.slot())));
+            let worker = Worker::start(format!("gc/{}", self.set.drive_number(drive.slot())));
             // Writes are only paced during a pass, so they could fill a drive with little room before the first one.
             if !(drive.takes_writes() && Space::from(drive.space()).is_short()) {
                 sleep(LOOK_EVERY).await;

@@ -48,8 +48,7 @@ impl Repairer {
 
     /// Repairs what reads report, and reviews the list of damaged versions, until the future is dropped.
     pub(super) async fn run(&self) {
-        let [repairs, reviews] =
-            ["read-repair", "damage-review"].map(|job| Worker::start_temporary(self.set().worker_name(job)));
+        let [repairs, reviews] = ["read-repair", "damage-review"].map(|job| Worker::start(self.set().worker_name(job)));
         let repair = async {
             loop {
                 repairs.pass(self.repair_reported()).await;

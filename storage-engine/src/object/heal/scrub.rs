@@ -43,7 +43,7 @@ impl From<RequestError> for Ended {
 impl Healer {
     /// Scrubs a drive continuously, with one pass every `days` days.
     pub(super) async fn keep_scrubbed(&self, slot: &Arc<DriveSlot>, days: u32) {
-        let worker = Worker::start_temporary(format!("scrub/{}", self.set.drive_number(slot.slot())));
+        let worker = Worker::start(format!("scrub/{}", self.set.drive_number(slot.slot())));
         loop {
             sleep(TURN).await;
             worker.pass(async { while self.scrub_if_due(slot, u64::from(days) * DAY_MILLIS).await {} }).await;

@@ -1,4 +1,4 @@
-//! One pass over a pool that is draining (commit protocol rule 46), and the progress of the drain.
+//! One pass over a pool that is draining (commit protocol rule 50), and the progress of the drain.
 //!
 //! A version that has moved leaves only a stub, so a pass after a restart needs no saved position.
 use super::map::DrainStart;

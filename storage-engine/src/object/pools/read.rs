@@ -1,4 +1,4 @@
-//! Reads and scans over all sets that may hold a key (commit protocol rule 42). If one of them fails, so does the read.
+//! Reads and scans over all sets that may hold a key (commit protocol rule 46). If one of them fails, so does the read.
 //!
 //! The methods have the meaning of those of `ErasureSet` with the same names, but never return a stub.
 use super::Sets;

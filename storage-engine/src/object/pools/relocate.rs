@@ -1,4 +1,4 @@
-//! Moves one version between erasure sets, and leaves each version in only one (commit protocol rules 44 and 45).
+//! Moves one version between erasure sets, and leaves each version in only one (commit protocol rules 48 and 49).
 use super::placement::glance;
 use super::{KeyHash, SetId, Sets, View};
 use crate::drive::planted::{self, Planted};

@@ -1,4 +1,4 @@
-//! Commits records and changes in a store with several sets (commit protocol rules 43 and 44). A record goes to the set that
+//! Commits records and changes in a store with several sets (commit protocol rules 47 and 48). A record goes to the set that
 //! has its data.
 use super::placement::{Glance, glance};
 use super::relocate::VersionAt;

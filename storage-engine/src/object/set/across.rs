@@ -1,4 +1,4 @@
-//! What an erasure set does because other sets may hold versions of the same key (commit protocol rule 43).
+//! What an erasure set does because other sets may hold versions of the same key (commit protocol rule 47).
 use super::ErasureSet;
 use super::ballot::{Prepared, RecordDraft};
 use super::hedge::ask_one;

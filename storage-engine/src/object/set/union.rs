@@ -1,4 +1,4 @@
-//! Merges the committed records that several erasure sets have of one key (commit protocol rule 42). Pure.
+//! Merges the committed records that several erasure sets have of one key (commit protocol rule 46). Pure.
 use super::resolve::newest;
 use crate::quorum::participant::later_components;
 use crate::quorum::reader::ReadScope;
