@@ -213,7 +213,7 @@ impl Record {
     }
 
     /// Whether this attempt, once committed, replaces an earlier one because the version has left the set or returned (commit
-    /// protocol rule 45).
+    /// protocol rule 49).
     pub fn replaces_by_move(&self, earlier: &Record) -> bool {
         let order = |record: &Record| record.version.birth.as_ref().map(|birth| birth.order.clone());
         (self.version.is_stub() || earlier.version.is_stub())
