@@ -4,10 +4,11 @@
 use super::{ApiError, ErrorCode};
 use crate::report::link::{BUCKET_RECREATED, PEER_LOST_DATA};
 use crate::report::migration::MigrationReport;
-use crate::report::{LinkReport, SiteReport, VerifyReport};
+use crate::report::{LinkReport, PoolReport, SiteReport, StoreReport, VerifyReport};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use storage_engine::api::PoolList;
 
 /// The action that permits seeing the object keys of all buckets.
 pub const INSPECT_OBJECTS: &str = "admin:InspectObjects";
@@ -43,10 +44,31 @@ impl HideKeys for SiteReport {
     fn hide_keys(&mut self) {
         self.links.hide_keys();
         self.migrations.hide_keys();
+        self.store.iter_mut().for_each(StoreReport::hide_keys);
         self.peers.iter_mut().for_each(|peer| hide(&mut peer.last_error));
         for scan in &mut self.scans {
             hide(&mut scan.error);
             hide(&mut scan.events_error);
+        }
+    }
+}
+
+impl HideKeys for StoreReport {
+    fn hide_keys(&mut self) {
+        self.pools.hide_keys();
+    }
+}
+
+impl HideKeys for PoolList {
+    fn hide_keys(&mut self) {
+        self.pools.hide_keys();
+    }
+}
+
+impl HideKeys for PoolReport {
+    fn hide_keys(&mut self) {
+        if let Some(drain) = &mut self.drain {
+            hide(&mut drain.waiting_for);
         }
     }
 }

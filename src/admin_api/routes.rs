@@ -49,6 +49,7 @@ fn store() -> Vec<Route> {
             .handler(Handler::OpenApi),
         Route::new::<StoreReport>(Method::GET, "/store", "GetStore", INFO)
             .about("Get the state of the drives, nodes and buckets.")
+            .hiding_keys::<StoreReport>()
             .handler(Handler::Store),
         Route::new::<AccountList>(Method::GET, "/accounts", "ListAccounts", accounts::LIST)
             .about("List the users, groups, policies and keys that the caller may list.")
@@ -76,11 +77,13 @@ fn pools() -> Vec<Route> {
     let change = |path, operation, request: fn(u8) -> PoolRequest| {
         Route::new::<PoolList>(Method::POST, path, operation, DECOMMISSION)
             .required::<u8>("id", "The pool.")
+            .hiding_keys::<PoolList>()
             .handler(Handler::ChangePool(request))
     };
     vec![
         Route::new::<PoolList>(Method::GET, "/pools", "ListPools", DECOMMISSION)
             .about("List the pools, with the progress of drains.")
+            .hiding_keys::<PoolList>()
             .handler(Handler::ListPools),
         change("/pools/drain", "DrainPool", PoolRequest::Drain).about("Start moving a pool's data to the other pools."),
         change("/pools/cancel", "CancelDrain", PoolRequest::Cancel).about("Stop the drain of a pool."),
