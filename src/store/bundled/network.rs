@@ -24,7 +24,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_engine::api::framing::{MessageReader, framed};
 use storage_engine::api::message::{
-    ApiAnswer, ApiCall, ApiReply, ApiRequest, PATH_PREFIX, error_from_bytes, event_from_bytes,
+    ApiAnswer, ApiCall, ApiReply, ApiRequest, PATH_PREFIX, UNKNOWN_OPERATION, error_from_bytes, event_from_bytes,
 };
 use storage_engine::api::{PoolList, PoolRequest};
 use storage_engine::feed::delivery::{Destinations, Progress};
@@ -208,9 +208,9 @@ impl Administration for NetworkStore {
     }
 }
 
-/// Whether the store is too old to know the Provision operation. Released stores say so only with these words.
-fn lacks_provision(error: &Error) -> bool {
-    matches!(error, Error::Invalid(why) if why.contains("Provision is no operation of this store"))
+/// Whether the store has refused `operation` because it is too old to know it.
+fn lacks(operation: &str, error: &Error) -> bool {
+    matches!(error, Error::Invalid(why) if why.contains(&format!("{operation} {UNKNOWN_OPERATION}")))
 }
 
 #[async_trait]
@@ -220,7 +220,7 @@ impl Provisioning for NetworkStore {
         match self.ask_with_body(ApiCall::Provision { request }, stream::empty().boxed()).await {
             Ok(ApiAnswer::Provision(answer)) => Ok(Some(*answer)),
             Ok(other) => Err(unexpected(&other)),
-            Err(error) if lacks_provision(&error) => Ok(None),
+            Err(error) if lacks("Provision", &error) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -440,7 +440,7 @@ impl Store for NetworkStore {
         match self.ask(ApiCall::Pools { request }, CONNECT_TIMEOUT).await {
             Ok((ApiAnswer::Pools(list), _)) => Ok(*list),
             Ok((other, _)) => Err(unexpected(&other)),
-            Err(Error::Invalid(why)) if why.contains("Pools is no operation of this store") => {
+            Err(error) if lacks("Pools", &error) => {
                 Err(Error::Invalid("the store's release does not support pools; upgrade it".into()))
             }
             Err(error) => Err(error),
@@ -451,8 +451,7 @@ impl Store for NetworkStore {
         match self.ask_briefly(ApiCall::Workers).await {
             Ok(ApiAnswer::Workers(workers)) => Ok(Some(workers)),
             Ok(other) => Err(unexpected(&other)),
-            // Released stores answer an unknown operation with exactly these words.
-            Err(Error::Invalid(why)) if why.contains("Workers is no operation of this store") => Ok(None),
+            Err(error) if lacks("Workers", &error) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -461,8 +460,7 @@ impl Store for NetworkStore {
         match self.ask(ApiCall::LostVersions { after: after.map(String::from) }, CONNECT_TIMEOUT).await {
             Ok((ApiAnswer::LostVersions(list), _)) => Ok(Some(list)),
             Ok((other, _)) => Err(unexpected(&other)),
-            // Released stores answer an unknown operation with exactly these words.
-            Err(Error::Invalid(why)) if why.contains("LostVersions is no operation of this store") => Ok(None),
+            Err(error) if lacks("LostVersions", &error) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -473,7 +471,7 @@ impl Store for NetworkStore {
         match self.ask_with_body(call, stream::empty().boxed()).await {
             Ok(ApiAnswer::Migrations(mut states)) => Ok(states.pop()),
             Ok(other) => Err(unexpected(&other)),
-            Err(Error::Invalid(why)) if why.contains("Migration is no operation of this store") => {
+            Err(error) if lacks("Migration", &error) => {
                 Err(Error::Invalid("the store's release does not support migrations; upgrade it".into()))
             }
             Err(error) => Err(error),
@@ -484,7 +482,7 @@ impl Store for NetworkStore {
         match self.ask(ApiCall::Migrations, CONNECT_TIMEOUT).await {
             Ok((ApiAnswer::Migrations(states), _)) => Ok(states),
             Ok((other, _)) => Err(unexpected(&other)),
-            Err(Error::Invalid(why)) if why.contains("Migrations is no operation of this store") => Ok(Vec::new()),
+            Err(error) if lacks("Migrations", &error) => Ok(Vec::new()),
             Err(error) => Err(error),
         }
     }

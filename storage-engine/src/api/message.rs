@@ -35,6 +35,9 @@ use std::ops::Range;
 pub const PROTOCOL_VERSION: u32 = 1;
 /// The URL path prefix of all operations. The operation's name follows it.
 pub const PATH_PREFIX: &str = "/v1/";
+/// The words with which a store refuses an operation that it lacks. They are part of the protocol and must not change,
+/// because released replicators and stores have no other way to tell this from an invalid request.
+pub const UNKNOWN_OPERATION: &str = "is no operation of this store";
 /// The HTTP trailer that reports an error in the middle of a body. Its value is the encoded error in base64.
 pub const ERROR_TRAILER: &str = "isthmus-error";
 

@@ -6,7 +6,9 @@
 mod answer;
 
 use super::framing::{self, MessageReader};
-use super::message::{ApiAnswer, ApiCall, ApiRequest, PATH_PREFIX, PROTOCOL_VERSION, event_to_bytes, status_of};
+use super::message::{
+    ApiAnswer, ApiCall, ApiRequest, PATH_PREFIX, PROTOCOL_VERSION, UNKNOWN_OPERATION, event_to_bytes, status_of,
+};
 use super::remote::RemoteReads;
 use super::{DrillReply, PieceRequest, ShownCertificate, StoreHealth};
 use crate::account::Accounts;
@@ -394,7 +396,7 @@ impl ApiServer {
             },
             ApiCall::Provision { request } => match &self.provisioner {
                 Some(provisioner) => ApiAnswer::Provision(Box::new(provisioner.answer(request).await?)),
-                None => return Err(Error::Invalid("Provision is no operation of this store".into())),
+                None => return Err(Error::Invalid(format!("Provision {UNKNOWN_OPERATION}"))),
             },
             ApiCall::Migration { bucket, request } => {
                 ApiAnswer::Migrations(Vec::from_iter(objects.migration(&bucket, *request).await?))
@@ -481,7 +483,7 @@ async fn read(request: hyper::Request<Incoming>) -> Result<(ApiCall, MessageRead
     let operation = head.uri.path().strip_prefix(PATH_PREFIX).filter(|_| head.method == Method::POST);
     let unknown = || {
         let (method, path) = (&head.method, head.uri.path());
-        Error::Invalid(format!("{method} {path} is no operation of this store; it speaks version {PROTOCOL_VERSION}"))
+        Error::Invalid(format!("{method} {path} {UNKNOWN_OPERATION}; it speaks version {PROTOCOL_VERSION}"))
     };
     let operation = operation.ok_or_else(unknown)?;
     let mut reader = MessageReader::new(body);

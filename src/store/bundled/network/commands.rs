@@ -4,7 +4,7 @@ use crate::store::Error;
 use crate::store::commands::CommandQueue;
 use async_trait::async_trait;
 use futures::{StreamExt, stream};
-use storage_engine::api::message::{ApiAnswer, ApiCall};
+use storage_engine::api::message::{ApiAnswer, ApiCall, UNKNOWN_OPERATION};
 use storage_engine::s3::admin::relay::{Command, Reply};
 
 #[async_trait]
@@ -16,7 +16,7 @@ impl CommandQueue for NetworkStore {
             Ok((ApiAnswer::Command(command), _)) => Ok(command),
             Ok((other, _)) => Err(unexpected(&other)),
             // An older store has no admin API. Upgrading it replaces the connection.
-            Err(Error::Invalid(why)) if why.contains("is no operation of this store") => {
+            Err(Error::Invalid(why)) if why.contains(UNKNOWN_OPERATION) => {
                 line.changed().await.map(|()| None).map_err(|_| self.away("this process is stopping"))
             }
             Err(error) => Err(error),
