@@ -7,9 +7,11 @@ use super::socket::{self, Method};
 use super::target::RemoteArgs;
 use crate::report::StoreReport;
 use crate::report::health::node_reasons;
+use crate::setup::CONFIGURATION;
 use crate::setup::node::STORE;
 use crate::{config, exit};
 use serde::Serialize;
+use std::fs;
 use std::path::PathBuf;
 use storage_cluster::admin::{self, Command, CommandError};
 use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
@@ -93,6 +95,11 @@ pub async fn recover(args: &Args) -> u8 {
 async fn send(args: &Args, command: Command) -> Result<ClusterReport, u8> {
     let given = args.config.clone().unwrap_or(STORE.into());
     let file = if given.is_dir() { given.join(STORE) } else { given.clone() };
+    let site_file = if !file.exists() && file.ends_with(STORE) { &file.with_file_name(CONFIGURATION) } else { &file };
+    if fs::read_to_string(site_file).is_ok_and(|text| config::site_text(site_file, &text).is_ok()) {
+        eprintln!("isthmus: {} configures a site on one machine, which has no nodes", site_file.display());
+        return Err(exit::USAGE);
+    }
     let settings = config::store(&file).map_err(|problems| {
         problems.iter().for_each(|problem| eprintln!("isthmus: {problem}"));
         exit::USAGE

@@ -121,11 +121,15 @@ fn lines(plan: &Plan) -> Vec<(&'static str, String)> {
             .then(|| format!("{of_nodes}any {}{in_each}", count(failures.drives_per_set, "drive")))
     };
     let data = any(plan.data_survives).map(|lost| format!("survives the loss of {lost}, while redundancy is full"));
-    let writes = any(plan.writes_continue).map(|down| format!("continue without {down}"));
+    let writes = any(plan.writes_continue).map(|down| format!("continue after the loss of {down}"));
     let mut lines = vec![
         (
             "Erasure sets",
-            format!("{sets} of {} ({data_shards} data + {parity} parity), {spread}", count(width, "drive")),
+            format!(
+                "{} of {} ({data_shards} data + {parity} parity), {spread}",
+                count(sets, "set"),
+                count(width, "drive")
+            ),
         ),
         ("Usable space", format!("{usable_percent}%{}", space.unwrap_or_default())),
         ("Data", data.unwrap_or("is lost if any drive fails".into())),

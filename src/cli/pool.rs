@@ -1,5 +1,6 @@
 //! `isthmus store pool`: lists, drains and removes the pools of a store. `pool/add.rs` adds one.
 mod add;
+mod disks;
 mod file;
 
 use super::output::{self, Format};
@@ -10,7 +11,9 @@ use super::watch::Watch;
 use crate::config::edit;
 use crate::exit;
 use crate::report::pools::drain_progress;
+use crate::words::printable;
 use file::ConfigFile;
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use storage_engine::api::{PoolList, PoolReport};
@@ -23,6 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long `--wait` tolerates a store that does not answer, as during a restart or a takeover.
 const OUTAGE_MAX: Duration = Duration::from_secs(120);
+/// How often `--wait` prints the progress if standard error is not a terminal.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const NODES_PAGE: &str = "docs/operations/pools-on-nodes.md";
 
 /// The subcommands of `isthmus store pool`.
@@ -135,10 +140,30 @@ fn find(list: &PoolList, id: PoolId) -> Option<&PoolReport> {
 }
 
 async fn show(store: &StoreArgs) -> Result<u8, Error> {
-    let list = list(&store.site()?).await?;
-    let problem = list.problem.as_ref().or(list.configuration_error.as_ref().map(|error| &error.message));
-    store.print(&problem.map(|why| format!("DEGRADED  {why}")).unwrap_or_default(), &list);
+    let site = store.site()?;
+    let list = list(&site).await?;
+    let problem = problem(&list);
+    store.print(&problem.as_ref().map(|why| format!("DEGRADED  {why}")).unwrap_or_default(), &list);
+    if let Some(file) = store.file(&site).ok().flatten().filter(|file| !file.is_node && !store.output.is_data()) {
+        let configured = file.settings.all_pools().into_iter().filter_map(|pool| find(&list, pool.id));
+        for PoolReport { id, .. } in configured.filter(|pool| pool.state == PoolState::Removed) {
+            eprintln!(
+                "WARNING  pool {id} was removed, so the store ignores its drives in {}; delete them there, or give a new \
+                 pool an unused ID",
+                file.path.display()
+            );
+        }
+    }
     Ok(if problem.is_some() { exit::DEGRADED } else { exit::OK })
+}
+
+/// Returns the most serious problem of the pools.
+fn problem(list: &PoolList) -> Option<String> {
+    let mut in_use = list.pools.iter().filter(|pool| pool.state.holds_data());
+    let unreadable = in_use.find(|pool| pool.sets.iter().any(|set| set.online_drives + set.parity < set.drives));
+    let unreadable =
+        unreadable.map(|pool| format!("too few drives are online to read pool {}; see `isthmus status`", pool.id));
+    list.problem.clone().or(unreadable).or_else(|| Some(list.configuration_error.as_ref()?.message.clone()))
 }
 
 async fn drain(PoolArgs { id, store }: &PoolArgs, wait: bool) -> Result<u8, Error> {
@@ -165,9 +190,16 @@ async fn drain(PoolArgs { id, store }: &PoolArgs, wait: bool) -> Result<u8, Erro
 
 /// Shows the progress of a drain, and returns the pools once it has ended.
 async fn follow_drain(site: &Path, id: PoolId, mut latest: PoolList) -> Result<PoolList, Error> {
+    let mut print_at = Instant::now();
     let mut answered_at = Instant::now();
     while let Some(pool) = find(&latest, id).filter(|pool| pool.state == PoolState::Draining) {
         output::progress(&pool.drain.as_ref().map(drain_progress).unwrap_or_default());
+        if let Some(drain) = pool.drain.as_ref().filter(|_| !std::io::stderr().is_terminal())
+            && Instant::now() >= print_at
+        {
+            eprintln!("{}", printable(&drain_progress(drain)));
+            print_at = Instant::now() + PROGRESS_INTERVAL;
+        }
         // Through the admin API, each request adds a line to the audit log.
         sleep(4 * POLL_INTERVAL).await;
         match list(site).await {
@@ -180,8 +212,15 @@ async fn follow_drain(site: &Path, id: PoolId, mut latest: PoolList) -> Result<P
 }
 
 async fn cancel(PoolArgs { id, store }: &PoolArgs) -> Result<u8, Error> {
-    let list = change(&store.site()?, "/pools/cancel", *id).await?;
-    store.print(&format!("CANCELLED  pool {id} is not draining; what has moved stays in the other pools"), &list);
+    let site = store.site()?;
+    let was_active = find(&list(&site).await?, *id).is_some_and(|pool| pool.state == PoolState::Active);
+    let list = change(&site, "/pools/cancel", *id).await?;
+    let headline = if was_active {
+        format!("OK  pool {id} was not draining")
+    } else {
+        format!("CANCELLED  pool {id} is no longer draining; what has moved stays in the other pools")
+    };
+    store.print(&headline, &list);
     Ok(exit::OK)
 }
 

@@ -177,9 +177,8 @@ impl SiteReport {
         let message = format!("{healing} of {of} drives are rebuilding or catching up: {HEAL_STATUS}");
         all.add("DriveHealing", healing, "drives rebuilding or catching up", HEAL_STATUS, message);
         let full = store.full_drives();
-        let message = format!(
-            "{full} of {of} drives are full or nearly full: delete objects or enlarge the disks, or add a pool"
-        );
+        let message =
+            format!("{full} of {of} drives are full or nearly full: delete objects, enlarge the disks or add a pool");
         all.add("DriveFull", full, "drives full", status, message);
         if let Some(trouble) = &store.accounts_trouble {
             let message = format!("users, groups or policies are invalid: {trouble}");

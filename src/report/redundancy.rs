@@ -76,7 +76,7 @@ pub(crate) enum Safety<'a> {
 impl fmt::Display for Safety<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Safety::Full { parity: 0 } => write!(f, "the store has no parity, so no drive may fail"),
+            Safety::Full { parity: 0 } => write!(f, "data is stored without parity, so no drive may fail"),
             Safety::Full { parity } => write!(f, "redundancy is full: {} may fail", count(parity, "drive")),
             Safety::Reduced { tolerated: 0, .. } => write!(f, "no redundancy is left: no further drive may fail"),
             Safety::Reduced { tolerated, parity } => {

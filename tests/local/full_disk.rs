@@ -153,6 +153,17 @@ async fn a_full_store_takes_a_pool_and_then_writes_the_same_keys() {
     drop(small);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_on_separate_disks_does_not_create_a_pool_on_one_disk_by_mistake() {
+    let fleet = Fleet::write(&["fra"], 2).await;
+    let site = &fleet.sites[0];
+    let Some(_first) = Small::under(site, 120) else { return };
+    let _second = Small::mount(site.dir.join("drives/1"), 120).unwrap();
+    assert!(pool(site, "add --drives a b", 64).await.contains("does not exist"));
+    ["a", "b"].iter().for_each(|dir| std::fs::create_dir(site.dir.join(dir)).unwrap());
+    assert!(pool(site, "add --drives a b", 0).await.contains("they fail together"));
+}
+
 /// Whether versions wait for another try because the peer had no room.
 async fn is_held_up(site: &Site) -> bool {
     tokio::time::sleep(LOOK).await;

@@ -1,5 +1,6 @@
 //! Tests adding, draining and removing pools on one machine, with the commands that operators use.
 mod contents;
+mod reports;
 mod startup;
 
 use crate::local::commands::{ended, verb};
@@ -71,11 +72,13 @@ async fn a_replicated_store_moves_to_a_new_pool_under_load_despite_a_kill() {
     says(&pool(fra, "add --drives new/{0...3}", 0).await, "ADDED  pool 2");
     pool(fra, "drain 1", 0).await;
     says(&pool(fra, "remove 1", 64).await, "still draining");
-    pool(fra, "cancel 1", 0).await;
+    says(&pool(fra, "cancel 1", 0).await, "CANCELLED");
+    says(&pool(fra, "cancel 1", 0).await, "was not draining");
     assert_eq!(pools(fra).await[0].state, PoolState::Active);
     pool(fra, "drain 1", 0).await;
     let has_moved = async || pools(fra).await[0].drain.as_ref().is_some_and(|drain| drain.waiting_for.is_some());
     until("the drain waits for the link", fra, has_moved).await;
+    reports::assert_wait_is_shown_only_to_inspectors(fra).await;
     fra.kill().await;
     fra.start().await;
     assert_eq!(pools(fra).await[0].state, PoolState::Draining);

@@ -2,7 +2,7 @@
 //!
 //! No request names a directory, so only someone who may edit that file can make the store format one.
 use super::file::ConfigFile;
-use super::{NODES_PAGE, POLL_INTERVAL, StoreArgs, find, list};
+use super::{NODES_PAGE, POLL_INTERVAL, StoreArgs, disks, find, list};
 use crate::cli::output;
 use crate::cli::site::{check_empty_drive, expand_drives};
 use crate::cli::socket::Error;
@@ -97,6 +97,7 @@ fn configure(
     {
         return Ok(same.id);
     }
+    check_unlisted(file, &drives, states)?;
     let highest = states.keys().copied().chain(settings.pools.iter().map(|pool| pool.id)).max().unwrap_or(1);
     let id = highest.checked_add(1).ok_or_else(|| {
         Error::Refused(format!("the store has used pool ID {highest}; add an entry with an unused ID to store.pools"))
@@ -107,6 +108,18 @@ fn configure(
     }
     drives.iter().try_for_each(|drive| check_empty_drive(drive, file.dir())).map_err(Error::Refused)?;
     check_new_directories(&drives).map_err(|error| Error::Refused(error.reason()))?;
+    let mut others = file.settings.all_pools();
+    others.retain(|other| states.get(&other.id).is_none_or(|state| state.holds_data()));
+    if let ([only], None) = (&drives[..], parity)
+        && others.iter().any(|other| parity_of(other) > Some(0))
+    {
+        return Err(Error::Refused(format!(
+            "--drives names only the directory {}, and the whole store would fail with that drive; list several \
+             directories, such as /mnt/new{{0...3}}, or confirm with --parity 0",
+            only.display()
+        )));
+    }
+    disks::check_separate(&drives, &others)?;
     // A site's directory can be moved together with the drives in it.
     let drives = drives.iter().map(|drive| drive.strip_prefix(file.dir()).unwrap_or(drive).to_owned()).collect();
     let pool = PoolSettings { id, drives, parity };
@@ -114,13 +127,27 @@ fn configure(
         let (path, entry) = (file.path.display(), edit::pool_entry(&pool));
         Error::Unknown(anyhow!("cannot edit {path}: {why:#}. Add this to store.pools, which needs no restart: {entry}"))
     })?;
-    if file.settings.all_pools().iter().all(|other| parity_of(other) > parity_of(&pool)) {
+    if others.iter().all(|other| parity_of(other) > parity_of(&pool)) {
         eprintln!(
             "WARNING  pool {id} survives fewer drive failures than the others, and the store needs all of its pools; to undo \
              this, drain and remove it"
         );
     }
     Ok(id)
+}
+
+/// Refuses a directory that the file has for another pool.
+fn check_unlisted(file: &ConfigFile, drives: &[PathBuf], states: &BTreeMap<PoolId, PoolState>) -> Result<(), Error> {
+    for PoolSettings { id, drives: listed, .. } in file.settings.all_pools() {
+        let Some(dir) = drives.iter().find(|dir| listed.contains(dir)) else { continue };
+        let advice = match states.get(&id) {
+            Some(PoolState::Removed) => format!("that pool was removed, so delete it from {}", file.path.display()),
+            Some(PoolState::Drained) => format!("run `isthmus store pool remove {id}`, and empty its drives"),
+            _ => "choose other directories".into(),
+        };
+        return Err(Error::Refused(format!("--drives: {} is listed for pool {id}; {advice}", dir.display())));
+    }
+    Ok(())
 }
 
 fn parity_of(pool: &PoolSettings) -> Option<u8> {

@@ -138,7 +138,8 @@ impl LocalDrive {
         let (slot, incarnation) = (usize::from(superblock.slot), superblock.incarnation);
         let members = shared.members.clone();
         members.set(slot, incarnation, log.synced());
-        let state = Arc::new(DriveState::new(slot, log.synced(), superblock.ceiling, superblock.gc_floor));
+        let state =
+            Arc::new(DriveState::new(slot, log.synced(), superblock.ceiling, superblock.gc_floor).in_directory(dir));
         let (queue, waiting) = queue();
         let drive = OpenDrive {
             incarnation,

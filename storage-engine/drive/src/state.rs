@@ -4,6 +4,7 @@ use super::listeners::Listeners;
 use super::{Error, Lsn};
 use crate::histogram::{FSYNC_BOUNDS, GROUP_BOUNDS, Histogram};
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use storage_model::version::Hlc;
@@ -25,6 +26,8 @@ const WRITERS_MAX: u32 = 32;
 pub struct DriveState {
     /// The drive's zero-based index in the drive set.
     pub slot: usize,
+    /// Identifies the drive in the log, because every erasure set has the same slots.
+    dir: PathBuf,
     offline: OnceLock<String>,
     /// Its directory holds something else by now, or nothing.
     folder_lost: AtomicBool,
@@ -53,6 +56,7 @@ impl DriveState {
     pub fn new(slot: usize, head: Lsn, ceiling: Hlc, gc_floor: Hlc) -> Self {
         DriveState {
             slot,
+            dir: PathBuf::new(),
             offline: OnceLock::new(),
             folder_lost: AtomicBool::new(false),
             head: watch::Sender::new(head),
@@ -65,6 +69,11 @@ impl DriveState {
             fsync_seconds: Histogram::new(&FSYNC_BOUNDS),
             group_records: Histogram::new(&GROUP_BOUNDS),
         }
+    }
+
+    /// Sets the directory that log messages name.
+    pub(crate) fn in_directory(self, dir: &Path) -> Self {
+        DriveState { dir: dir.to_owned(), ..self }
     }
 
     /// Waits until the threads that read this drive or write its shard files have ended.
@@ -93,7 +102,7 @@ impl DriveState {
     /// already, the first reason stays.
     pub fn go_offline(&self, why: &str) -> Error {
         if self.offline.set(why.to_owned()).is_ok() && why != CLOSED {
-            tracing::error!(target: LOG_TARGET, drive = self.slot, why, "Drive failed and is offline until it is reopened.");
+            tracing::error!(target: LOG_TARGET, drive = self.slot, path = %self.dir.display(), why, "Drive failed and is offline until it is reopened.");
         }
         let why = self.offline().cloned().unwrap_or_default();
         Error::Offline { slot: self.slot, why }

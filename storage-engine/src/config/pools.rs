@@ -76,7 +76,11 @@ impl Settings {
                 add(why);
             }
             for dir in &pool.drives {
-                if let Some(other) = earlier.iter().find(|other| dir.starts_with(other) || other.starts_with(dir)) {
+                if earlier.contains(&dir) {
+                    add(format!("{} is listed twice; give each drive its own directory", dir.display()));
+                } else if let Some(other) =
+                    earlier.iter().find(|other| dir.starts_with(other) || other.starts_with(dir))
+                {
                     add(format!(
                         "{} overlaps the drive {}; give each its own directory",
                         dir.display(),

@@ -11,7 +11,7 @@ use crate::clock::Clock;
 use crate::config::{PoolSettings, Settings};
 use crate::drive::{OpenError, OpenedStore, descriptors, permissions};
 use crate::object::Objects;
-use crate::object::pools::{Pool, PoolId, PoolState};
+use crate::object::pools::{Pool, PoolId, PoolState, PoolStatus};
 use crate::version::Origin;
 use crate::worker::{self, Worker};
 use directories::{ExistingPools, blocking};
@@ -52,6 +52,24 @@ fn need(id: PoolId, is_attached: bool, states: &States, lacks_a_pool: bool) -> N
     }
 }
 
+/// Returns how the configuration contradicts a pool that the running store needs. The next start would fail.
+fn contradiction(pool: &PoolStatus, configured: &[PoolSettings]) -> Option<String> {
+    let set = pool.sets.first().filter(|_| pool.state.holds_data())?;
+    let drives = pool.sets.len() * set.quorum.n;
+    let parity = set.quorum.n - set.quorum.k;
+    let difference = match configured.iter().find(|entry| entry.id == pool.id) {
+        None => "is in use, but no longer configured".into(),
+        Some(entry) if entry.drives.len() != drives => {
+            format!("is configured with {} instead of {drives} drives", entry.drives.len())
+        }
+        Some(entry) => {
+            let other = entry.parity.filter(|other| usize::from(*other) != parity)?;
+            format!("is configured with parity {other} instead of {parity}")
+        }
+    };
+    Some(format!("pool {} {difference}; restore its configuration, or the store will not start again", pool.id))
+}
+
 /// Attaches the configured pools to a store.
 pub(super) struct ConfiguredPools {
     /// The store ID of the first erasure set, from which those of the others follow.
@@ -79,7 +97,12 @@ impl ConfiguredPools {
             // Without its first pool, another one might later take itself for the whole store.
             let first = &self.at_start[0];
             let need = if attached(objects).contains(&first.id) { Need::Nothing } else { Need::Open };
-            return self.provide(objects, first, need).await;
+            return self.provide(objects, first, need).await.map_err(|error| {
+                StartError::Pools(format!(
+                    "{error}. Too few other drives answer to tell whether the pool was removed; if it was, delete it from \
+                     the configuration"
+                ))
+            });
         };
         self.apply(objects, &self.at_start, &states).await?;
         warn_of_removed(&self.at_start, &states);
@@ -118,6 +141,8 @@ impl ConfiguredPools {
             (Ok(pools), Ok(states)) => {
                 if let Err(error) = self.apply(objects, &pools, &states).await {
                     worker::fail("Cannot use a configured pool; will retry.", error);
+                } else if let Some(why) = objects.pools().iter().find_map(|pool| contradiction(pool, &pools)) {
+                    worker::fail("The configuration no longer matches the store's pools.", why);
                 }
             }
         }

@@ -44,7 +44,7 @@ async fn configured_pools_are_formatted_once_and_never_because_their_disks_are_m
     let text = fs::read_to_string(&file).unwrap();
     for (from, to, why) in [
         (entry, "", "pool 7 is part of the store"),
-        ("id: 7", "id: 8", "do not match the store's other drives"),
+        ("id: 7", "id: 8", "do not match the store's other drives in pool 1"),
         ("parity: 1", "parity: 2", "the layout cannot be changed"),
         ("new/3", "drives/3/inside", "overlaps"),
     ] {
@@ -66,9 +66,10 @@ async fn add_refuses_bad_drives_and_never_reuses_an_id() {
     let original = text();
     symlink("drives/0", site.dir.join("link")).unwrap();
     for (line, why) in [
-        ("add --drives drives/0", "overlaps"),
+        ("add --drives drives/0", "is listed for pool 1"),
         ("add --drives link/inside", "overlaps"),
-        ("add --drives a a", "overlaps"),
+        ("add --drives a a", "is listed twice"),
+        ("add --drives 4", "confirm with --parity 0"),
         ("add --drives rules", "choose an empty directory"),
         ("add --drives ../ams/drives/0", "a drive of another site"),
         ("add --drives a{1...17}", "such as 16"),
@@ -92,7 +93,7 @@ async fn add_refuses_bad_drives_and_never_reuses_an_id() {
     pool(site, "drain 2 --wait", 0).await;
     says(&pool(site, "remove 2", 0).await, "no longer lists it");
     site.stop().await;
-    let added = pool(site, "add --drives c", 0).await;
+    let added = pool(site, "add --drives c --parity 0", 0).await;
     says(&added, "lists pool 3");
     says(&added, "survives fewer drive failures");
 
@@ -101,6 +102,8 @@ async fn add_refuses_bad_drives_and_never_reuses_an_id() {
     site.start().await;
     until_active(site, 3).await;
     assert!(pools(site).await[1].sets.is_empty());
+    says(&pool(site, "list", 0).await, "pool 2 was removed, so the store ignores");
+    says(&pool(site, "add --drives a b", 64).await, "that pool was removed, so delete it");
     site.stop().await;
     ["a", "b"].iter().for_each(|dir| fs::remove_dir_all(site.dir.join(dir)).unwrap());
     site.start().await;

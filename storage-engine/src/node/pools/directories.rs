@@ -51,12 +51,14 @@ impl FoundPool {
         self.sets.iter().find_map(|(id, set)| Some(id.store_id(set.store()?)))
     }
 
-    fn check(&self, store: Uuid) -> Result<(), OpenError> {
+    /// Fails unless the drives belong to `store`. `witness` is the pool from which that ID was taken, which may be the wrong one.
+    fn check(&self, store: Uuid, witness: Option<PoolId>) -> Result<(), OpenError> {
         let is_foreign = |(id, set): &&(SetId, FoundSet)| set.store().is_some_and(|found| found != id.store_id(store));
         self.sets.iter().find(is_foreign).map_or(Ok(()), |(id, set)| {
+            let place = witness.map(|pool| format!(" in pool {pool}")).unwrap_or_default();
             Err(OpenError::Layout(format!(
-                "the drives from {} on are configured as {id}, but do not match the store's other drives; list the drives \
-                 of one store only, in their original pools and order",
+                "the drives from {} on are configured as {id}, but do not match the store's other drives{place}; list the drives \
+                 of one store only, in their original pools and order, and delete the entries of removed pools",
                 set.first_dir().display()
             )))
         })
@@ -84,8 +86,9 @@ pub(super) struct ExistingPools {
 pub(super) fn open_existing(configured: &[PoolSettings]) -> Result<Option<ExistingPools>, OpenError> {
     let found = in_parallel(configured.iter().cloned().map(|pool| move || FoundPool::find(&pool)));
     let found: Vec<_> = found.into_iter().filter_map(Result::transpose).collect();
-    let store = found.iter().flatten().find_map(FoundPool::store).unwrap_or_default();
-    found.iter().flatten().try_for_each(|pool| pool.check(store))?;
+    let (store, witness) = found.iter().flatten().find_map(|pool| Some((pool.store()?, pool.id))).unzip();
+    let store = store.unwrap_or_default();
+    found.iter().flatten().try_for_each(|pool| pool.check(store, witness))?;
     let opened = in_parallel(found.into_iter().map(|pool| move || pool?.open()));
     if opened.iter().all(Result::is_err) {
         return opened.into_iter().find_map(Result::err).map_or(Ok(None), Err);
@@ -106,10 +109,20 @@ pub(super) fn create_store(first: &PoolSettings, had_store: bool) -> Result<Exis
 /// Opens one more pool of a store. Unused directories are formatted if `is_new` is set, and are an error otherwise.
 pub(super) fn open_pool(pool: &PoolSettings, store: Uuid, is_new: bool) -> Result<Pool<OpenedStore>, OpenError> {
     match FoundPool::find(pool)? {
-        Some(found) => found.check(store).and_then(|()| found.open()),
-        None if is_new => open::check_new_directories(&pool.drives).and_then(|()| format(pool, store)),
+        Some(found) => found.check(store, None).and_then(|()| found.open()),
+        None if is_new => check_new(&pool.drives).and_then(|()| format(pool, store)),
         None => Err(OpenError::SetVanished { dir: pool.drives[0].clone() }),
     }
+}
+
+fn check_new(dirs: &[PathBuf]) -> Result<(), OpenError> {
+    // Taken literally, a range would become a pool of one drive, on which the whole store then depends.
+    let has_range = |dir: &&PathBuf| dir.to_string_lossy().split_once('{').is_some_and(|(_, rest)| rest.contains(".."));
+    if let Some(dir) = dirs.iter().find(has_range) {
+        let why = format!("{} has a range, which works only on the command line; list each directory", dir.display());
+        return Err(OpenError::Layout(why));
+    }
+    open::check_new_directories(dirs)
 }
 
 fn format(pool: &PoolSettings, store: Uuid) -> Result<Pool<OpenedStore>, OpenError> {
