@@ -1,4 +1,6 @@
 //! [`Leader`]: runs a term as the primary whenever this node leads the Raft group, and hands it over on request.
+pub mod uploads;
+
 use crate::drives::{ClusterDrives, Fence, TakeoverError, pool_terms};
 use crate::hosts::Hosts;
 use crate::layout::position_of;
@@ -18,6 +20,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use uploads::Uploads;
 
 const TICK: Duration = Duration::from_millis(50);
 /// How often the primary checks whether a pool can join or leave.
@@ -37,6 +40,7 @@ pub struct Primary {
     pub store: TermStore,
     /// The S3 requests in progress.
     pub requests: TaskTracker,
+    pub uploads: Uploads,
     /// The drives of each attached set.
     drives: Vec<ClusterDrives>,
     /// The new pools whose nodes may format their directories.
@@ -220,8 +224,9 @@ impl Leader {
         let drives = try_join_all(takeovers).await?;
         let pools = pool_terms(sets.iter().map(|set| set.id).zip(&drives));
         let store = self.standby.begin_pools(&pools).await;
-        let (requests, formatting) = Default::default();
-        Ok((Arc::new(Primary { store, requests, drives, formatting, term: map.term, consensus, raft_term }), map))
+        let (requests, uploads, formatting) = Default::default();
+        let primary = Primary { store, requests, uploads, drives, formatting, term: map.term, consensus, raft_term };
+        Ok((Arc::new(primary), map))
     }
 
     /// Writes the map, and publishes it at once, so that every node knows a term's pools before it sees its primary.
@@ -249,8 +254,10 @@ impl Leader {
             let stored = objects.load_pools().await;
             let plan = stored.map(|stored| pools::plan(&self.shared.nodes(), &map.pools, &stored)).unwrap_or_default();
             *lock(&primary.formatting) = plan.format;
-            if let Some((pool, stage)) = plan.change {
-                return End::PoolChanges(pool, stage);
+            match plan.change {
+                Some((pool, stage)) if primary.uploads.try_end() => return End::PoolChanges(pool, stage),
+                Some(_) => {}
+                None => primary.uploads.resume(),
             }
         }
         std::future::pending().await

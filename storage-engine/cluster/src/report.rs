@@ -112,6 +112,9 @@ fn pool_problem(nodes: &Nodes, pool: &NodePool) -> Option<String> {
     match nodes.stages().of(id) {
         None => Some(match pools::check_new(nodes, pool) {
             Err(obstacle) => format!("pool {id} is not attached yet: {obstacle}"),
+            Ok(()) if pools::is_formatted(nodes, pool) => {
+                format!("pool {id} is not attached yet: its drives are ready, and running uploads may finish first")
+            }
             Ok(()) => format!("pool {id} is not attached yet: it waits for the primary to set up its drives"),
         }),
         Some(PoolStage::Leaving) => Some(format!("pool {id} is handing the elections over; keep its nodes running")),

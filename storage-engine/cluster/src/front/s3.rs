@@ -1,6 +1,7 @@
 //! Routes each S3 request to the primary, or answers it from the drives if there is none.
 use super::forward::{Forwarded, Origin};
 use super::{Front, health};
+use crate::primary::uploads;
 use crate::report::why_no_primary;
 use crate::route::Route;
 use async_trait::async_trait;
@@ -49,10 +50,17 @@ impl Front {
         let Some(origin) = origin.filter(|origin| origin.hops <= HOPS_MAX) else {
             return self.refuse("the nodes disagree about their primary");
         };
-        let begun = Instant::now();
+        let mut begun = Instant::now();
         loop {
             match self.usable_route(begun).await {
                 Route::Here(primary) => {
+                    let admission = uploads::is_long(&request).then(|| primary.uploads.admit());
+                    if matches!(admission, Some(None)) {
+                        self.pause(&Route::Here(primary)).await;
+                        // The pause has its own limit, and must not use up the wait for the next term.
+                        begun = Instant::now();
+                        continue;
+                    }
                     let _in_progress = primary.requests.token();
                     return self.answer_here(&primary.store, request, origin).await;
                 }

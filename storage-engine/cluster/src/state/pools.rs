@@ -104,6 +104,11 @@ pub fn check_new(nodes: &Nodes, pool: &NodePool) -> Result<(), Obstacle> {
     check(Obstacle::Disconnected, &|node| is(node, &is_disconnected))
 }
 
+/// Whether all drives of a new pool are formatted and online.
+pub fn is_formatted(nodes: &Nodes, pool: &NodePool) -> bool {
+    pool.sets().all(|set| nodes.voting_drives(set) >= set.layout.drives())
+}
+
 /// What the primary does about pools.
 #[derive(Default)]
 pub struct Plan {
@@ -127,7 +132,7 @@ pub fn plan(nodes: &Nodes, stages: &PoolStages, stored: &BTreeMap<PoolId, PoolSt
             // A recovery has lost the pool's stage. Its empty directories are lost drives, and must not be formatted.
             (None, Some(state)) if state.holds_data() => PoolStage::Attached,
             (None, None) if check_new(nodes, pool).is_ok() => {
-                if pool.sets().any(|set| nodes.voting_drives(set) < set.layout.drives()) {
+                if !is_formatted(nodes, pool) {
                     plan.format.push(pool.id);
                     continue;
                 }

@@ -1,6 +1,6 @@
 //! Pools with several erasure sets, and pools of nodes that join and leave a running store.
 use crate::direct::directly;
-use crate::rig::{Cluster, content, send};
+use crate::rig::{Cluster, answered, content};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -8,27 +8,15 @@ use std::time::Duration;
 use storage_cluster::admin::Command;
 use storage_cluster::{LayoutError, Member, NotReady, PoolLayout, Topology};
 use storage_engine::drive::folder;
+use storage_engine::object::Objects;
 use storage_engine::object::cluster::NodeRole;
 use storage_engine::object::pools::PoolState;
-use storage_test_support::s3::{Answer, Call};
-use tokio::time::{sleep, timeout};
+use storage_test_support::s3::Call;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::sleep;
 
 const KEYS: [&str; 9] = ["a", "b", "c", "d", "e", "f", "g", "h", "large"];
-
-/// Repeats a request while the store is unavailable, because a loaded machine can cause an election at any time.
-async fn answered(s3: SocketAddr, call: impl Fn() -> Call) -> Answer {
-    let repeat = async {
-        loop {
-            let answer = send(s3, &call().sign(s3)).await;
-            if answer.status != 503 {
-                return answer.expect(200);
-            }
-            println!("{}", answer.text());
-            sleep(Duration::from_millis(200)).await;
-        }
-    };
-    timeout(Duration::from_secs(60), repeat).await.expect("the store becomes available")
-}
 
 /// A client that remembers what it has written.
 #[derive(Default)]
@@ -161,7 +149,7 @@ async fn two_of_four_nodes_read_both_sets_and_recover_them() {
 async fn a_store_moves_to_new_nodes_while_clients_write() {
     let (mut cluster, client) = (Cluster::healthy().await, Client::default());
     client.put(cluster.s3(0), &KEYS).await;
-    cluster.configure_second_pool(1).await;
+    cluster.configure_pool(1, None).await;
     cluster.restart(2).await;
     let s3 = cluster.s3(2);
     let add = async {
@@ -235,7 +223,7 @@ async fn a_store_moves_to_new_nodes_while_clients_write() {
 #[tokio::test]
 async fn an_added_pool_is_formatted_once_and_needed_until_it_is_removed() {
     let (mut cluster, client) = (Cluster::configured_as(4, 1).await, Client::default());
-    cluster.configure_second_pool(1).await;
+    cluster.configure_pool(1, None).await;
     for node in 4..8 {
         cluster.start(node).await;
     }
@@ -276,4 +264,114 @@ async fn an_added_pool_is_formatted_once_and_needed_until_it_is_removed() {
     }
     cluster.until_healthy().await;
     client.check(cluster.s3(0)).await;
+}
+
+/// Reads the head of a response, and returns its status code.
+async fn read_status(stream: &mut TcpStream) -> Option<u16> {
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(stream.read_u8().await.ok()?);
+    }
+    String::from_utf8_lossy(&head[9..12]).parse().ok()
+}
+
+/// Adds a pool during a slow upload, and starts another upload meanwhile. Returns the status codes of both.
+async fn add_a_pool_during_uploads() -> Option<[u16; 2]> {
+    let (mut cluster, client) = (Cluster::configured_as(4, 1).await, Client::default());
+    cluster.start_all().await;
+    cluster.until_healthy().await;
+    cluster.configure_pool(1, None).await;
+    for node in 0..4 {
+        cluster.restart(node).await;
+    }
+    let follower = (cluster.primary().await.0 + 1) % 4;
+    let s3 = cluster.s3(follower);
+    client.put(s3, &["a"]).await;
+    let body = content("large");
+    let request = Call::new("PUT", "/box/large").header("expect", "100-continue").body(&body).sign(s3);
+    let announce = async || {
+        let mut stream = TcpStream::connect(s3).await.unwrap();
+        stream.write_all(&request[..request.len() - body.len()]).await.unwrap();
+        stream
+    };
+    let mut slow = announce().await;
+    read_status(&mut slow).await.filter(|status| *status == 100)?;
+    slow.write_all(&body[..2 << 20]).await.ok()?;
+
+    cluster.start_all().await;
+    let is_due =
+        || cluster.handle(follower).report().problems.iter().all(|problem| problem.contains("running uploads"));
+    cluster.until("the pool only waits for uploads", is_due).await;
+    // This is longer than the end of a term waits for requests.
+    sleep(Duration::from_secs(3)).await;
+    let mut paused = announce().await;
+    client.put(s3, &["b"]).await;
+    slow.write_all(&body[2 << 20..]).await.ok()?;
+    let first = read_status(&mut slow).await?;
+
+    // The second upload only begins in the next term, so it does not hold the pool up.
+    read_status(&mut paused).await.filter(|status| *status == 100)?;
+    cluster.primary().await.1.pools().get(1)?;
+    paused.write_all(&body).await.ok()?;
+    Some([first, read_status(&mut paused).await?])
+}
+
+#[tokio::test]
+async fn adding_a_pool_fails_no_upload() {
+    // A loaded machine can cause an election, which does fail uploads.
+    for _ in 0..5 {
+        match Box::pin(add_a_pool_during_uploads()).await {
+            Some([200, 200]) => return,
+            other => println!("the uploads ended with {other:?}"),
+        }
+    }
+    panic!("an upload failed in every attempt");
+}
+
+#[tokio::test]
+async fn three_pools_report_their_own_redundancy_and_two_leave_at_once() {
+    let (mut cluster, client) = (Cluster::configured_as(4, 1).await, Client::default());
+    cluster.configure_pool(1, Some(1)).await;
+    cluster.configure_pool(1, None).await;
+    cluster.start_all().await;
+    for pool in [2, 3] {
+        cluster.until_pool(pool, PoolState::Active).await;
+    }
+    let s3 = cluster.s3(5);
+    client.put(s3, &KEYS[..8]).await;
+    client.write_during(s3, cluster.until_every_set_has_objects()).await;
+    cluster.until_healthy().await;
+
+    // Pool 3 still tolerates as many failures as the intact pool 2, but the store is not fully redundant.
+    cluster.kill(11).await;
+    let names_the_failure = async |objects: Objects| {
+        let health = objects.health().await;
+        let sets = health.pools.iter().flat_map(|pool| &pool.sets);
+        let offline = health.drives.iter().filter(|drive| drive.offline.is_some());
+        let down = health.cluster.iter().flat_map(|cluster| &cluster.nodes).filter(|node| node.role == NodeRole::Down);
+        sets.map(|set| (set.parity, set.tolerated_failures)).eq([(2, Some(2)), (1, Some(1)), (2, Some(1))])
+            && offline.map(|drive| drive.slot).eq([3003])
+            && down.map(|node| (node.name.as_str(), node.pool)).eq([("n11", Some(3))])
+            && health.redundancy.as_ref().is_some_and(|store| store.tolerated_failures == Some(1) && !store.is_full())
+    };
+    cluster.until_primary("the health report names the failure", names_the_failure).await;
+    cluster.start(11).await;
+
+    for pool in [1, 3] {
+        cluster.until_primary("the drain begins", async |objects| objects.drain_pool(pool).await.is_ok()).await;
+    }
+    for pool in [1, 3] {
+        cluster.until_pool(pool, PoolState::Drained).await;
+    }
+    // The elections move to pool 3, which is the newest, and from there to pool 2.
+    for pool in [1, 3] {
+        cluster.until_primary("the pool is removed", async |objects| objects.remove_pool(pool).await.is_ok()).await;
+    }
+    for node in (0..4).chain(8..12) {
+        cluster.until_role(node, NodeRole::Removed).await;
+        cluster.kill(node).await;
+    }
+    cluster.until_healthy().await;
+    client.put(s3, &["last"]).await;
+    client.check(s3).await;
 }

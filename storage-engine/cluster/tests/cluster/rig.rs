@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 pub const NODES: usize = 4;
 /// The most nodes that a test has in all pools.
-const NODES_MAX: usize = 8;
+const NODES_MAX: usize = 12;
 const DEADLINE: Duration = Duration::from_secs(60);
 /// Limits the clusters that run at once, because starved nodes hold elections.
 static CLUSTERS: Semaphore = Semaphore::const_new(3);
@@ -133,6 +133,21 @@ pub async fn send(s3: SocketAddr, request: &[u8]) -> Answer {
     Answer::parse(&bytes, request.starts_with(b"HEAD "))
 }
 
+/// Repeats a request while the store is unavailable, because a loaded machine can cause an election at any time.
+pub async fn answered(s3: SocketAddr, call: impl Fn() -> Call) -> Answer {
+    let repeat = async {
+        loop {
+            let answer = send(s3, &call().sign(s3)).await;
+            if answer.status != 503 {
+                return answer.expect(200);
+            }
+            println!("{}", answer.text());
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    tokio::time::timeout(DEADLINE, repeat).await.expect("the store becomes available")
+}
+
 impl Cluster {
     /// Configures the nodes with the bucket `box`, and starts none.
     pub async fn configured() -> Cluster {
@@ -181,17 +196,21 @@ impl Cluster {
         members
     }
 
-    /// Configures the nodes 4 to 7 as pool 2. A running node learns of them when it is restarted.
-    pub async fn configure_second_pool(&mut self, drives_per_node: usize) {
-        for _ in NODES..NODES_MAX {
+    /// Configures four more nodes as the next pool. A running node learns of them when it is restarted.
+    pub async fn configure_pool(&mut self, drives_per_node: usize, parity: Option<u8>) {
+        let mut pools = self.configurations[0].cluster.pools.clone();
+        pools.push(PoolSettings { id: pools.len() as u8 + 2, members: Vec::new(), drives_per_node, parity });
+        for _ in 0..NODES {
             self.configure_node(NODES, drives_per_node).await;
         }
         let in_first_pool = self.configurations[0].store.drives.len();
-        for node in 0..NODES_MAX {
-            let members = self.members_for(node, NODES..NODES_MAX).await;
-            let cluster = &mut self.configurations[node].cluster;
-            cluster.drives_per_node = Some(in_first_pool);
-            cluster.pools.push(PoolSettings { id: 2, members, drives_per_node, parity: None });
+        for node in 0..self.configurations.len() {
+            for pool in &pools[self.configurations[node].cluster.pools.len()..] {
+                let end = usize::from(pool.id) * NODES;
+                let members = self.members_for(node, end - NODES..end).await;
+                self.configurations[node].cluster.pools.push(PoolSettings { members, ..pool.clone() });
+            }
+            self.configurations[node].cluster.drives_per_node = Some(in_first_pool);
         }
     }
 
