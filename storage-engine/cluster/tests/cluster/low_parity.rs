@@ -1,14 +1,16 @@
 //! Four nodes with 6 + 2 shards: conversion from one machine, and direct transfers with and without a node.
-use crate::rig::{Cluster, content};
+use crate::rig::{Cluster, answered, content};
 use crate::setup::put_on_one_machine;
 use std::path::{Path, PathBuf};
 use storage_test_support::s3::Call;
 
 /// Returns the size of the newest shard file on a drive. The names of the files begin with their time.
-fn newest_shard_bytes(drive: &Path) -> u64 {
-    let entries = |path: PathBuf| std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap());
+///
+/// A drive that was late may have no file yet, and files can be deleted while they are listed.
+fn newest_shard_bytes(drive: &Path) -> Option<u64> {
+    let entries = |path: PathBuf| std::fs::read_dir(path).into_iter().flatten().flatten();
     let files = entries(drive.join("data")).flat_map(|directory| entries(directory.path()));
-    files.max_by_key(|file| file.file_name()).unwrap().metadata().unwrap().len()
+    Some(files.max_by_key(|file| file.file_name())?.metadata().ok()?.len())
 }
 
 #[tokio::test]
@@ -22,10 +24,10 @@ async fn a_converted_store_adds_parity_to_direct_uploads_only_while_a_node_is_do
     let body = b"seven b".repeat(1_000_000);
     let upload = async |cluster: &Cluster, path: &str, data_shards: f64| {
         // On a busy machine a drive can be late, which adds parity for some seconds.
-        for _ in 0..30 {
+        for _ in 0..60 {
             let answer = cluster.call(follower, Call::new("PUT", path).body(&body)).await;
-            let found = || (body.len() as f64 / newest_shard_bytes(&drives[2 * follower]) as f64).round();
-            if answer.status == 200 && found() == data_shards {
+            let found = newest_shard_bytes(&drives[2 * follower]).map(|bytes| body.len() as f64 / bytes as f64);
+            if answer.status == 200 && found.map(f64::round) == Some(data_shards) {
                 return;
             }
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
@@ -38,9 +40,11 @@ async fn a_converted_store_adds_parity_to_direct_uploads_only_while_a_node_is_do
     cluster.start(other).await;
     cluster.until_healthy().await;
     cluster.kill(primary).await;
-    cluster.put(other, &["later"]).await;
-    assert!(cluster.call(other, Call::new("GET", "/box/converted")).await.expect(200).body == content("converted"));
+    // The election and every request now need all remaining nodes, so one that is briefly late causes a 503.
+    let s3 = cluster.s3(other);
+    answered(s3, || Call::new("PUT", "/box/later").body(b"later")).await;
+    assert!(answered(s3, || Call::new("GET", "/box/converted")).await.body == content("converted"));
     for path in ["/box/healthy", "/box/degraded"] {
-        assert!(cluster.call(other, Call::new("GET", path)).await.expect(200).body == body);
+        assert!(answered(s3, || Call::new("GET", path)).await.body == body);
     }
 }

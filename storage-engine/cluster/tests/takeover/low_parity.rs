@@ -12,10 +12,11 @@ use std::time::Duration;
 use storage_cluster::Layout;
 use storage_engine::drive::interface::{DriveMirror, DriveRequests};
 use storage_engine::drive::memory::{Loss, MemoryDisk};
-use storage_engine::object::{BodyClaims, Collector, Conditions, NewObject, PartRef};
+use storage_engine::object::{BodyClaims, Collector, Conditions, Error, NewObject, Objects, PartRef};
 use storage_engine::quorum::participant::{DriveOp, DriveRequest, KeyView};
 use storage_engine::quorum::{Quorum, SetQuorum};
 use storage_engine::record::BucketId;
+use storage_engine::version::Encryption;
 
 const KEY: Key = (VERSIONED, "key");
 const NULL_KEY: Key = (UNVERSIONED, "key");
@@ -104,6 +105,72 @@ fn shard_files_are_encoded_again_if_a_node_fails_before_their_record() -> Verdic
         assert!(write.await);
         assert_eq!(data_shards(&cluster, KEY).await, [2]);
         check_without(&mut cluster, 0, KEY).await
+    })
+}
+
+async fn put_bytes(objects: &Objects, key: Key, new: NewObject, bytes: &[u8]) -> Result<(), Error> {
+    let body = stream::iter([Ok(bytes.to_vec().into())]).boxed();
+    objects.put(key.0, key.1, new, body).boxed().await.map(drop)
+}
+
+#[test]
+fn encrypted_data_is_readable_after_it_was_encoded_again() -> Verdict {
+    let keys = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&keys, format!("key:{}=", "A".repeat(43))).unwrap();
+    let load_keys = async |objects: &Objects| {
+        objects.keys().set_file(keys.path().into());
+        objects.read_master_keys().boxed().await.unwrap();
+        objects.settle().await;
+    };
+    simulate(async {
+        // The shards stay inline, turn into files, and stay files.
+        for size in [SMALL, 2_500_000, LARGE] {
+            let (mut cluster, primary) = start(1).await;
+            load_keys(&primary.objects).await;
+            let bytes: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
+            let new = NewObject { encryption: Some(Encryption::by_store()), ..NewObject::default() };
+            let mut write = put_bytes(&primary.objects, KEY, new, &bytes).map(|written| written.is_ok()).boxed();
+            run_until_stalled(&cluster, &mut write, 3).await;
+            cluster.power_cut(3, Loss::All);
+            assert!(write.await);
+            assert_eq!(data_shards(&cluster, KEY).await, [2]);
+
+            cluster.power_cut(0, Loss::None);
+            cluster.network.repair();
+            cluster.start(3).await;
+            let primary = cluster.take_over(1).await;
+            load_keys(&primary.objects).await;
+            let opened = primary.objects.open(KEY.0, KEY.1, None).boxed().await.unwrap();
+            let chunks: Vec<_> = opened.read(0..size as u64).try_collect().await.unwrap();
+            assert!(opened.encryption().is_some() && chunks.concat() == bytes, "{size} bytes");
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn one_full_node_adds_parity_and_two_refuse_writes_but_not_deletes() -> Verdict {
+    simulate(async {
+        for size in [SMALL, LARGE] {
+            let (mut cluster, primary) = start(1).await;
+            let (objects, clients) = (&primary.objects, cluster.clients.clone());
+            // Only a part of the reserve is left. The primary learns that from the write, or from the next heartbeat.
+            let fill = |node: usize| cluster.bays[node].disk().set_free(Some(100 << 20));
+            fill(3);
+            assert!(clients.put(objects, NULL_KEY, size, None).await);
+            assert_eq!(data_shards(&cluster, NULL_KEY).await, [2]);
+
+            fill(2);
+            let refused = put_bytes(objects, NULL_KEY, NewObject::default(), &vec![0; size]).await;
+            assert!(matches!(refused, Err(Error::Full)), "{refused:?}");
+            assert!(clients.get(objects, NULL_KEY).await?.is_some());
+            objects.delete(KEY.0, KEY.1, None, Conditions::default(), false).boxed().await.unwrap();
+
+            cluster.bays.iter().for_each(|bay| bay.disk().set_free(None));
+            assert!(within(DEADLINE, async || put_bytes(objects, KEY, NewObject::default(), b"x").await.is_ok()).await);
+            check_without(&mut cluster, 0, NULL_KEY).await?;
+        }
+        Ok(())
     })
 }
 

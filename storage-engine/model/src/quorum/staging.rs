@@ -2,8 +2,8 @@
 //!
 //! With 12 + 4 shards on four nodes, W is 12, but data only survives the loss of a node once all 16 drives have it. It is not
 //! enough for the writer to wait for them: a reader or the next primary would commit an attempt that 12 drives hold, and free
-//! the version that it replaces. So the writer first stores the shards with a *staged* record, which is no vote. Whoever finds
-//! a vote for an attempt therefore knows that its data is safe.
+//! the version that it replaces. So the writer first stores the shards with a *staged* record, which does not count as
+//! a vote. Whoever finds a vote for an attempt therefore knows that its data is safe.
 use super::SetQuorum;
 use super::writer::Tally;
 use crate::record::{Blob, Record};
