@@ -1,7 +1,7 @@
 //! The object layer of a store that spans several nodes. Each primary creates a new one, so no cache survives a takeover.
 use super::Objects;
 use super::cluster::{ClusterReport, ClusterView};
-use super::pools::{Pool, SetId, Sets};
+use super::pools::{Pool, Sets};
 use super::set::ErasureSet;
 use crate::clock::HlcClock;
 use crate::drive::DriveSlot;
@@ -24,13 +24,8 @@ pub struct Term {
 }
 
 impl Objects {
-    /// Creates the object layer for `term`. It shares this one's clock, origin, metrics, master keys, tiers and view of the
-    /// nodes, and nothing that was read from drives.
-    pub fn for_term(&self, term: &Term) -> Objects {
-        self.for_pools(&[Pool { id: SetId::FIRST.pool, sets: vec![term.clone()] }])
-    }
-
-    /// Creates the object layer like [`Objects::for_term`], over at least one pool. All sets have the same epoch.
+    /// Creates the object layer of a term over at least one pool, whose sets all have the same epoch. It shares this one's clock,
+    /// origin, metrics, master keys, tiers and view of the nodes, and nothing that was read from drives.
     pub fn for_pools(&self, pools: &[Pool<Term>]) -> Objects {
         let slots = pools.iter().flat_map(|pool| &pool.sets).flat_map(|term| &term.slots);
         let ceiling = slots.map(|slot| slot.ceiling()).max().unwrap_or_default();
