@@ -73,6 +73,11 @@ impl Connection {
         header(&self.exchange(Method::POST, key, &upload, parts.into()).await?.0, "x-amz-version-id")
     }
 
+    /// Deletes an object.
+    pub async fn delete(&mut self, key: &str) -> anyhow::Result<()> {
+        self.ask(Method::DELETE, key, "", Bytes::new()).await.map(drop)
+    }
+
     /// Permanently deletes a version.
     pub async fn delete_version(&mut self, key: &str, version: &str) -> anyhow::Result<()> {
         let query = format!("versionId={}", percent::encode_component(version));

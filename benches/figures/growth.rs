@@ -1,6 +1,6 @@
 //! Measures how one store scales with the number of objects, connections and buckets.
 use crate::Args;
-use crate::client::Connection;
+use crate::client::{Connection, Server};
 use crate::load::{self, Content, Work};
 use crate::process::{self, Watch};
 use crate::recovery::after_kill;
@@ -9,31 +9,34 @@ use crate::store::{self, CONNECTIONS, GET, LIST, Objects, PUT, Workload, fill};
 use crate::table::Row;
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 use storage_engine::drive::disk::space;
 
 const BYTES: usize = 1 << 10;
 const BUCKETS: u64 = 10_000;
 
-/// Measures at 10,000 objects, at a million, and at as many as were asked for.
+/// Measures a store with as many objects as were asked for, in turns with one that has 10,000.
 pub async fn objects(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
-    let mut site = sites::start(args, dir, &["solo"]).await?.remove(0);
-    let (mut rows, mut objects) = (Vec::new(), Objects::from([(BYTES, 0)]));
-    let room = space(dir)?.0;
-    for count in [10_000, 1_000_000].into_iter().filter(|count| *count < args.objects).chain([args.objects]) {
+    let (mut rows, mut sites, mut stores) = (Vec::new(), Vec::new(), Vec::new());
+    for (dir, count) in [(dir.join("large"), args.objects), (dir.join("small"), 10_000)] {
+        let site = sites::start(args, &dir, &["solo"]).await?.remove(0);
+        let room = space(&dir)?.0;
         eprintln!("Writing {count} objects.");
-        fill(&site.server, BYTES, objects[&BYTES]..count).await?;
-        objects.insert(BYTES, count.max(objects[&BYTES]));
-        let start;
-        (site, start) = after_kill(args, dir, site, (BYTES, count)).await?;
-        rows.push(start);
-        let each = room.saturating_sub(space(dir)?.0) / objects[&BYTES];
-        rows.push(Row::new("  disk space of an object", "3 KiB", format!("{each} bytes"), each as f64));
-        for (name, workload) in [("  GET 1 KiB", GET), ("  LIST, keys", LIST), ("  PUT 1 KiB", PUT)] {
-            let workload = Workload { name, goal: "", bytes: BYTES, ..workload };
-            rows.push(store::measure(workload, &site.server, &mut objects, args.span(10)).await?);
-        }
+        fill(&site.server, BYTES, 0..count).await?;
+        let (site, start) = after_kill(args, &dir, site, (BYTES, count)).await?;
+        let each = room.saturating_sub(space(&dir)?.0) / count;
+        rows.extend([start, Row::new("  disk space of an object", "3 KiB", format!("{each} bytes"), each as f64)]);
+        stores.push((
+            Server { name: format!("{count} objects"), ..site.server.clone() },
+            Objects::from([(BYTES, count)]),
+        ));
+        sites.push(site);
     }
-    sites::stop(vec![site]).await?;
+    for (name, workload) in [("GET 1 KiB", GET), ("LIST, keys", LIST), ("PUT 1 KiB", PUT)] {
+        let (workload, turns) = (Workload { name, goal: "", bytes: BYTES, ..workload }, args.span(10).as_secs() as u32);
+        rows.extend(store::measure_in_turns(workload, &mut stores, turns, Duration::from_secs(1)).await?);
+    }
+    sites::stop(sites).await?;
     Ok(rows)
 }
 

@@ -14,8 +14,10 @@ mod growth;
 mod load;
 mod metrics;
 mod migration;
+mod mixed;
 mod others;
 mod overwrite;
+mod pools;
 mod process;
 mod recovery;
 mod replication;
@@ -56,6 +58,9 @@ enum Figure {
     Refill,
     Growth,
     Crowd,
+    Pools,
+    Drain,
+    Mixed,
     /// Only when asked for: it fills the file system of --dir.
     Overwrite,
     /// The soak test, which runs only when asked for, and alone.
@@ -181,6 +186,15 @@ async fn run(args: &Args) -> anyhow::Result<ExitCode> {
     if args.wants(Figure::Crowd) {
         rows.extend(growth::crowd(args, &dir.path().join("crowded")).await?);
     }
+    if args.wants(Figure::Pools) {
+        rows.extend(pools::requests(args, &dir.path().join("pools")).await?);
+    }
+    if args.wants(Figure::Drain) {
+        rows.extend(pools::drain(args, &dir.path().join("drain")).await?);
+    }
+    if args.wants(Figure::Mixed) {
+        rows.extend(mixed::measure(args, &dir.path().join("mixed")).await?);
+    }
     if args.wants(Figure::Overwrite) {
         anyhow::ensure!(args.dir.is_some(), "overwrites fill a file system: name a small one with --dir");
         rows.extend(overwrite::measure(args, &dir.path().join("full")).await?);
@@ -212,9 +226,13 @@ async fn stores(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
     for (_, workload) in wanted {
         // The bare server only writes and reads objects.
         let bare = bare.as_mut().filter(|_| !matches!(workload.verb, Verb::List | Verb::Nothing));
-        // With small objects a turn lasts a second.
         let span = args.span(10);
-        let turns = if workload.bytes == store::SMALL { (span.as_secs() as u32).max(1) } else { 1 };
+        let turn_seconds = match (workload.bytes, workload.verb) {
+            (store::SMALL, _) => 1,
+            (_, Verb::Put) => 2,
+            _ => span.as_secs(),
+        };
+        let turns = (span.as_secs() / turn_seconds).max(1) as u32;
         rows.extend(store::measure_in_turns(workload, stores.iter_mut().chain(bare), turns, span / turns).await?);
     }
     drop(others);

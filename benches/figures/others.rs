@@ -1,9 +1,10 @@
-//! Starts other object stores for comparison, on the same disk and with fsync on: MinIO and Garage if they are on the
+//! Starts other object stores for comparison, on the same disk: MinIO, Garage and SeaweedFS if they are on the
 //! `PATH`, Ceph RGW if its directory is given, and the baseline server.
 use crate::client::{Connection, Server};
 use crate::sites::{ACCESS_KEY, SECRET_KEY, free_ports};
 use anyhow::{Context, ensure};
 use std::fs;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -63,13 +64,44 @@ impl Others {
     }
 
     pub async fn minio(&mut self, dir: &Path) -> anyhow::Result<()> {
+        self.minio_on(dir, "MinIO, 4+4", "minio/{0...7}").await
+    }
+
+    pub async fn minio_on(&mut self, dir: &Path, name: &str, drives: &str) -> anyhow::Result<()> {
         let (s3, mut minio) = (free_ports(1)?[0], Command::new("minio"));
-        minio.args(["server", "--address", &s3.to_string(), "--certs-dir", "certs", "minio/{0...7}"]);
+        minio.args(["server", "--address", &s3.to_string(), "--certs-dir", "certs", drives]);
         minio.envs([("MINIO_ROOT_USER", ACCESS_KEY), ("MINIO_ROOT_PASSWORD", SECRET_KEY)]);
         // The last one lets its drives be on the disk of the system.
         minio.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off"), ("MINIO_CI_CD", "on")]);
-        let (name, pids) = ("MinIO, 4+4".into(), self.spawn(minio.current_dir(dir))?);
+        let (name, pids) = (name.into(), self.spawn(minio.current_dir(dir))?);
         self.add(Server { name, s3, access_key: ACCESS_KEY, secret_key: SECRET_KEY, pids }).await?.keep_versions().await
+    }
+
+    /// Starts all SeaweedFS services in one process. With its default settings, it acknowledges writes before they are synced.
+    pub async fn seaweedfs(&mut self, dir: &Path) -> anyhow::Result<()> {
+        let (ports, mut weed) = (free_port_pairs(), Command::new("weed"));
+        let credentials = [serde_json::json!({"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY})];
+        let users =
+            serde_json::json!({"identities": [{"name": "a", "credentials": credentials, "actions": ["Admin"]}]});
+        fs::create_dir_all(dir.join("weed"))?;
+        fs::write(dir.join("weed.json"), users.to_string())?;
+        weed.args([
+            "-logtostderr",
+            "server",
+            "-dir=weed",
+            "-ip=127.0.0.1",
+            "-volume.max=100",
+            "-master.telemetry=false",
+        ]);
+        weed.args(["-s3", "-s3.config=weed.json", "-s3.port.iceberg=0"]);
+        for (service, address) in ["s3", "filer", "volume", "master"].into_iter().zip(&ports) {
+            weed.arg(format!("-{service}.port={}", address.port()));
+        }
+        let (name, pids) = ("SeaweedFS, one copy, no fsync".into(), self.spawn(weed.current_dir(dir))?);
+        let server = Server { name, s3: ports[0], access_key: ACCESS_KEY, secret_key: SECRET_KEY, pids };
+        self.add(server.clone()).await?;
+        // It creates buckets before its volume server is ready.
+        patiently(async || Connection::open(&server).await?.put("ready", "yes".into()).await).await
     }
 
     async fn garage(&mut self, dir: &Path) -> anyhow::Result<()> {
@@ -137,6 +169,12 @@ impl Drop for Others {
             drop(std::process::Command::new(CEPH).arg("stop").arg(folder).status());
         }
     }
+}
+
+/// Finds addresses for the four services of SeaweedFS, each of which also uses the port that is 10,000 higher.
+fn free_port_pairs() -> Vec<SocketAddr> {
+    let bind = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?.local_addr().ok();
+    (10_000..20_000).filter_map(|port| bind(port + 10_000).and(bind(port))).take(4).collect()
 }
 
 /// What a command prints.

@@ -1,7 +1,6 @@
-//! Measures throughput and disk usage when a store that is 80 % full is overwritten at half of its empty-store write
-//! rate.
+//! Compares sustained random overwrites on a store that is 80 % full with writes to an empty store.
 use crate::Args;
-use crate::client::Connection;
+use crate::client::{Connection, Server};
 use crate::load::{self, Content, Work};
 use crate::process::Watch;
 use crate::sites;
@@ -15,11 +14,15 @@ use std::time::Duration;
 use storage_engine::drive::disk::space;
 
 const BUCKET: &str = "unversioned";
-/// How long a measurement takes that is compared with the long one.
-const SHORT: Duration = Duration::from_secs(10);
+/// How long an empty store is measured.
+const SHORT: Duration = Duration::from_secs(15);
+/// The overwrites are reported in parts, because the first ones still find free space.
+const PARTS: u32 = 4;
 
 struct Writes {
+    server: Server,
     content: Content,
+    sent: Cell<u64>,
     /// Objects in the bucket.
     objects: Cell<u64>,
     /// The store is filled, and objects are chosen at random.
@@ -29,7 +32,8 @@ struct Writes {
 }
 
 impl Work for Writes {
-    async fn work(&self, connection: &mut Connection, number: u64) -> anyhow::Result<()> {
+    async fn work(&self, connection: &mut Connection, _: u64) -> anyhow::Result<()> {
+        let number = self.sent.replace(self.sent.get() + 1);
         let object = match self.overwrites.get() {
             true => BuildHasherDefault::<DefaultHasher>::default().hash_one(number) % self.objects.get(),
             false => self.objects.replace(self.objects.get() + 1),
@@ -45,50 +49,48 @@ impl Work for Writes {
     }
 }
 
+impl Writes {
+    async fn to(server: &Server) -> anyhow::Result<Rc<Writes>> {
+        let mut connection = Connection::open(server).await?;
+        connection.bucket = BUCKET.into();
+        connection.make_bucket().await?;
+        let (sent, objects, overwrites, refused) = Default::default();
+        Ok(Rc::new(Writes { server: server.clone(), content: Content::new(SMALL), sent, objects, overwrites, refused }))
+    }
+
+    async fn measure(self: &Rc<Self>, name: &str, span: Duration) -> anyhow::Result<Row> {
+        eprintln!("Measuring {name}.");
+        let watch = Watch::start(&self.server.pids)?;
+        let (mut latencies, took) = load::closed(&self.server, CONNECTIONS, span, self.clone()).await?;
+        let refused = self.refused.take() as usize;
+        let taken = latencies.count() - refused;
+        let mut row = Row::rate(name, "", taken as f64 / took.as_secs_f64(), SMALL);
+        row.measured += &format!(", {refused} refused, slowest {:.0} ms", latencies.quantile(1.0).unwrap_or_default());
+        Ok(row.latencies(&mut latencies).used(watch.stop()?, taken))
+    }
+}
+
 /// Fills the file system of `dir`, which should be a small one of its own.
 pub async fn measure(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
     let sites = sites::start(args, dir, &["solo"]).await?;
-    let (server, room) = (&sites[0].server.clone(), space(dir)?.0);
-    let used = || space(dir).map(|(free, _)| room.saturating_sub(free));
-    let mut connection = Connection::open(server).await?;
-    connection.bucket = BUCKET.into();
-    connection.make_bucket().await?;
-    let (objects, overwrites, refused) = Default::default();
-    let writes = Rc::new(Writes { content: Content::new(SMALL), objects, overwrites, refused });
-    // At this rate, or as fast as the answers come.
-    let write = async |name: &str, goal: &str, rate: Option<f64>, span: Duration| {
-        eprintln!("Measuring {name}.");
-        let watch = Watch::start(&server.pids)?;
-        let (mut latencies, took) = match rate {
-            Some(rate) => load::open(server, 4 * CONNECTIONS, rate, span, writes.clone()).await?,
-            None => load::closed(server, CONNECTIONS, span, writes.clone()).await?,
-        };
-        let refused = writes.refused.take() as usize;
-        let taken = latencies.count() - refused;
-        let mut row = Row::rate(name, goal, taken as f64 / took.as_secs_f64(), SMALL);
-        row.measured += &format!(", {refused} refused");
-        anyhow::Ok(row.latencies(&mut latencies).used(watch.stop()?, taken))
-    };
-    let empty = write("PUT 4 KiB, empty store", "", None, SHORT).await?;
-    let half = Some(empty.value / 2.0);
-    let mut rows = vec![empty, write("at half of that", "", half, SHORT).await?];
-    while used()? < room / 10 * 8 {
-        load::counted(server, 128, 10_000, writes.clone()).await?;
+    let (writes, room) = (Writes::to(&sites[0].server).await?, space(dir)?.0);
+    let used_percent = || space(dir).map(|(free, _)| 100 * room.saturating_sub(free) / room);
+    let mut rows = vec![writes.measure("PUT 4 KiB, empty store", SHORT).await?];
+    while used_percent()? < 80 {
+        load::counted(&writes.server, 128, 2_000, writes.clone()).await?;
     }
     writes.overwrites.set(true);
-    let (live, mut most) = (used()?, 0);
-    let steady = write("overwrites at that rate, 80 % full", "85 %, p99 twice", half, args.span(900));
-    let mut steady = std::pin::pin!(steady);
-    rows.push(loop {
-        tokio::select! {
-            row = &mut steady => break row?,
-            () = tokio::time::sleep(Duration::from_secs(1)) => most = most.max(used()?),
-        }
-    });
-    rows.push(write("then as fast as the answers come", "", None, 3 * SHORT).await?);
-    let grown = most as f64 / live as f64;
-    let name = format!("most space, of the {} MB that {} objects took", live / 1_000_000, writes.objects.get());
-    rows.push(Row::new(&name, "≤ 1.3 times", format!("{grown:.2} times"), grown));
+    for part in 1..=PARTS {
+        let name = format!("overwrites of {} objects, part {part}", writes.objects.get());
+        let mut row = writes.measure(&name, args.span(900) / PARTS).await?;
+        row.measured += &format!(", {} % used", used_percent()?);
+        rows.push(row);
+    }
+    sites::stop(sites).await?;
+    std::fs::remove_dir_all(dir)?;
+    // The speed of the machine may have changed meanwhile.
+    let sites = sites::start(args, dir, &["solo"]).await?;
+    rows.push(Writes::to(&sites[0].server).await?.measure("PUT 4 KiB, empty store again", SHORT).await?);
     sites::stop(sites).await?;
     Ok(rows)
 }

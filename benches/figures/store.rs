@@ -165,7 +165,7 @@ impl Total {
         span: Duration,
     ) -> anyhow::Result<()> {
         let known = objects.entry(bytes).or_default();
-        let needed = if bytes == LARGE { 4 } else { 5_000 };
+        let needed = if bytes > SMALL { 4 } else { 5_000 };
         if verb != Verb::Put && *known < needed {
             fill(server, bytes, *known..needed).await?;
             *known = needed;

@@ -85,7 +85,7 @@ pub fn text(rows: &[Row]) -> String {
             row.figure.clone(),
             row.goal.clone(),
             row.measured.clone(),
-            number(row.isthmus_times, 1),
+            number(row.isthmus_times, 2),
             number(row.p50_ms, 2),
             number(row.p99_ms, 2),
             number(row.server_cpu_ms_per_operation, 4),
