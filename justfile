@@ -92,6 +92,10 @@ mutants module *ARGS:
 drives seeds="200":
     DRIVE_SEEDS={{seeds}} cargo test --workspace --locked --test engine -- --nocapture simulator::drives_that_are_lost simulator::redundancy::
 
+# Simulate pools that are added, filled, drained and removed under load and power cuts: `just pools 500`.
+pools seeds="100":
+    POOL_SEEDS={{seeds}} cargo test --workspace --locked --test engine growth::
+
 # Bugs planted on purpose; the simulators and the wire ring must find each.
 planted-bugs:
     cargo test --workspace --locked --test simulation -- --nocapture sim_planted:: wire_planted:: wire_verdicts::finds wire_coordination::finds

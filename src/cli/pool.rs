@@ -192,7 +192,9 @@ async fn drain(PoolArgs { id, store }: &PoolArgs, wait: bool) -> Result<u8, Erro
 async fn follow_drain(site: &Path, id: PoolId, mut latest: PoolList) -> Result<PoolList, Error> {
     let mut print_at = Instant::now();
     let mut answered_at = Instant::now();
-    while let Some(pool) = find(&latest, id).filter(|pool| pool.state == PoolState::Draining) {
+    while let Some(pool) =
+        find(&latest, id).filter(|pool| matches!(pool.state, PoolState::Draining | PoolState::Unknown))
+    {
         output::progress(&pool.drain.as_ref().map(drain_progress).unwrap_or_default());
         if let Some(drain) = pool.drain.as_ref().filter(|_| !std::io::stderr().is_terminal())
             && Instant::now() >= print_at

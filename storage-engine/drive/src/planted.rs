@@ -60,6 +60,8 @@ pub enum Planted {
     SharedShardsFreed,
     /// A read that meets a stub does not look for the version in the other pools again.
     MoveMissed,
+    /// A read of several pools is not repeated after a delete has overlapped it.
+    DeleteMissed,
     /// A listing continues after the page that reaches furthest, instead of the shortest.
     LongestPage,
     /// A version can be tagged or deleted while it moves to another pool.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PoolReport {
     pub id: PoolId,
-    /// One of `joining`, `active`, `draining`, `drained` and `removed`.
+    /// One of `joining`, `active`, `draining`, `drained`, `removed` and `unknown`.
     #[schemars(with = "String")]
     pub state: PoolState,
     /// The pool's erasure sets; empty if the store does not have its drives.

@@ -4,11 +4,12 @@
 //! of one set over all of them. `docs/design/pools.md` explains why that is safe.
 //!
 //! - `map` is the list of pools and their states, `stored` reads and writes it, and `view` pairs it with the drives.
-//! - `read` merges what the sets return.
+//! - `read` merges what the sets return, and `deletes` tells it when to read again.
 //! - `placement` chooses the set for new data, and `write` commits records there.
 //! - `relocate` moves one version, and `drain` all versions of a pool.
 //! - `admin` has the operator's commands, and `keeper` carries them out in the background.
 mod admin;
+mod deletes;
 mod drain;
 mod keeper;
 mod map;
@@ -77,6 +78,7 @@ pub(crate) struct Sets {
     /// Held while the map is read from the drives or changed.
     changing: tokio::sync::Mutex<()>,
     locks: relocate::VersionLocks,
+    deletes: deletes::Deletes,
     drains: drain::Drains,
     /// The number of client requests that involved several pools.
     client_requests: AtomicU64,
@@ -93,6 +95,7 @@ impl Sets {
             earlier: Mutex::default(),
             changing: Default::default(),
             locks: Default::default(),
+            deletes: Default::default(),
             drains: Default::default(),
             client_requests: AtomicU64::default(),
             clock,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use storage_engine::drive::memory::Loss;
 use storage_engine::drive::superblock::Superblock;
 use storage_engine::object::pools::PoolState;
-use storage_engine::object::{Conditions, DocumentKind, Error, Expirer, NewObject, PartRef, TierKeeper};
+use storage_engine::object::{Conditions, DocumentKind, Error, Expirer, NewObject, PartRef, PieceLayout, TierKeeper};
 use storage_engine::version::VersionId;
 
 /// Returns a store with two pools. The first has the key `k` in both buckets, with the value 1.
@@ -45,6 +45,18 @@ async fn reads_during_a_move() {
     let (rig, _) = two_pools().await;
     rig.set_free(1, Some(0));
     assert_eq!(overtake((1, "scan"), rig.list(PLAIN, false, 9), rig.put(PLAIN, "k", 2)).await.0.unwrap().len(), 1);
+}
+
+async fn reads_during_a_replacement() {
+    let replace = async |rig: &Rig, old| {
+        rig.set_free(1, Some(0));
+        rig.put(VERSIONED, "k", 2).await;
+        rig.delete(VERSIONED, "k", Some(old)).await.unwrap();
+    };
+    let (rig, old) = two_pools().await;
+    assert!(overtake((1, "read"), rig.get(VERSIONED, "k", None), replace(&rig, old)).await.0.unwrap().is_some());
+    let (rig, old) = two_pools().await;
+    assert_eq!(overtake((1, "scan"), rig.list(VERSIONED, false, 9), replace(&rig, old)).await.0.unwrap().len(), 1);
 }
 
 async fn delete_during_a_move() {
@@ -98,6 +110,7 @@ macro_rules! races {
 }
 races! {
     a_version_is_found_while_it_moves: reads_during_a_move, MoveMissed;
+    a_key_is_found_while_it_is_replaced_in_another_pool: reads_during_a_replacement, DeleteMissed;
     a_move_does_not_undo_a_delete: delete_during_a_move, MovesUnlocked;
     a_drain_waits_for_earlier_writes: drain_during_a_write, DrainOvertakesWrites;
     conditional_writes_have_one_winner: conditional_writes_to_different_pools, PromisesOfOneSet;
@@ -260,4 +273,36 @@ async fn another_site_cannot_send_a_stub_or_hide_an_event() {
     apply(version.clone()).await.unwrap();
     let batch = rig.objects.changes(VERSIONED, Some(&end), 9).await.unwrap();
     assert!(batch.events.iter().any(|event| event.version == version));
+}
+
+#[tokio::test]
+async fn a_scrub_frees_what_an_interrupted_overwrite_has_left() {
+    let (mut rig, _) = two_pools().await;
+    rig.set_free(1, Some(1 << 30));
+    let gate = Gate { pool: 1, method: "call", ..Gate::default() };
+    gate.reached.run_until_cancelled(GATE.scope(gate.clone(), rig.put(PLAIN, "k", 2))).await;
+    assert_eq!(rig.homes(PLAIN, "k").await.len(), 2);
+    rig.scrub().await;
+    assert_eq!(rig.homes(PLAIN, "k").await, [(VersionId::NULL, 2)]);
+    rig.restart(Loss::All);
+    assert_eq!(rig.objects.pools()[0].state, PoolState::Unknown);
+    assert_eq!(rig.get(PLAIN, "k", None).await.unwrap(), Some(2));
+    assert_eq!(rig.in_state(PoolState::Active), [1, 2]);
+}
+
+#[tokio::test]
+async fn transfer_chunks_are_stored_in_the_set_of_their_key() {
+    let rig = Rig::new(format(4, 4)).await;
+    let used = || rig.pools[&1].sets.iter().map(|set| set[0].0.disk().used()).collect::<Vec<_>>();
+    let most_grown = |before: Vec<_>| (0..4).max_by_key(|set| used()[*set].abs_diff(before[*set]));
+    let bytes = vec![7; 4 << 20];
+    let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &bytes);
+    for key in ["a", "b", "c", "d"] {
+        let before = used();
+        let id = rig.put(VERSIONED, key, LARGE).await.id;
+        let (home, before) = (most_grown(before), used());
+        let layout = PieceLayout::new(8 << 20, 4 << 20).unwrap().for_key(key);
+        rig.objects.put_piece(VERSIONED, id, layout, 0, crc, body(bytes.clone())).await.unwrap();
+        assert_eq!(most_grown(before), home);
+    }
 }

@@ -292,12 +292,14 @@ impl World {
             for version in &versions {
                 assert_eq!(self.rig.get(key.bucket, &key.name, Some(version.id)).await.unwrap(), value_of(version));
             }
-            // An interrupted move leaves a second record until the version is next moved or changed.
-            if !self.had_faults.get() {
-                let homes = self.rig.homes(key.bucket, &key.name).await;
-                assert_eq!(homes.len(), versions.len(), "{}/{} is in {homes:?}", key.bucket, key.name);
-                assert!(self.may_split_keys || homes.iter().all(|(_, pool)| *pool == homes[0].1));
+            let mut homes = self.rig.homes(key.bucket, &key.name).await;
+            if self.had_faults.get() && homes.len() > versions.len() {
+                // An interrupted move leaves a second record until the next scrub.
+                self.rig.scrub().await;
+                homes = self.rig.homes(key.bucket, &key.name).await;
             }
+            assert_eq!(homes.len(), versions.len(), "{}/{} is in {homes:?}", key.bucket, key.name);
+            assert!(self.may_split_keys || self.had_faults.get() || homes.iter().all(|(_, pool)| *pool == homes[0].1));
         }
         self.list(&self.keys.iter().collect::<Vec<_>>()).await.unwrap();
     }

@@ -7,6 +7,7 @@ use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use storage_engine::drive::interface::DriveMirror;
 use storage_engine::drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_engine::drive::{DriveSlot, OpenError, OpenedStore};
 use storage_engine::object::pools::{Pool, PoolKeeper, PoolState};
@@ -157,6 +158,15 @@ impl Rig {
             }
         }
         panic!("healing does not finish: {:?}", self.objects.redundancy());
+    }
+
+    pub async fn scrub(&self) {
+        for (set, healer) in self.pools.values().flat_map(|pool| pool.sets.iter().zip(&pool.healers)) {
+            for (_, slot) in set {
+                let head = *slot.head().borrow();
+                assert!(healer.scrub(slot, 0, head).await);
+            }
+        }
     }
 
     /// Drops all tombstones and stubs that may be dropped, and frees what nothing refers to.

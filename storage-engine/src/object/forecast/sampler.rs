@@ -31,7 +31,7 @@ impl Sample {
             }
             pool.sets.iter().try_for_each(|set| sample.add(set))?;
         }
-        Some(sample)
+        pools.iter().all(|pool| pool.state != PoolState::Unknown).then_some(sample)
     }
 
     /// Adds a set by its median drive, so that a drive that is catching up does not look like growth.

@@ -124,7 +124,7 @@ impl Healer {
                 let page = drive.tail(bucket, at, PAGE).await?;
                 for logged in page.iter().filter(|logged| logged.lsn <= through) {
                     if keeps_purged || logged.record.version.purged().is_none() {
-                        self.check_shards(drive, &logged.record).await?;
+                        self.check_record(drive, &logged.record).await?;
                     }
                 }
                 at = if page.len() < PAGE { through } else { page[PAGE - 1].lsn };
@@ -160,7 +160,7 @@ impl Healer {
                 let view = if newest.rest.is_some() { drive.read_key(bucket, &key).await? } else { newest };
                 for record in view.records.iter().filter(|record| record.is_late) {
                     if keeps_purged || record.version.purged().is_none() {
-                        self.check_shards(drive, record).await?;
+                        self.check_record(drive, record).await?;
                     }
                 }
             }
@@ -174,6 +174,12 @@ impl Healer {
     async fn may_be_freed(&self, record: &Record) -> Result<bool, Ended> {
         Ok(record.version.purged().is_some()
             || self.store().tiers.is_cold(record).await.map_err(|error| Ended::Unreachable(error.to_string()))?)
+    }
+
+    async fn check_record(&self, drive: &dyn StoreDrive, record: &Record) -> Result<(), Ended> {
+        self.check_shards(drive, record).await?;
+        self.store().sets.free_duplicate(record, drive.slot(), self.set.drives.len()).await;
+        Ok(())
     }
 
     async fn check_shards(&self, drive: &dyn StoreDrive, record: &Record) -> Result<(), Ended> {

@@ -5,6 +5,7 @@ use super::{Pool, PoolId, PoolState, PoolStatus, SETS_MAX, SetId, SetStatus, Set
 use crate::drive::OpenedStore;
 use crate::object::set::ErasureSet;
 use crate::object::{Error, Objects};
+use crate::record::BucketId;
 use crate::version::Hlc;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,7 +73,7 @@ impl Objects {
         self.0.sets.view().problem.clone()
     }
 
-    /// Describes all pools without accessing a drive. Until the map has been read, attached pools count as active.
+    /// Describes all pools without accessing a drive.
     pub fn pools(&self) -> Vec<PoolStatus> {
         let view = self.0.sets.view();
         let describe_set = |set: &Arc<ErasureSet>| {
@@ -87,7 +88,12 @@ impl Objects {
                 free_bytes: capacity.free_bytes,
             }
         };
-        let unlisted = if view.map.is_some() { PoolState::Joining } else { PoolState::Active };
+        let unlisted = match (&view.map, view.attached.len()) {
+            (Some(_), _) => PoolState::Joining,
+            // A store with one pool usually stores no map.
+            (None, 1) => PoolState::Active,
+            (None, _) => PoolState::Unknown,
+        };
         let describe = |id| PoolStatus {
             id,
             state: view.state(id).unwrap_or(unlisted),
@@ -118,7 +124,9 @@ impl Objects {
                 return Err(Error::Conflict(format!("pool {id} is the only active pool; add another one first")));
             }
             let is_leaving = |pool: &&Pool<_>| pool.id == id || view.state(pool.id) == Some(PoolState::Draining);
-            let needed: u64 = view.attached.iter().filter(is_leaving).map(|pool| content(pool, &ids(false)).1).sum();
+            // The system objects include the parts of open uploads.
+            let local = [ids(false), vec![BucketId::SYSTEM]].concat();
+            let needed: u64 = view.attached.iter().filter(is_leaving).map(|pool| content(pool, &local).1).sum();
             let free: u64 = others.iter().map(|set| set.capacity().free_bytes).sum();
             if needed > free {
                 return Err(Error::Conflict(format!(
@@ -135,7 +143,7 @@ impl Objects {
                     let start = DrainStart { at: sets.clock.tick(Hlc::ZERO).bits(), versions, bytes };
                     (entry.state, entry.drain) = (PoolState::Draining, Some(start));
                 }
-                PoolState::Draining | PoolState::Drained | PoolState::Removed => {}
+                PoolState::Draining | PoolState::Drained | PoolState::Removed | PoolState::Unknown => {}
             }
             Ok(())
         })

@@ -19,11 +19,11 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-const PAGE_KEYS: usize = 512;
+const PAGE_KEYS: usize = 1_024;
 /// The longest pause for the sake of clients.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The keys that move at the same time, so that they share the syncs of the drives.
-const KEYS_AT_ONCE: usize = 64;
+const KEYS_AT_ONCE: usize = 256;
 /// The data that moves at the same time, and the most that one version counts, because large ones are streamed.
 const BYTES_AT_ONCE: usize = 32 << 20;
 const VERSION_BYTES_MAX: u64 = 8 << 20;
@@ -188,7 +188,9 @@ impl<'a> Pass<'a> {
         // The copy raises no event, so the original must have raised its own.
         let lacking = source.floors.lacking_in(&[source.set], record.bucket, &record.version).await;
         if let Some(consumer) = lacking.filter(|_| !planted::has(Planted::DrainOvertakesFeed)) {
-            return Ok(Some(format!("change feed consumer {consumer} has not processed key {:?} yet", record.key())));
+            // The name of a link begins with the IDs of its rule and its bucket.
+            let name = consumer.splitn(3, '/').nth(2).unwrap_or(&consumer);
+            return Ok(Some(format!("change feed consumer {name} is behind")));
         }
         // A tombstone stays behind its copy, so an earlier pass may have moved it.
         if !is_live && (planted::has(Planted::TombstonesLeft) || !store.sets.is_home(source.set.id, record).await?) {

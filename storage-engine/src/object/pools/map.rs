@@ -16,12 +16,14 @@ pub enum PoolState {
     /// The pool has nothing that the store needs.
     Drained,
     Removed,
+    /// The map has not been read yet. This state is only reported, and never stored.
+    Unknown,
 }
 
 impl PoolState {
     /// Whether the store needs the pool to answer requests.
     pub fn holds_data(self) -> bool {
-        matches!(self, PoolState::Joining | PoolState::Active | PoolState::Draining)
+        !matches!(self, PoolState::Drained | PoolState::Removed)
     }
 }
 
@@ -33,6 +35,7 @@ impl fmt::Display for PoolState {
             PoolState::Draining => "draining",
             PoolState::Drained => "drained",
             PoolState::Removed => "removed",
+            PoolState::Unknown => "unknown",
         })
     }
 }

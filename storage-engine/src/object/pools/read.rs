@@ -3,6 +3,7 @@
 //! The methods have the meaning of those of `ErasureSet` with the same names, but never return a stub.
 use super::Sets;
 use crate::drive::planted::{self, Planted};
+use crate::object::set::ErasureSet;
 use crate::object::set::older::VersionsPage;
 use crate::object::set::resolve::{KeyQuery, newest};
 use crate::object::set::scan::{Depth, Scan, ScannedKey};
@@ -77,10 +78,15 @@ impl Sets {
     async fn read_pools(&self, mut query: KeyQuery, bucket: BucketId, key: &str) -> Result<Vec<EncodedRecord>, Error> {
         self.note_request(bucket);
         let (scope, mut known_stubs) = (query.scope, Vec::new());
+        let (deletes, mut delaying) = (self.deletes.count(), None);
         for _ in 0..READS_MAX {
             let view = self.ready().await?;
             let sets = view.for_key(bucket, key);
             let mut parts = try_join_all(sets.iter().map(|set| set.read_for(query, bucket, key))).await?;
+            if sets.len() > 1 && delaying.is_none() && self.deletes.has_begun_since(deletes, key) {
+                delaying = Some(self.deletes.delay(key).await);
+                continue;
+            }
             parts.retain(|records| !records.is_empty());
             if parts.len() <= 1 && parts.iter().flatten().all(|record| !record.version.is_stub()) {
                 return Ok(parts.pop().unwrap_or_default());
@@ -103,7 +109,7 @@ impl Sets {
         self.client_requests.fetch_add(u64::from(bucket != BucketId::SYSTEM), Ordering::Relaxed);
     }
 
-    /// Scans about `limit` keys of each set that begin with `prefix` and sort after `after`.
+    /// Scans up to `limit` keys that begin with `prefix` and sort after `after`.
     pub(crate) async fn scan(
         &self,
         bucket: BucketId,
@@ -130,36 +136,39 @@ impl Sets {
             scan.keys.iter_mut().for_each(|key| key.records.retain(|record| !record.version.is_stub()));
             return Ok(scan);
         }
-        let sets = view.for_prefix(bucket, prefix);
-        // The sets of a pool share its keys evenly, so each needs to return little more than its part of the page.
-        let share = |pool| limit.min(2 * limit / sets.iter().filter(|set| set.id.pool == pool).count() + 8);
-        let scans = sets.iter().map(|set| set.scan_with(bucket, prefix, after, share(set.id.pool), depth, in_doubt));
+        let (sets, deletes) = (view.for_prefix(bucket, prefix), self.deletes.count());
+        let versions = |set: &ErasureSet| set.count(bucket).versions.max(1) as f64;
+        let total: f64 = sets.iter().map(|set| versions(set)).sum();
+        let share = |set| page_share(limit, versions(set) / total, sets.len());
+        let scans = sets.iter().map(|set| set.scan_with(bucket, prefix, after, share(set), depth, in_doubt));
         let (groups, through) = merge_pages(try_join_all(scans).await?, limit);
         let mut keys = Vec::with_capacity(groups.len());
         for mut group in groups {
             let is_plain = group.len() == 1 && group[0].records.iter().all(|record| !record.version.is_stub());
-            keys.push(match is_plain {
+            let is_stale = self.deletes.has_begun_since(deletes, &group[0].key);
+            keys.push(match is_plain && !is_stale {
                 true => group.remove(0),
-                false => Box::pin(self.merge_scanned(bucket, group, depth, in_doubt)).await?,
+                false => Box::pin(self.merge_scanned(bucket, group, depth, in_doubt, is_stale)).await?,
             });
         }
         Ok(Scan { keys, through })
     }
 
-    /// Merges what the scans of several sets have found of one key.
+    /// Merges what the scans of several sets have found of one key, or reads the key again if that may be incomplete.
     async fn merge_scanned(
         &self,
         bucket: BucketId,
         group: Vec<ScannedKey>,
         depth: Depth,
         in_doubt: InDoubt,
+        is_stale: bool,
     ) -> Result<ScannedKey, Error> {
         let (key, has_more) = (group[0].key.clone(), group.iter().any(|found| found.has_more));
         let scope = if has_more || depth == Depth::Latest { ReadScope::Latest } else { ReadScope::All };
         let parts: Vec<_> = group.into_iter().map(|found| found.records).collect();
         let mut records = union(&parts);
         let has_moved = !unmatched_stubs(&parts, &records, scope).is_empty() && !planted::has(Planted::MoveMissed);
-        if has_moved || hides_latest(&parts, &records) {
+        if is_stale || has_moved || hides_latest(&parts, &records) {
             let read = self.read_pools(KeyQuery { scope, in_doubt }, bucket, &key).await?;
             records = read.into_iter().map(EncodedRecord::into_record).collect();
         }
@@ -215,6 +224,13 @@ impl Sets {
             Err(error) => futures::stream::once(ready(Err(std::io::Error::other(error)))).boxed(),
         }
     }
+}
+
+/// Returns how many keys of a page to request from one of `sets` sets, which has the `fraction` of the bucket. The margin covers
+/// chance. A small set still gets a fair share, because it can have all keys of this range.
+fn page_share(limit: usize, fraction: f64, sets: usize) -> usize {
+    let expected = limit as f64 * fraction.max(0.5 / sets as f64);
+    limit.min((expected + 3.0 * expected.sqrt()) as usize + 8)
 }
 
 /// Groups the pages of several sets by key, and returns at most `limit` keys and the last key that they cover. A page that does

@@ -9,7 +9,7 @@ use crate::object::set::ballot::{NewId, RecordDraft, Test};
 use crate::object::set::blob::BlobSet;
 use crate::object::set::union::{merge_version, rank};
 use crate::quorum::participant::{has_no_components, later_components};
-use crate::record::{BucketId, MOVED, Record};
+use crate::record::{BucketId, MOVED, POOL_MAP, Record};
 use crate::version::{Version, VersionId, merge};
 use futures::future::try_join_all;
 use std::sync::{Arc, OnceLock};
@@ -102,6 +102,11 @@ impl<'a> VersionAt<'a> {
     }
 }
 
+/// Whether this is the one object that every set has a copy of.
+fn is_pool_map(record: &Record) -> bool {
+    record.bucket == BucketId::SYSTEM && record.key() == POOL_MAP
+}
+
 /// Writes a record that raises no event. A null version is only written while `seen` is the current one.
 async fn write_quietly(
     set: &ErasureSet,
@@ -156,6 +161,18 @@ impl Sets {
         let at = VersionAt { view: &view, bucket, key, id };
         let _locked = self.locks.lock(at).await;
         Ok(!Box::pin(at.consolidate()).await?.was_split)
+    }
+
+    /// Frees the second record of a version, if a crash has left one in another pool. Every drive's scrub offers its records,
+    /// and one of the `slots` is responsible for each.
+    pub(crate) async fn free_duplicate(&self, record: &Record, slot: usize, slots: usize) {
+        let Ok(view) = self.ready().await else { return };
+        let is_responsible = record.version.is_live() && KeyHash::of(record.key()).set_index(slots) == slot;
+        if is_responsible && view.for_key(record.bucket, record.key()).len() > 1 && !is_pool_map(record) {
+            let at = VersionAt::of(&view, record);
+            let _locked = self.locks.lock(at).await;
+            at.consolidate_or_log().await;
+        }
     }
 
     /// Whether the record of a version that counts is in the set `source`.

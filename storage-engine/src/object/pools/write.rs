@@ -36,6 +36,9 @@ impl Sets {
         let (bucket, key) = (draft.bucket, draft.key);
         self.note_request(bucket);
         let sets = view.for_key(bucket, key);
+        if sets.len() > 1 && !matches!(draft.id, NewId::Fresh) {
+            self.deletes.announce(key).await;
+        }
         let known = match &sets[..] {
             [only] => vec![(only.clone(), Default::default())],
             _ => glance(sets, bucket, key).await?,
@@ -129,6 +132,7 @@ impl Sets {
         let (set, _locked) = match &view.for_key(bucket, &version.key)[..] {
             [only] => (only.clone(), None),
             _ => {
+                self.deletes.announce(&version.key).await;
                 let at = VersionAt { view: &view, bucket, key: &version.key, id: version.id };
                 let locked = self.locks.lock(at).await;
                 let home = Box::pin(at.consolidate()).await?.home;
