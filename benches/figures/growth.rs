@@ -13,6 +13,7 @@ use std::time::Duration;
 use storage_engine::drive::disk::space;
 
 const BYTES: usize = 1 << 10;
+const CACHED: &str = "GET 1 KiB, after all files were read";
 const BUCKETS: u64 = 10_000;
 
 /// Measures a store with as many objects as were asked for, in turns with one that has 10,000.
@@ -32,12 +33,22 @@ pub async fn objects(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
         ));
         sites.push(site);
     }
-    for (name, workload) in [("GET 1 KiB", GET), ("LIST, keys", LIST), ("PUT 1 KiB", PUT)] {
+    for (name, workload) in [("GET 1 KiB", GET), (CACHED, GET), ("LIST, keys", LIST), ("PUT 1 KiB", PUT)] {
+        if name == CACHED {
+            read_files(dir);
+        }
         let (workload, turns) = (Workload { name, goal: "", bytes: BYTES, ..workload }, args.span(10).as_secs() as u32);
         rows.extend(store::measure_in_turns(workload, &mut stores, turns, Duration::from_secs(1)).await?);
     }
     sites::stop(sites).await?;
     Ok(rows)
+}
+
+/// Brings the files into the page cache. Errors are ignored, because compaction deletes files meanwhile.
+fn read_files(dir: &Path) {
+    for path in std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        if path.is_dir() { read_files(&path) } else { drop(std::fs::read(path)) }
+    }
 }
 
 /// Measures with 1,000 connections, and over 10,000 buckets.

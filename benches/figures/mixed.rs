@@ -4,7 +4,7 @@
 use crate::Args;
 use crate::client::{Connection, Server};
 use crate::load::{self, Content, Latencies, Work};
-use crate::others::{Others, is_installed, run};
+use crate::others::{Others, is_installed, patiently, run};
 use crate::process::{self, Used, Watch};
 use crate::sites;
 use crate::store::{CONNECTIONS, STEP};
@@ -56,7 +56,8 @@ impl Work for Client {
         let key = format!("{}/{:03}", directory(object), object % PER_DIRECTORY);
         let (content, mut done) = (self.content.of(object % PER_DIRECTORY, BYTES), 1);
         match (phase, sent * 7 % 20) {
-            (Phase::Fill, _) => connection.put(&key, content).await?,
+            // SeaweedFS fails writes while it creates the volumes of a bucket.
+            (Phase::Fill, _) => patiently(async || connection.put(&key, content.clone()).await).await?,
             (Phase::List, _) => done = connection.list(&key).await?,
             (Phase::Mixed, 0..9) => connection.get(&key, &content).await?,
             (Phase::Mixed, 9..15) => ensure!(connection.has(&key).await?, "{key} is missing"),

@@ -99,9 +99,7 @@ impl Others {
         }
         let (name, pids) = ("SeaweedFS, one copy, no fsync".into(), self.spawn(weed.current_dir(dir))?);
         let server = Server { name, s3: ports[0], access_key: ACCESS_KEY, secret_key: SECRET_KEY, pids };
-        self.add(server.clone()).await?;
-        // It creates buckets before its volume server is ready.
-        patiently(async || Connection::open(&server).await?.put("ready", "yes".into()).await).await
+        self.add(server).await.map(drop)
     }
 
     async fn garage(&mut self, dir: &Path) -> anyhow::Result<()> {
@@ -184,7 +182,7 @@ pub async fn run(command: &mut Command) -> anyhow::Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-pub async fn patiently<T>(attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub async fn patiently<T>(mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let started = Instant::now();
     loop {
         match attempt().await {
