@@ -39,9 +39,11 @@ impl Started {
     /// Types `isthmus site ARGS` in `dir` and reads what it prints.
     pub async fn by(dir: &Path, args: &[&str]) -> Started {
         let log = dir.join("log");
-        fs::write(&log, "").expect("begin a log");
-        let process = process::spawn(dir, &[&["site"], args].concat());
-        let since = Instant::now();
+        let spawn = || {
+            fs::write(&log, "").expect("begin a log");
+            process::spawn(dir, &[&["site"], args].concat())
+        };
+        let (mut process, since) = (spawn(), Instant::now());
         loop {
             let text = fs::read_to_string(&log).expect("read what it says");
             if text.contains("python3 -c") {
@@ -49,7 +51,13 @@ impl Started {
                 let said = rows.map(|(name, value)| (name.trim().into(), value.trim().into())).collect();
                 return Started { process, said, log };
             }
-            assert!(since.elapsed() < DEADLINE, "it does not start: {text}");
+            assert!(since.elapsed() < 3 * DEADLINE, "it does not start: {text}");
+            // While this site was stopped, the site of another test may have chosen one of its ports, until that test ends.
+            if text.contains("Address already in use") {
+                process.wait().await.expect("wait for the failed site");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                process = spawn();
+            }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
