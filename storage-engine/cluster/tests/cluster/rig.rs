@@ -381,7 +381,7 @@ impl Cluster {
     pub async fn put(&self, node: usize, keys: &[&str]) {
         for key in keys {
             let mut answer = self.try_put(node, key).await;
-            for pause_millis in [200, 1_000] {
+            for pause_millis in [200, 1_000, 2_000, 4_000] {
                 if answer.status == 503 {
                     tokio::time::sleep(Duration::from_millis(pause_millis)).await;
                     answer = self.try_put(node, key).await;
