@@ -184,6 +184,12 @@ impl SiteReport {
             let message = format!("users, groups or policies are invalid: {trouble}");
             all.add("AccountsBroken", 1, "invalid user, group or policy configurations", status, message);
         }
+        // A file that cannot be read causes the same error for accounts and pools.
+        let is_reported = |error: &str| store.accounts_trouble.as_ref().is_some_and(|trouble| trouble.contains(error));
+        if let Some(error) = store.pool_configuration_error.as_ref().filter(|error| !is_reported(error)) {
+            let message = format!("cannot apply the configured pools: {error}");
+            all.add("PoolMisconfigured", 1, "invalid pool configurations", "isthmus store pool list", message);
+        }
     }
 
     fn add_keys(&self, all: &mut Reasons) {
@@ -353,7 +359,8 @@ mod tests {
         let (good, gone, full) = ((None, 1 << 30), (Some("gone"), 0), (None, 51 << 20));
         let doubt = StoreReport { clock_doubt: Some("its clock was never set".into()), ..StoreReport::default() };
         let keyless = StoreReport { key_troubles: vec!["key a is not there".into()], ..StoreReport::default() };
-        let accounts = StoreReport { accounts_trouble: Some("site.yaml:3: x".into()), ..StoreReport::default() };
+        let pools = StoreReport { pool_configuration_error: Some("site.yaml:3: x".into()), ..StoreReport::default() };
+        let accounts = StoreReport { accounts_trouble: Some("site.yaml:3: x".into()), ..pools.clone() };
         let missing = StoreReport { pools_problem: Some("pool 2 is gone".into()), ..StoreReport::default() };
         let clock = |ms| PeerReport { is_up: true, clock_offset_ms: Some(ms), ..PeerReport::default() };
         let tier = StoreReport { tier_troubles: vec!["COLD fails".into()], ..StoreReport::default() };
@@ -391,6 +398,7 @@ mod tests {
             ("WritesRefused DriveFull", store(&[full, full, full, full])),
             ("WritesRefused DriveOffline DriveFull", store(&[good, good, gone, full])),
             ("AccountsBroken", SiteReport { store: Some(accounts), ..SiteReport::default() }),
+            ("PoolMisconfigured", SiteReport { store: Some(pools), ..SiteReport::default() }),
             ("PeerDown", SiteReport { peers: vec![PeerReport::default()], ..SiteReport::default() }),
             ("ClockDoubted", SiteReport { store: Some(doubt), ..SiteReport::default() }),
             ("KeyMissing", SiteReport { store: Some(keyless), ..SiteReport::default() }),

@@ -193,6 +193,9 @@ pub struct StoreReport {
     /// Why the store refuses all requests; absent unless a pool is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pools_problem: Option<String>,
+    /// Why the store cannot apply the pools in its configuration file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool_configuration_error: Option<String>,
     /// When the store will be full; absent if its space is unknown, or the store is too old to report it.
     #[serde(default)]
     pub forecast: Option<CapacityForecast>,
@@ -353,6 +356,7 @@ impl From<StoreHealth> for StoreReport {
             cluster: health.cluster,
             pools: health.pools,
             pools_problem: health.pools_problem,
+            pool_configuration_error: health.pool_configuration_error,
             forecast: health.forecast,
             dead: health.dead.map(|DeadBytes { in_logs, kept }| DeadReport {
                 log_bytes: in_logs,

@@ -287,7 +287,13 @@ fn health_with_pools() -> StoreHealth {
         drain: Some(Default::default()),
     };
     let pools_problem = Some("pool 1 is missing".into());
-    StoreHealth { pools: vec![pool], pools_problem, forecast: Some(Default::default()), ..StoreHealth::default() }
+    StoreHealth {
+        pools: vec![pool],
+        pools_problem,
+        pool_configuration_error: Some("pool 3 has no drives".into()),
+        forecast: Some(Default::default()),
+        ..StoreHealth::default()
+    }
 }
 
 fn failing_worker() -> WorkerStatus {

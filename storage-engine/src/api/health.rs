@@ -50,6 +50,8 @@ pub struct StoreHealth {
     pub pools: Vec<PoolReport>,
     /// Why the store refuses all requests, if a pool is missing.
     pub pools_problem: Option<String>,
+    /// Why the store cannot apply the pools in its configuration file.
+    pub pool_configuration_error: Option<String>,
     /// When the store will be full. `None` if its space is unknown, or an older release did not report it.
     pub forecast: Option<CapacityForecast>,
 }
@@ -132,6 +134,7 @@ impl Objects {
             cluster: self.cluster_report(),
             pools: pools.iter().map(PoolReport::from).collect(),
             pools_problem: self.pools_problem(),
+            pool_configuration_error: self.pool_configuration_error().map(|error| error.message),
             forecast: self.capacity_forecast(&pools),
         }
     }

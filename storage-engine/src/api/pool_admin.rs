@@ -44,12 +44,16 @@ impl Objects {
             PoolRequest::Cancel(id) => Box::pin(self.cancel_drain(id)).await?,
             PoolRequest::Remove(id) => Box::pin(self.remove_pool(id)).await?,
         }
-        let mut failing = self.workers().list().into_iter().filter(|worker| worker.consecutive_failures > 0);
         Ok(PoolList {
             pools: self.pools().iter().map(PoolReport::from).collect(),
             spans_nodes: self.cluster_report().is_some(),
             problem: self.pools_problem(),
-            configuration_error: failing.find(|worker| worker.name == CONFIGURATION_WORKER).and_then(|w| w.last_error),
+            configuration_error: self.pool_configuration_error(),
         })
+    }
+
+    pub(super) fn pool_configuration_error(&self) -> Option<WorkerError> {
+        let mut failing = self.workers().list().into_iter().filter(|worker| worker.consecutive_failures > 0);
+        failing.find(|worker| worker.name == CONFIGURATION_WORKER)?.last_error
     }
 }

@@ -61,6 +61,13 @@ async fn a_running_store_reports_a_configuration_that_it_could_not_start_with() 
         entry = edited;
         until_degraded(site, expected).await;
     }
+    until("status names the pool", site, async || {
+        let output = verb(site, &["status"]).await;
+        !output.status.success() && String::from_utf8_lossy(&output.stdout).contains("no longer configured")
+    })
+    .await;
+    rewrite(&file, entry, "{id: 2, drives: [a, b]}\n    - {id: 3, drives: [c, d]}");
+    until("status is healthy again", site, async || verb(site, &["status"]).await.status.success()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

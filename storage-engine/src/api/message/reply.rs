@@ -119,11 +119,13 @@ impl ApiReply {
                 cluster,
                 pools,
                 pools_problem,
+                pool_configuration_error,
                 forecast,
             }) => {
                 tag::put_some_json(&mut f, tag::CLUSTER, cluster.as_ref());
                 tag::put_some_json(&mut f, tag::POOLS, (!pools.is_empty()).then_some(pools));
                 f.put_some(tag::POOLS_PROBLEM, pools_problem);
+                f.put_some(tag::POOL_CONFIGURATION_ERROR, pool_configuration_error);
                 tag::put_some_json(&mut f, tag::FORECAST, forecast.as_ref());
                 f.put_some(tag::REDUNDANCY, &redundancy.as_ref().map(redundancy_row));
                 f.put_some::<DeadRow>(
@@ -289,6 +291,7 @@ impl ApiReply {
                     cluster: tag::take_some_json(&mut f, tag::CLUSTER)?,
                     pools: tag::take_some_json(&mut f, tag::POOLS)?.unwrap_or_default(),
                     pools_problem: f.take(tag::POOLS_PROBLEM)?,
+                    pool_configuration_error: f.take(tag::POOL_CONFIGURATION_ERROR)?,
                     forecast: tag::take_some_json(&mut f, tag::FORECAST)?,
                     usage_error: f.take(tag::USAGE_ERROR)?,
                     redundancy: f.take::<RedundancyRow>(tag::REDUNDANCY)?.map(redundancy),

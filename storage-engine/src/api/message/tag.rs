@@ -81,6 +81,7 @@ pub const POOLS: u32 = 120;
 pub const POOLS_PROBLEM: u32 = 121;
 /// When the store will be full, as JSON.
 pub const FORECAST: u32 = 122;
+pub const POOL_CONFIGURATION_ERROR: u32 = 123;
 
 /// Stores a value in the text field, encoded as JSON.
 pub(super) fn put_json<T: Serialize>(f: &mut Fields, value: &T) {
