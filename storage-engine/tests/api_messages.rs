@@ -259,6 +259,13 @@ fn answers() -> Vec<(&'static str, ApiAnswer)> {
             ApiAnswer::Health(StoreHealth { usage_error: Some("too few drives".into()), ..StoreHealth::default() }),
         ),
         ("health-pools", ApiAnswer::Health(health_with_pools())),
+        (
+            "health-pool-configuration",
+            ApiAnswer::Health(StoreHealth {
+                pool_configuration_error: Some("pool 3 has no drives".into()),
+                ..StoreHealth::default()
+            }),
+        ),
         ("provision", ApiAnswer::Provision(Box::default())),
         ("accounts", ApiAnswer::Accounts(AccountAnswer { key: Some(new_key()), ..AccountAnswer::default() })),
         ("lifecycle", ApiAnswer::Lifecycle(Box::default())),
@@ -287,13 +294,7 @@ fn health_with_pools() -> StoreHealth {
         drain: Some(Default::default()),
     };
     let pools_problem = Some("pool 1 is missing".into());
-    StoreHealth {
-        pools: vec![pool],
-        pools_problem,
-        pool_configuration_error: Some("pool 3 has no drives".into()),
-        forecast: Some(Default::default()),
-        ..StoreHealth::default()
-    }
+    StoreHealth { pools: vec![pool], pools_problem, forecast: Some(Default::default()), ..StoreHealth::default() }
 }
 
 fn failing_worker() -> WorkerStatus {
