@@ -509,6 +509,9 @@ async fn a_lost_place_in_the_feed_costs_what_differs_and_no_more() {
     for version in lost.iter().chain([&kept[23], &live]) {
         world.becomes_equal(version).await;
     }
+    world
+        .shows("all acknowledgements are counted", |_| world.counted("isthmus_link_versions_total", "applied") >= 34)
+        .await;
     world.shows("lag is known again", |link| link.lag_seconds.is_some() && link.backlog_versions == Some(0)).await;
     let sent = ["applied", "already_present"].map(|result| world.counted("isthmus_link_versions_total", result));
     assert!(sent[0] == 34 && sent[1] <= 1, "{sent:?}: only what differed was sent again");
@@ -556,6 +559,9 @@ async fn a_lost_journal_costs_what_differs_and_no_more() {
     world.lose_the_journal().await;
     world.becomes_equal(&lost).await;
     world.shows("it comes to its end", |link| link.backlog_versions == Some(0)).await;
+    world
+        .shows("the acknowledgement is counted", |_| world.counted("isthmus_link_versions_total", "applied") >= 1)
+        .await;
     let sent = ["applied", "already_present"].map(|result| world.counted("isthmus_link_versions_total", result));
     assert!(sent[0] == 1 && sent[1] < 15, "{sent:?}: of what was there nothing before the floor was sent again");
 }
