@@ -9,6 +9,7 @@
 //! keep a new user from inheriting the buckets and grants of a deleted user of the same name. `principal` finds the user on
 //! whose behalf long-running work runs. Authorization is in `access`.
 mod added_keys;
+mod as_sent;
 mod assume;
 mod bearer;
 mod commands;

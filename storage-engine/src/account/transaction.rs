@@ -21,7 +21,7 @@ const LABEL_BYTES_MAX: usize = 256;
 /// A private copy of the accounts. Its methods return [`Error::Invalid`] for a change that is rejected.
 pub struct Transaction<'a> {
     declared: Declaration,
-    made: ManagedAccounts,
+    pub(super) made: ManagedAccounts,
     place: &'a str,
     now_millis: u64,
 }
