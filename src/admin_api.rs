@@ -16,6 +16,7 @@ mod redact;
 mod route;
 mod routes;
 mod serve;
+pub(crate) mod warnings;
 
 pub use error::{ApiError, ErrorCode};
 

@@ -4,6 +4,7 @@ use super::input::JoinRequest;
 use super::quota::BucketQuota;
 use super::redact::INSPECT_OBJECTS;
 use super::route::{Handler, Route};
+use super::warnings::AnswerWithWarnings;
 use crate::drill::report::Report;
 use crate::drill::{Direction, Type};
 use crate::joining::access::PeerAccess;
@@ -25,7 +26,7 @@ use crate::report::{
 use hyper::Method;
 use serde_json::Value;
 use std::sync::LazyLock;
-use storage_engine::account::{AccountAnswer, AccountList, AccountRequest};
+use storage_engine::account::{AccountList, AccountRequest};
 use storage_engine::api::{PoolList, PoolRequest};
 use storage_engine::object::{LifecycleAnswer, LifecycleQuestion};
 use storage_engine::s3::admin::{AccessQuestion, Decision};
@@ -54,7 +55,7 @@ fn store() -> Vec<Route> {
         Route::new::<AccountList>(Method::GET, "/accounts", "ListAccounts", accounts::LIST)
             .about("List the users, groups, policies and keys that the caller may list.")
             .handler(Handler::ListAccounts),
-        Route::new::<AccountAnswer>(Method::POST, "/accounts", "ChangeAccounts", accounts::ALL)
+        Route::new::<AnswerWithWarnings>(Method::POST, "/accounts", "ChangeAccounts", accounts::ALL)
             .about("Change, export or import users, groups, policies and keys.")
             .body::<AccountRequest>(Handler::ChangeAccounts),
         Route::new::<Decision>(Method::POST, "/access-check", "CheckAccess", &["admin:CheckAccess"])

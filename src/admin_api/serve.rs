@@ -196,7 +196,7 @@ async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiEr
         Work::Store => to_json(&StoreReport::from(call.objects.health().await)),
         Work::Pools(request) => to_json(&call.objects.administer_pools(request).await?),
         Work::ListAccounts => to_json(&accounts::list(call).await?),
-        Work::ChangeAccounts(request) => to_json(&accounts::change(call, request).await?),
+        Work::ChangeAccounts(request) => to_json(&super::warnings::change_accounts(call, request).await?),
         Work::CheckAccess { user, question } => {
             to_json(&accounts::check_access(call, user.as_deref(), &question).await?)
         }

@@ -295,7 +295,6 @@ pub async fn policy(verb: &PolicyVerb) -> u8 {
             let document = read(file).and_then(|text| {
                 serde_json::from_str(&text).map_err(|e| format!("{}: invalid JSON: {e}", file.display()))
             });
-            document.iter().for_each(super::explain_access::print_policy_warnings);
             let (policy, replace) = (name.clone(), *replace);
             let change = document.map(|document| AccountRequest::AddPolicy { policy, document, replace });
             change_to(request, change, &format!("policy {name} saved")).await
@@ -345,6 +344,7 @@ async fn change_to(request: &RequestArgs, change: Result<AccountRequest, String>
             return exit::USAGE;
         }
     };
+    super::explain_access::print_warnings(&crate::admin_api::warnings::of_request(&change));
     let answer = match ask(request, &change).await {
         Ok(answer) => answer,
         Err(code) => return code,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use storage_engine::access::acl::{Grant, Grantee};
 use storage_engine::access::{
     AccessRequest, Acl, BUCKET_ARN, CONDITION_KEYS, Lists, Owner, Permission, Policy, Terms, USER_ARN, User, action,
-    decide, is_condition_key, user_policy_warnings,
+    decide, is_condition_key,
 };
 use storage_engine::account::{AccountAnswer, AccountRequest};
 
@@ -189,13 +189,8 @@ fn policy(file: &Path, bucket: &str) -> Result<Policy, String> {
     Ok(policy)
 }
 
-/// Prints warnings about a user policy document.
-pub(super) fn print_policy_warnings(document: &serde_json::Value) {
-    print_warnings(&user_policy_warnings(document));
-}
-
 /// Prints to standard error, so that standard output stays readable by programs.
-fn print_warnings(warnings: &[String]) {
+pub(super) fn print_warnings(warnings: &[String]) {
     for warning in warnings {
         eprintln!("WARNING  {warning}");
     }

@@ -172,6 +172,12 @@ await run({
     await admin.click("New policy");
     await admin.fill({ Name: "media-inbox", Policy: JSON.stringify({ Version: "2012-10-17", Statement }) });
     await admin.follow("Create policy");
+    await admin.click("New policy");
+    const misplaced = { Effect: "Allow", Action: "admin:*", Resource: "arn:aws:s3:::media" };
+    await admin.fill({ Name: "lead", Policy: JSON.stringify({ Statement: misplaced }) });
+    await admin.follow("Create policy");
+    await admin.sees("may not work as intended");
+    await admin.sees("is allowed for the whole site");
     await admin.inspect("policies");
     await admin.follow("Groups");
     await admin.click("New group");

@@ -3,6 +3,7 @@
 mod brokers;
 pub mod kubernetes;
 mod peers;
+mod policy_warnings;
 mod postgres;
 pub mod recorder;
 mod roles;

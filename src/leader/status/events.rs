@@ -16,7 +16,7 @@ pub fn between(kind: &str, before: &Json, after: &Json) -> Vec<NewEvent> {
         "Peer" => of_peer(before, after),
         "Site" => of_site(before, after),
         "FailoverDrill" => of_drill(before, after),
-        "StoreUser" => on_failure(before, after, "Ready", "UserNotReady", "UserReady").into_iter().collect(),
+        "StoreUser" => of_user(before, after),
         "Migration" => {
             on_failure(before, after, "Healthy", "MigrationDegraded", "MigrationHealthy").into_iter().collect()
         }
@@ -51,6 +51,15 @@ fn of_peer(before: &Json, after: &Json) -> Vec<NewEvent> {
         Some(("True", "False", note)) => vec![event(true, "PeerLost", note)],
         _ => Vec::new(),
     }
+}
+
+fn of_user(before: &Json, after: &Json) -> Vec<NewEvent> {
+    let [old, new] = [before, after].map(|status| {
+        let ready = condition(status, "Ready").filter(|ready| ready["status"] == "True");
+        ready.and_then(|ready| ready["message"].as_str()).unwrap_or_default()
+    });
+    let warning = (!new.is_empty() && new != old).then(|| event(true, "PolicyWarning", new));
+    on_failure(before, after, "Ready", "UserNotReady", "UserReady").into_iter().chain(warning).collect()
 }
 
 fn of_site(before: &Json, after: &Json) -> Vec<NewEvent> {

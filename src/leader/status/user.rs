@@ -3,8 +3,10 @@ use super::replication::{View, conditions, first_failing, verdict};
 use crate::replicator::store_users::{UserState, UserStates};
 use crate::rule::resource::store_user::StoreUserStatus;
 use crate::rule::watch_kube::Object;
+use storage_engine::access::user_policy_warnings;
 
-/// Returns the status of a StoreUser. It is Ready once the store has accepted its current spec.
+/// Returns the status of a StoreUser. It is Ready once the store has accepted its current spec, and that condition's
+/// message then has the warnings about its policy.
 pub(crate) fn status(view: &View<'_>, object: &Object, states: &UserStates) -> StoreUserStatus {
     let mut all = view.documents(object);
     let current = states.get(&object.name).filter(|(applied, _)| view.rules.users.get(&object.name) == Some(applied));
@@ -15,7 +17,11 @@ pub(crate) fn status(view: &View<'_>, object: &Object, states: &UserStates) -> S
         Some((user, UserState::Active)) if user.disabled => {
             verdict("Ready", "False", "Disabled", "spec.disabled is true")
         }
-        Some((_, UserState::Active)) => verdict("Ready", "True", "Active", ""),
+        Some((user, UserState::Active)) => {
+            let warnings =
+                user.policy.iter().flat_map(user_policy_warnings).map(|text| format!("spec.policy: {text}."));
+            verdict("Ready", "True", "Active", &Vec::from_iter(warnings).join(" "))
+        }
     }));
     StoreUserStatus {
         observed_generation: i64::try_from(object.generation).ok(),

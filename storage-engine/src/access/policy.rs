@@ -61,6 +61,8 @@ pub struct Statement {
     /// The values of `NotAction`.
     excepted_actions: Option<Vec<String>>,
     resources: Except<Vec<Pattern>>,
+    /// Whether the resources as written select only some buckets or objects, also if the actions ignore them.
+    selects_buckets: bool,
     conditions: Vec<Condition>,
 }
 
@@ -240,6 +242,7 @@ impl Statement {
             has_every_action,
             excepted_actions,
             resources,
+            selects_buckets: selects_buckets(fields),
             conditions,
         })
     }
@@ -286,6 +289,14 @@ impl Statement {
             && self.principals.as_ref().is_none_or(is_named)
             && self.conditions.iter().all(|condition| condition.holds(facts))
     }
+}
+
+/// Whether a statement's resources name buckets or objects, and do not cover all of them.
+fn selects_buckets(fields: &Map<String, Value>) -> bool {
+    let named = fields.get("Resource").and_then(words).unwrap_or_default();
+    let is_all = |text: &&str| text.trim_start_matches(BUCKET_ARN).trim_matches(['*', '/']).is_empty();
+    fields.contains_key("NotResource")
+        || named.iter().any(|text| text.starts_with(BUCKET_ARN)) && !named.iter().any(is_all)
 }
 
 fn only_fields(given: &Map<String, Value>, known: &[&str]) -> Result<(), String> {

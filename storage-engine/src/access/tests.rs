@@ -150,7 +150,14 @@ fn the_dialect_of_minio_is_accepted_and_parts_without_effect_get_a_warning() {
     for (statement, reads_object, reads_metrics, warning) in [
         (json!({"Effect": "Allow", "Action": "admin:*"}), false, true, None),
         (allow("admin:ServerUpdate", "*"), false, false, Some("admin:ServerUpdate")),
-        (allow("admin:Prometheus", "arn:aws:s3:::other"), false, true, None),
+        (allow("admin:Prometheus", "arn:aws:s3:::other"), false, true, Some("whole site")),
+        (allow("admin:*", "arn:aws:s3:::*"), false, true, None),
+        (
+            json!({"Effect": "Allow", "Action": "admin:*", "NotResource": "arn:aws:s3:::b"}),
+            false,
+            true,
+            Some("whole site"),
+        ),
         (allow("kms:*", "arn:minio:kms:::key"), false, false, Some("kms:*")),
         (allow("s3:Describe*", "*"), false, false, Some("s3:Describe*")),
         (allow("s3:ListenBucketNotification", "*"), false, false, Some("s3:ListBucket")),

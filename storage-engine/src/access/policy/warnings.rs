@@ -33,7 +33,21 @@ impl Policy {
                 .chain(statement.ldap_key());
             found.map(|message| format!("{}: {message}", statement.name.escape_debug()))
         });
-        all.take(WARNINGS_MAX).collect()
+        self.admin_scope_warnings().chain(all).take(WARNINGS_MAX).collect()
+    }
+
+    /// Returns the warnings about statements of a user policy that appear to limit admin actions to some buckets.
+    pub fn admin_scope_warnings(&self) -> impl Iterator<Item = String> {
+        let limited = self.statements.iter().filter(|it| it.selects_buckets && it.principals.is_none());
+        limited.filter_map(|statement| {
+            let text = statement.other_actions.iter().find(|text| is_admin(text))?;
+            let effect = if statement.effect == Effect::Allow { "allowed" } else { "denied" };
+            Some(format!(
+                "{}: {text:?} is {effect} for the whole site, because admin actions cannot be limited to buckets; remove \
+                 the admin actions, or move them to a statement without resources",
+                statement.name.escape_debug()
+            ))
+        })
     }
 
     fn missing_version_twins<'a>(&'a self, statement: &'a Statement) -> impl Iterator<Item = String> + 'a {
@@ -148,8 +162,7 @@ impl Statement {
     }
 
     fn actions_without_effect(&self) -> impl Iterator<Item = String> {
-        let is_admin = |text: &str| action::ADMIN.iter().any(|name| action::matches(text, name));
-        self.other_actions.iter().filter(move |text| !is_admin(text)).map(|text| {
+        self.other_actions.iter().filter(|text| !is_admin(text)).map(|text| {
             let lists = ["s3:HeadBucket", "s3:ListenBucketNotification", "s3:ListenNotification"];
             let detail = if lists.iter().any(|name| action::matches(text, name)) {
                 "; s3:ListBucket decides about these requests"
@@ -174,6 +187,11 @@ impl Statement {
             "{variable:?} is compared as plain text; use a supported variable, and set \"Version\": \"2012-10-17\""
         ))
     }
+}
+
+/// Whether an `Action` value matches an admin action of this store.
+fn is_admin(text: &str) -> bool {
+    action::ADMIN.iter().any(|name| action::matches(text, name))
 }
 
 fn missing_set_operator(condition: &Condition) -> Option<String> {
