@@ -52,9 +52,9 @@ pub async fn decrypt(password: Secret, message: Bytes) -> Result<Vec<u8>, MinioE
 
 /// Encrypts the body of a response. A long queue does not refuse it, because its request may have taken effect.
 ///
-/// Argon2 would add nothing here: the request's signature already lets an eavesdropper test a guessed secret cheaply.
+/// PBKDF2 would be cheaper, but MinIO's Python client reads only the Argon2 suites.
 pub async fn encrypt(password: Secret, text: String) -> Result<Vec<u8>, MinioError> {
-    let message = in_turn(move || seal(&password.0, PBKDF2_AES, text.as_bytes())).await?;
+    let message = in_turn(move || seal(&password.0, ARGON2_AES, text.as_bytes())).await?;
     message.ok_or_else(|| MinioError::internal("cannot encrypt the response"))
 }
 

@@ -61,6 +61,7 @@ static METRICS: Route =
 #[rustfmt::skip]
 static ROUTES: &[Route] = &[
     route!("GET info", "MinioServerInfo", One("admin:ServerInfo"), server::info),
+    route!("POST service", "MinioService", One("admin:ServerInfo"), server::service),
     route!("POST background-heal/status", "MinioHealStatus", One("admin:Heal"), server::heal_status),
     route!("GET datausageinfo", "MinioDataUsage", One("admin:DataUsageInfo"), buckets::usage),
     route!("GET get-bucket-quota", "MinioGetQuota", One("admin:GetBucketQuota"), buckets::get_quota),

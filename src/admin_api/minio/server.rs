@@ -1,6 +1,7 @@
-//! `mc admin info` and the status of `mc admin heal`. MinIO numbers pools without gaps, so a pool appears under its
-//! position among those that hold data, not under its ID.
+//! `mc admin info`, `mc admin service` and the status of `mc admin heal`. MinIO numbers pools without gaps, so a pool
+//! appears under its position among those that hold data, not under its ID.
 use super::request::{Answer, Request, plain};
+use super::unsupported;
 use crate::report::site::{DriveReport, StoreReport};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -53,6 +54,18 @@ pub async fn info(request: &Request) -> Answer {
         },
         "servers": nodes.iter().map(server).collect::<Value>(),
     }))
+}
+
+/// Answers a request to restart, and reports for each node that it keeps running. Provisioning jobs restart MinIO to apply
+/// its settings, and stop if that is refused. Here, every change that they can make is already active.
+pub async fn service(request: &Request) -> Answer {
+    if request.target("action")? != "restart" {
+        return Err(unsupported::refusal(request.call.uri.path()));
+    }
+    let (_, nodes) = observe(request).await;
+    let why = "not restarted: changes made with mc need no restart; to restart isthmus, use systemd or Kubernetes";
+    let results: Value = nodes.iter().map(|node| json!({"host": node.name, "err": why})).collect();
+    plain(json!({"action": "restart", "dryRun": true, "results": results}))
 }
 
 pub async fn heal_status(request: &Request) -> Answer {
