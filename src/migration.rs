@@ -8,7 +8,7 @@ mod error;
 mod finding;
 mod old_store;
 pub mod plan;
-mod policy;
+pub(crate) mod policy;
 pub mod settings;
 mod xml;
 

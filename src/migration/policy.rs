@@ -1,14 +1,16 @@
 //! Translates MinIO's policies into policies that have the same effect under AWS's rules, which this store follows. Pure.
 //!
 //! Where no exact translation exists, the result allows less: an Allow is left out, and a Deny loses the condition that
-//! cannot be evaluated. docs/reference/migration.md lists the differences.
+//! cannot be evaluated. docs/reference/migration.md lists the differences. `exchange` applies the translation to the
+//! policies of MinIO's admin clients.
 mod actions;
 pub(super) mod admin;
 mod conditions;
+pub mod exchange;
 mod resources;
 
 use super::finding::Finding;
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use conditions::Conditions;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -62,17 +64,23 @@ enum Effect {
 
 /// One value or a list of values.
 #[derive(Default, Deserialize, serde::Serialize)]
-#[serde(from = "Value")]
+#[serde(try_from = "Value")]
 struct Strings(BTreeSet<String>);
 
-impl From<Value> for Strings {
-    fn from(value: Value) -> Strings {
-        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        Strings(match &value {
+impl TryFrom<Value> for Strings {
+    type Error = &'static str;
+
+    fn try_from(value: Value) -> Result<Strings, Self::Error> {
+        let text = |value: Value| match value {
+            Value::String(text) => Ok(text),
+            Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
+            _ => Err("expected a value or a list of values"),
+        };
+        Ok(Strings(match value {
             Value::Null => BTreeSet::new(),
-            Value::Array(all) => all.iter().map(text).collect(),
-            one => BTreeSet::from([text(one)]),
-        })
+            Value::Array(all) => all.into_iter().map(text).collect::<Result<_, _>>()?,
+            one => BTreeSet::from([text(one)?]),
+        }))
     }
 }
 
@@ -83,16 +91,20 @@ struct Translator<'a> {
     former_name: Option<&'a str>,
     subject: &'a str,
     findings: &'a mut Vec<Finding>,
+    /// Whether a condition without an equivalent narrows the policy. Otherwise it is an error.
+    may_narrow: bool,
 }
 
 /// Translates the policy of a user, group or service account. `former_name` replaces `${aws:username}`. A policy that
 /// cannot be understood denies everything, because it may have held a Deny.
 pub fn of_user(document: &Value, former_name: Option<&str>, subject: &str, findings: &mut Vec<Finding>) -> Value {
-    let mut translator = Translator { owner: Owner::Users, former_name, subject, findings };
+    if let Ok(policy) = exchange::outline(document) {
+        findings
+            .extend(policy.admin_scope_warnings().map(|why| Finding::warning("AdminActionsOnBucket", subject, why)));
+    }
+    let mut translator = Translator { owner: Owner::Users, former_name, subject, findings, may_narrow: true };
     match statements(document).and_then(|statements| translator.policy(&statements)) {
-        Ok(Some(policy)) => policy,
-        // A policy needs a statement, and this one matches nothing.
-        Ok(None) => policy_of(vec![json!({"Effect": "Allow", "NotAction": "*", "Resource": "*"})]),
+        Ok(policy) => policy.unwrap_or_else(allowing_nothing),
         Err(why) => {
             let message =
                 format!("it denies everything here, because it cannot be translated: {why}; simplify it at MinIO");
@@ -126,7 +138,8 @@ pub fn of_bucket(document: &Value, bucket: &str, findings: &mut Vec<Finding>) ->
         };
         return Ok(Some(policy_of(statements.iter().map(copy).collect())));
     }
-    Translator { owner: Owner::Bucket(bucket), former_name: None, subject: &subject, findings }.policy(&statements)
+    Translator { owner: Owner::Bucket(bucket), former_name: None, subject: &subject, findings, may_narrow: true }
+        .policy(&statements)
 }
 
 fn statements(document: &Value) -> anyhow::Result<Vec<Statement>> {
@@ -137,9 +150,15 @@ fn policy_of(statements: Vec<Value>) -> Value {
     json!({"Version": "2012-10-17", "Statement": statements})
 }
 
+/// Returns a policy without any effect. A policy needs a statement, and this one matches nothing.
+fn allowing_nothing() -> Value {
+    policy_of(vec![json!({"Effect": "Allow", "NotAction": "*", "Resource": "*"})])
+}
+
 impl Statement {
     fn is_for_everybody(&self) -> bool {
-        Strings::from(self.principal.get("AWS").unwrap_or(&self.principal).clone()).0.contains("*")
+        let named = self.principal.get("AWS").unwrap_or(&self.principal);
+        Strings::try_from(named.clone()).is_ok_and(|named| named.0.contains("*"))
     }
 
     fn is_from_mc_anonymous(&self) -> bool {
@@ -180,7 +199,7 @@ impl Translator<'_> {
         // Bucket policies are copied without admin:ImportIAM, so they never carry admin actions.
         if self.owner == Owner::Users
             && !admin_actions.is_empty()
-            && let Some(conditions) = self.conditions(statement, false)
+            && let Some(conditions) = self.conditions(statement, false)?
         {
             translated.push(self.complete(json!({"Action": admin_actions}), statement, &conditions));
         }
@@ -192,7 +211,7 @@ impl Translator<'_> {
             if names.is_empty() {
                 continue;
             }
-            let Some(mut conditions) = self.conditions(statement, is_write) else { continue };
+            let Some(mut conditions) = self.conditions(statement, is_write)? else { continue };
             translated.extend(self.with_resources(statement, &names, &conditions)?);
             if statement.effect == Effect::Allow && names.contains("PutObject") && !names.contains("PutObjectTagging") {
                 conditions.require("Bool", "isthmus:TaggingRequest", "false");
@@ -219,7 +238,7 @@ impl Translator<'_> {
     }
 
     /// Translates a statement's conditions. Returns `None` if the statement must be left out.
-    fn conditions(&mut self, statement: &Statement, is_write: bool) -> Option<Conditions> {
+    fn conditions(&mut self, statement: &Statement, is_write: bool) -> anyhow::Result<Option<Conditions>> {
         let mut conditions = Conditions::default();
         for (operator, keys) in &statement.condition {
             for (key, values) in keys {
@@ -228,6 +247,7 @@ impl Translator<'_> {
                 if local_key.is_some_and(|key| conditions.add(operator, &key, values)) {
                     continue;
                 }
+                ensure!(self.may_narrow, "the condition {operator} on {key} is invalid or not supported; rewrite it");
                 let allows = statement.effect == Effect::Allow;
                 let result =
                     if allows { "its Allow statement is left out" } else { "its Deny statement applies without it" };
@@ -235,14 +255,14 @@ impl Translator<'_> {
                     format!("the condition {operator} on {key} cannot be translated, so {result}; rewrite it at MinIO");
                 self.findings.push(Finding::warning("PolicyNarrowed", self.subject, message));
                 if allows {
-                    return None;
+                    return Ok(None);
                 }
             }
         }
         if self.owner != Owner::Users {
             conditions.require("StringEquals", "aws:PrincipalType", "Anonymous");
         }
-        Some(conditions)
+        Ok(Some(conditions))
     }
 
     fn with_variables(&self, text: &str) -> String {

@@ -4,6 +4,8 @@ mod extensions;
 mod mc;
 mod mc_admin;
 mod monitoring;
+mod policy_meaning;
+mod provisioning;
 
 use crate::external::rig::{Endpoint, Site};
 use crate::mc::Mc;

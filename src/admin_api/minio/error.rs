@@ -23,6 +23,10 @@ impl MinioError {
         MinioError::new(StatusCode::BAD_REQUEST, "XMinioAdminInvalidArgument", message)
     }
 
+    pub fn invalid_policy(why: impl Display) -> MinioError {
+        MinioError::invalid(format!("invalid policy: {why}"))
+    }
+
     pub fn denied(message: impl Display) -> MinioError {
         MinioError::new(StatusCode::FORBIDDEN, "AccessDenied", message)
     }

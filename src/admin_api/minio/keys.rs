@@ -3,6 +3,7 @@ use super::error::MinioError;
 use super::lookup;
 use super::request::{Answer, Request, empty, is_disabled, timestamp};
 use crate::admin_api::escalation;
+use crate::migration::policy::exchange;
 use hyper::StatusCode;
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -33,15 +34,20 @@ struct KeyFields {
 }
 
 impl KeyFields {
-    fn change(&self) -> Result<KeyChange, MinioError> {
-        Ok(KeyChange {
+    /// Returns the change, and the original of its policy if that was translated.
+    fn change(&self) -> Result<(KeyChange, Option<Value>), MinioError> {
+        let received = self.policy.as_ref().filter(|policy| !is_blank(policy)).map(exchange::receive);
+        let received = received.transpose().map_err(MinioError::invalid_policy)?;
+        let (document, as_sent) = received.map(|policy| (policy.document, policy.as_sent)).unzip();
+        let change = KeyChange {
             secret_key: given(&self.secret_key).map(Secret),
             disabled: given(&self.status).as_deref().map(is_disabled).transpose()?,
             ends_millis: given(&self.expiration).as_deref().map(parse_expiry).transpose()?,
-            policy: self.policy.clone().map(|policy| (!is_blank(&policy)).then_some(policy)),
+            policy: self.policy.is_some().then_some(document),
             name: given(&self.name),
             description: given(&self.description).or(given(&self.comment)),
-        })
+        };
+        Ok((change, as_sent.flatten()))
     }
 }
 
@@ -63,7 +69,7 @@ fn parse_expiry(text: &str) -> Result<Option<u64>, MinioError> {
 
 pub async fn add(request: &Request) -> Answer {
     let fields: KeyFields = request.decrypted().await?;
-    let change = fields.change()?;
+    let (change, as_sent) = fields.change()?;
     let ends_millis = change.ends_millis.flatten();
     let name = given(&fields.target_user).unwrap_or_else(|| request.call.caller.user.name.clone());
     let key = GivenKey { access_key: given(&fields.access_key), secret_key: change.secret_key.clone(), ends_millis };
@@ -75,6 +81,9 @@ pub async fn add(request: &Request) -> Answer {
         }
         let key = steps.add_key(&owner.name, key.clone())?;
         steps.change_key(&key.access_key, change.clone())?;
+        if let Some(original) = &as_sent {
+            steps.set_key_policy_as_sent(&key.access_key, original)?;
+        }
         Ok(key)
     });
     let key = added.await.inspect_err(|_| request.name_target(&format!("user {name}")))?;
@@ -86,7 +95,7 @@ pub async fn add(request: &Request) -> Answer {
 
 pub async fn update(request: &Request) -> Answer {
     let access_key = request.target("accessKey")?;
-    let change = request.decrypted::<KeyFields>().await?.change()?;
+    let (change, as_sent) = request.decrypted::<KeyFields>().await?.change()?;
     let only_disables = change == KeyChange { disabled: Some(true), ..KeyChange::default() };
     let updated = request.change(|steps, accounts| {
         let (owner, key) = lookup::service_key(accounts, access_key)?;
@@ -99,7 +108,11 @@ pub async fn update(request: &Request) -> Answer {
                 "the access key {access_key} is declared in {place}; change it there"
             )));
         }
-        Ok(steps.change_key(access_key, change.clone())?)
+        steps.change_key(access_key, change.clone())?;
+        if let Some(original) = &as_sent {
+            steps.set_key_policy_as_sent(access_key, original)?;
+        }
+        Ok(())
     });
     updated.await?;
     empty(StatusCode::NO_CONTENT)
@@ -120,8 +133,8 @@ pub async fn info(request: &Request) -> Answer {
     let accounts = request.accounts().await?;
     let (owner, key) = lookup::service_key(&accounts, access_key)?;
     let policy = match &key.policy {
-        Some(name) => lookup::document(&accounts, name).unwrap_or_default(),
-        None => lookup::combined_policy(&accounts, owner),
+        Some(name) => lookup::document(&request.call.accounts, &accounts, name).unwrap_or_default(),
+        None => lookup::combined_policy(&request.call.accounts, &accounts, owner),
     };
     let mut info = describe(owner, key);
     info["policy"] = policy.to_string().into();

@@ -1,8 +1,9 @@
-//! Finds accounts under the names that MinIO's clients use, and hides the policies that the store generated. Pure.
+//! Finds accounts under the names that MinIO's clients use, and hides the policies that the store generated.
 use super::error::MinioError;
+use crate::migration::policy::exchange;
 use serde_json::{Value, json};
 use storage_engine::access::canned_actions;
-use storage_engine::account::{AccountList, ListedGroup, ListedKey, ListedUser};
+use storage_engine::account::{AccountList, Accounts, ListedGroup, ListedKey, ListedUser};
 
 /// Finds a user by name. MinIO names users by their access keys, so an administrator's configured key works too.
 pub fn user<'a>(accounts: &'a AccountList, name: &str) -> Result<&'a ListedUser, MinioError> {
@@ -35,9 +36,10 @@ pub fn service_key<'a>(
     found.ok_or_else(|| MinioError::missing("XMinioInvalidIAMCredentials", "service account", access_key))
 }
 
-/// Returns the document of a policy that can be attached.
-pub fn policy(accounts: &AccountList, name: &str) -> Result<Value, MinioError> {
-    let found = document(accounts, name).filter(|_| !is_generated(accounts, name));
+/// Checks that a policy exists and can be attached.
+pub fn policy(accounts: &AccountList, name: &str) -> Result<(), MinioError> {
+    let exists = canned_actions(name).is_some() || accounts.policies.iter().any(|policy| policy.name == name);
+    let found = (exists && !is_generated(accounts, name)).then_some(());
     found.ok_or_else(|| MinioError::missing("XMinioAdminNoSuchPolicy", "policy", name))
 }
 
@@ -50,20 +52,16 @@ fn is_generated(accounts: &AccountList, name: &str) -> bool {
     accounts.policies.iter().any(|policy| policy.name == name && policy.is_generated)
 }
 
-/// Returns the document of any policy. `Statement` is always a list, because `mc` cannot parse a single one.
-pub fn document(accounts: &AccountList, name: &str) -> Option<Value> {
+/// Returns the document of any policy in the form that MinIO's clients read.
+pub fn document(store: &Accounts, accounts: &AccountList, name: &str) -> Option<Value> {
     let Some(policy) = accounts.policies.iter().find(|policy| policy.name == name) else {
         return canned_actions(name).map(|actions| about_everything("Allow", actions));
     };
-    let mut document = policy.document.clone();
-    if let Some(statement) = document.get_mut("Statement").filter(|statement| statement.is_object()) {
-        *statement = Value::Array(vec![statement.take()]);
-    }
-    Some(document)
+    Some(exchange::show(&policy.document, store.policy_as_sent(policy)))
 }
 
 /// Returns one document with the statements of all policies that apply to a user.
-pub fn combined_policy(accounts: &AccountList, user: &ListedUser) -> Value {
+pub fn combined_policy(store: &Accounts, accounts: &AccountList, user: &ListedUser) -> Value {
     if user.unrestricted {
         return about_everything("Allow", &["admin:*", "s3:*"]);
     }
@@ -71,7 +69,7 @@ pub fn combined_policy(accounts: &AccountList, user: &ListedUser) -> Value {
         return about_everything("Deny", &["admin:*", "s3:*"]);
     }
     let names = user.policies.iter().chain(groups_of(accounts, user).flat_map(|group| &group.policies));
-    let statements = names.filter_map(|name| document(accounts, name)?["Statement"].as_array().cloned());
+    let statements = names.filter_map(|name| document(store, accounts, name)?["Statement"].as_array().cloned());
     with_statements(statements.flatten().collect())
 }
 

@@ -3,6 +3,7 @@ use super::error::MinioError;
 use super::lookup;
 use super::request::{Answer, Request, empty, plain};
 use crate::admin_api::escalation;
+use crate::migration::policy::exchange::{self, Received};
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -10,23 +11,43 @@ use std::collections::BTreeSet;
 use storage_engine::access::canned_policies;
 use storage_engine::account::{AccountList, AccountRequest, Holder, ListedGroup, ListedUser};
 
-/// Creates or replaces a policy.
+/// Creates or replaces a policy, which has MinIO's meaning.
 pub async fn add(request: &Request) -> Answer {
     let name = request.target("name")?;
     escalation::check_policy(&request.call, name).map_err(MinioError::denied)?;
-    let add = AccountRequest::AddPolicy { policy: name.to_owned(), document: request.json()?, replace: true };
-    request.call.accounts.carry_out(add).await?;
+    let sent = request.json()?;
+    let Received { document, as_sent } = match exchange::receive(&sent) {
+        Ok(received) => received,
+        Err(why) => {
+            // A migration imports such policies with a warning, and the job that created them must be able to run again.
+            let held = lookup::document(&request.call.accounts, &request.accounts().await?, name);
+            let is_unchanged = held.is_some_and(|held| exchange::is_same(&held, &sent));
+            return if is_unchanged { empty(StatusCode::OK) } else { Err(MinioError::invalid_policy(why)) };
+        }
+    };
+    let change = request.change(|steps, _| {
+        steps.apply(AccountRequest::AddPolicy {
+            policy: name.to_owned(),
+            document: document.clone(),
+            replace: true,
+        })?;
+        Ok(steps.set_policy_as_sent(name, as_sent.as_ref())?)
+    });
+    change.await?;
     empty(StatusCode::OK)
 }
 
 pub async fn list(request: &Request) -> Answer {
     let accounts = request.accounts().await?;
-    plain(names(&accounts).into_iter().map(|name| (name, lookup::document(&accounts, name))).collect())
+    let store = &request.call.accounts;
+    plain(names(&accounts).into_iter().map(|name| (name, lookup::document(store, &accounts, name))).collect())
 }
 
 pub async fn info(request: &Request) -> Answer {
     let name = request.target("name")?;
-    let document = lookup::policy(&request.accounts().await?, name)?;
+    let accounts = request.accounts().await?;
+    lookup::policy(&accounts, name)?;
+    let document = lookup::document(&request.call.accounts, &accounts, name).unwrap_or_default();
     plain(if request.parameter("v") == Some("2") { json!({"PolicyName": name, "Policy": document}) } else { document })
 }
 
@@ -105,7 +126,7 @@ async fn associate(request: &Request, association: &Association, mode: Mode) -> 
         removed.retain(|name| mode == if policies.contains(name) { Mode::Detach } else { Mode::Replace });
         let added: Vec<_> =
             policies.iter().filter(|name| mode != Mode::Detach && !held.contains(name)).cloned().collect();
-        added.iter().try_for_each(|name| lookup::policy(accounts, name).map(drop))?;
+        added.iter().try_for_each(|name| lookup::policy(accounts, name))?;
         if !removed.is_empty() || !added.is_empty() {
             steps.apply(AccountRequest::Detach { from: holder.clone(), policies: removed, groups: Vec::new() })?;
             steps.apply(AccountRequest::Attach { to: holder, policies: added, groups: Vec::new() })?;

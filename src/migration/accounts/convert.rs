@@ -83,21 +83,21 @@ impl<'a> Converter<'a> {
         let export = self.export;
         let mappings = export.user_policies.values().chain(export.group_policies.values());
         let attached: BTreeSet<&str> = mappings.flat_map(Mapping::names).collect();
-        for (name, document) in &export.policies {
+        for (name, original) in &export.policies {
             if canned_policies().any(|canned| canned == name) && !attached.contains(name.as_str()) {
                 continue;
             }
             let subject = format!("policy {name}");
             // The translation drops some admin actions, so it does not show whether consoleAdmin has them all.
-            let is_narrowed = name == "consoleAdmin" && !document.to_string().contains("\"admin:*\"");
-            let document = policy::of_user(document, None, &subject, &mut self.summary.findings);
+            let is_narrowed = name == "consoleAdmin" && !original.to_string().contains("\"admin:*\"");
+            let document = policy::of_user(original, None, &subject, &mut self.summary.findings);
             let exists = match self.local.policies.iter().find(|policy| policy.name == *name) {
                 Some(local) => local.document == document,
                 None => !is_narrowed && equals_built_in(name, &document),
             };
             let local_name = if exists { name.clone() } else { self.policy_names.keep(name) };
             if !exists {
-                self.insert_policy(&local_name, document);
+                self.insert_policy(&local_name, document, Some(original));
                 self.summary.policies += 1;
             }
             self.report_name("policy", name, &local_name);
@@ -105,8 +105,9 @@ impl<'a> Converter<'a> {
         }
     }
 
-    fn insert_policy(&mut self, name: &str, document: Value) {
-        let policy = ManagedPolicy { document, from: self.from.clone(), ..ManagedPolicy::default() };
+    fn insert_policy(&mut self, name: &str, document: Value, original: Option<&Value>) {
+        let mut policy = ManagedPolicy { document, from: self.from.clone(), ..ManagedPolicy::default() };
+        policy.set_as_sent(original.map(policy::exchange::sorted).as_ref());
         self.accounts.policies.insert(name.to_owned(), policy);
     }
 
@@ -189,7 +190,7 @@ impl<'a> Converter<'a> {
                 continue;
             }
             let copy_name = self.policy_names.derive(&format!("{policy_name}-{name}"));
-            self.insert_policy(&copy_name, copy);
+            self.insert_policy(&copy_name, copy, None);
             self.summary.findings.extend(findings);
             attached.push(copy_name);
             has_copies = true;
@@ -208,11 +209,14 @@ impl<'a> Converter<'a> {
                 continue;
             }
             let Some(mut key) = self.key(access_key, &account.secret_key) else { continue };
-            if let Some(document) = account.policy() {
+            if let Some(original) = account.policy() {
                 let subject = format!("policy of service account {access_key}");
-                let document = policy::of_user(document, former_name, &subject, &mut self.summary.findings);
+                let document = policy::of_user(original, former_name, &subject, &mut self.summary.findings);
+                // An original that depends on the user's former name would mean something else if a client sent it back.
+                let is_portable =
+                    former_name.is_none() || document == policy::of_user(original, None, &subject, &mut Vec::new());
                 let policy = self.policy_names.derive(&format!("key-{access_key}"));
-                self.insert_policy(&policy, document);
+                self.insert_policy(&policy, document, is_portable.then_some(original));
                 key.restriction = Some(KeyRestriction { policy, disabled: false });
             }
             key.ends_millis = account.ends_millis();
@@ -276,7 +280,7 @@ impl<'a> Converter<'a> {
             let is_removed = policy.declared_in == self.from && !self.accounts.policies.contains_key(&policy.name);
             let is_replaced = self.local.policies.iter().any(|local| local.name == policy.name);
             if is_removed && !is_replaced && used.contains(&policy.name) {
-                self.insert_policy(&policy.name, policy.document.clone());
+                self.insert_policy(&policy.name, policy.document.clone(), None);
                 kept.push(&policy.name);
             }
         }

@@ -41,7 +41,7 @@ const OTHERS: [&str; 16] = [
     "admin:SetBucketQuota",
 ];
 
-/// Returns the actions that an imported policy can allow. Those that only this store has are left out, because no policy
+/// Returns the actions that a wildcard can allow. Those that only this store has are left out, because no policy
 /// at MinIO was written with them in mind: `admin:Config*` must not come to mean `admin:ConfigureReplication`.
 pub fn importable() -> BTreeSet<&'static str> {
     OF_ACCOUNTS.into_iter().chain(OTHERS).collect()
@@ -54,7 +54,13 @@ pub(super) fn covered(statement: &Statement) -> BTreeSet<&str> {
     let is_excepted = |name: &str| statement.not_action.0.iter().any(|text| action::matches(text, name));
     if statement.effect == Effect::Allow {
         let is_named = |name: &str| texts().any(|text| text.starts_with("admin:") && action::matches(text, name));
-        return importable().into_iter().filter(|name| is_named(name) && !is_excepted(name)).collect();
+        let written_out =
+            action::ADMIN.iter().copied().filter(|name| texts().any(|text| text.eq_ignore_ascii_case(name)));
+        return importable()
+            .into_iter()
+            .chain(written_out)
+            .filter(|name| is_named(name) && !is_excepted(name))
+            .collect();
     }
     if statement.action.0.is_empty() && !statement.not_action.0.is_empty() && is_unlimited(&statement.resource) {
         return action::ADMIN.iter().copied().filter(|name| !is_excepted(name)).collect();

@@ -60,6 +60,9 @@ impl Conditions {
 /// Returns the operator that has the same result here, and whether the key must also be present.
 fn local_operator(operator: &str, key: &str, values: &BTreeSet<String>) -> Option<(String, bool)> {
     let (quantifier, plain) = operator.split_once(':').unwrap_or(("", operator));
+    if !matches!(quantifier, "" | "ForAllValues" | "ForAnyValue") {
+        return None;
+    }
     let is_negated = plain.contains("Not");
     let is_for_all = quantifier == "ForAllValues";
     if !plain.starts_with("String") {

@@ -1,4 +1,6 @@
 //! Sends the same requests to MinIO under the policies in `policies.json`, and to this store under their translations.
+mod admin_protocol;
+
 use super::fixture::{Local, SECRET, add_accounts, as_user, ok, rest, send};
 use crate::external::rig::{Endpoint, Minio};
 use isthmus::migration::{accounts, settings};
@@ -49,8 +51,41 @@ struct Case {
 }
 
 impl Case {
+    fn is_of_bucket(&self) -> bool {
+        self.statements[0].get("Principal").is_some()
+    }
+
     fn policy(&self) -> Value {
         json!({"Version": "2012-10-17", "Statement": self.statements})
+    }
+}
+
+fn cases() -> BTreeMap<String, Case> {
+    serde_json::from_slice(&std::fs::read("tests/external/accounts/policies.json").unwrap()).unwrap()
+}
+
+/// Returns the files of an IAM archive that has a user and a policy for each case.
+fn accounts_of(cases: &[(String, Case)]) -> Value {
+    let mut files = json!({});
+    for (name, case) in cases {
+        files["policies"][name] = case.policy();
+        files["users"][name] = json!({"secretKey": SECRET, "status": "enabled"});
+        files["user_mappings"][name] = json!({"policy": name});
+    }
+    files
+}
+
+/// Creates the buckets and objects that the requests name.
+async fn fill(stores: [&Endpoint; 2]) {
+    for store in stores {
+        let client = &rest(store).await;
+        for bucket in BUCKETS {
+            ok(client, &format!("PUT /{bucket}"), "").await;
+        }
+        for (path, team) in DIRECTORIES.into_iter().zip(["red", "blue", "blue"]) {
+            ok(client, &format!("PUT /{path}/k x-amz-tagging:team={team}"), "text").await;
+            ok(client, &format!("PUT /{path}/retagged"), "text").await;
+        }
     }
 }
 
@@ -88,7 +123,10 @@ async fn statuses(store: &Endpoint, user: Option<&str>) -> Vec<u16> {
 
 async fn differences(name: &str, narrower: &[String], stores: [&Endpoint; 2], user: Option<&str>) -> Vec<String> {
     let (old, new) = tokio::join!(statuses(stores[0], user), statuses(stores[1], user));
-    assert!(old.contains(&200) || user == Some("nothing"), "{name} allows nothing at MinIO: {old:?}");
+    assert!(
+        old.contains(&200) || name == "nothing" || user == Some("nothing"),
+        "{name} allows nothing at MinIO: {old:?}"
+    );
     let mut wrong = Vec::new();
     for (request, (old, new)) in requests().into_iter().zip(old.into_iter().zip(new)) {
         let is_valid = [old, new].iter().all(|status| [200, 204, 403, 404, 409].contains(status));
@@ -106,33 +144,16 @@ async fn a_translated_policy_allows_the_same_requests_as_at_minio() {
     let local = Local::start(|_| {}).await;
     let stores = [&minio.endpoint, &local.endpoint];
     let old = rest(&minio.endpoint).await;
-    for client in [&old, &rest(&local.endpoint).await] {
-        for bucket in BUCKETS {
-            ok(client, &format!("PUT /{bucket}"), "").await;
-        }
-        for (path, team) in DIRECTORIES.into_iter().zip(["red", "blue", "blue"]) {
-            ok(client, &format!("PUT /{path}/k x-amz-tagging:team={team}"), "text").await;
-            ok(client, &format!("PUT /{path}/retagged"), "text").await;
-        }
-    }
-    let text = std::fs::read("tests/external/accounts/policies.json").unwrap();
-    let cases: BTreeMap<String, Case> = serde_json::from_slice(&text).unwrap();
-    let (of_bucket, of_users): (Vec<_>, Vec<_>) =
-        cases.iter().partition(|(_, case)| case.statements[0].get("Principal").is_some());
-    let mut files = json!({});
-    for (name, case) in &of_users {
-        files["policies"][*name] = case.policy();
-        files["users"][*name] = json!({"secretKey": SECRET, "status": "enabled"});
-        files["user_mappings"][*name] = json!({"policy": name});
-    }
-    add_accounts(&old, files).await;
+    fill(stores).await;
+    let (of_bucket, of_users): (Vec<_>, Vec<_>) = cases().into_iter().partition(|(_, case)| case.is_of_bucket());
+    add_accounts(&old, accounts_of(&of_users)).await;
     accounts::import(&old, None, &local.remote).await.unwrap();
 
     let mut wrong = Vec::new();
-    for (name, case) in of_users {
+    for (name, case) in &of_users {
         wrong.extend(differences(name, &case.narrower, stores, Some(name)).await);
     }
-    for (name, case) in of_bucket {
+    for (name, case) in &of_bucket {
         ok(&old, "PUT /data?policy=", case.policy().to_string()).await;
         settings::apply(&settings::read(&old, "data").await.unwrap(), &local.remote).await.unwrap();
         wrong.extend(differences(name, &case.narrower, stores, None).await);
