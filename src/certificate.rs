@@ -7,6 +7,7 @@ use rcgen::{
 };
 use std::net::IpAddr;
 use std::path::Path;
+use storage_engine::durable;
 
 /// Generates a CA and site certificates in `dir`. The CA certificate is `ca.crt`. Each site gets three directories:
 /// `<site>` for its replicator, `<site>/store` for its store and `<site>/s3` for its S3 listener. Each of them holds
@@ -111,19 +112,10 @@ fn fix_validity(params: &mut CertificateParams) {
     params.not_after = date_time_ymd(2124, 1, 1);
 }
 
-/// Writes a file with the Unix permissions `mode`, creating its directory if needed.
+/// Writes a file durably, creating its directory if needed. A new file gets the Unix permissions `mode`.
 pub(crate) fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
-    use std::io::Write;
-    use std::os::unix::fs::OpenOptionsExt;
     if let Some(dir) = path.parent() {
-        std::fs::create_dir_all(dir).with_context(|| format!("cannot create directory {}", dir.display()))?;
+        durable::create_dir_all(dir).with_context(|| format!("cannot create directory {}", dir.display()))?;
     }
-    let mut options = std::fs::OpenOptions::new();
-    let file = options.write(true).create(true).truncate(true).mode(mode).open(path);
-    // `mode` applies only to a new file, and a secret may replace a file that others can read.
-    let is_secret = mode & 0o077 == 0;
-    let file = file.and_then(|f| {
-        if is_secret { storage_engine::drive::permissions::restrict(path, false).map(|_| f) } else { Ok(f) }
-    });
-    file.and_then(|mut f| f.write_all(text.as_bytes())).with_context(|| format!("cannot write {}", path.display()))
+    durable::write_output(path, text, mode).with_context(|| format!("cannot write {}", path.display()))
 }

@@ -23,6 +23,7 @@ use anyhow::Context;
 use std::net::SocketAddr;
 use std::path::Path;
 use storage_engine::config::Settings;
+use storage_engine::durable;
 use storage_engine::node::StoreNode;
 use tokio::net::TcpListener;
 
@@ -87,8 +88,7 @@ fn take_reserved(reserved: &mut Vec<std::net::TcpListener>, address: SocketAddr)
 /// Writes the bound addresses to a file, if the settings name one.
 fn write_ports(file: Option<&Path>, addresses: &serde_json::Value) -> anyhow::Result<()> {
     let Some(file) = file else { return Ok(()) };
-    let written = std::fs::write(file, addresses.to_string());
-    written
+    durable::write_output(file, addresses.to_string(), durable::ORDINARY)
         .and_then(|()| storage_engine::drive::permissions::publish(file))
         .with_context(|| format!("cannot write {}", file.display()))
 }

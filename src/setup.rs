@@ -15,6 +15,7 @@ use serde_json::json;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use storage_engine::durable;
 
 /// The name of the configuration file in a site's directory. It is written last, so its presence means that the
 /// directory is complete.
@@ -51,7 +52,7 @@ pub fn look(dir: &Path) -> io::Result<Found> {
     };
     let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
     let mut names: Vec<String> = names.collect::<io::Result<_>>()?;
-    names.retain(|name| !NOTHING.contains(&name.as_str()));
+    names.retain(|name| !NOTHING.contains(&name.as_str()) && !name.starts_with(durable::TEMPORARY_PREFIX));
     names.sort();
     Ok(match () {
         () if names.iter().any(|name| name == CONFIGURATION) => Found::Site,
@@ -147,7 +148,7 @@ admin_listen: \"{admin}\"   # status page, probes and metrics
 
         let endpoint = documents::endpoint(&self.host, self.peer_listen.port());
         write(&at("rules/site.yaml"), &documents::site(&self.name, &domain, &endpoint), 0o644)?;
-        std::fs::rename(at(UNFINISHED), at(CONFIGURATION)).context("cannot create site.yaml")
+        durable::rename(&at(UNFINISHED), &at(CONFIGURATION)).context("cannot create site.yaml")
     }
 }
 
@@ -160,6 +161,7 @@ const GITIGNORE: &str = "\
 /invitations/
 /secret-key
 tls.key
+.isthmus-tmp-*
 ";
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Writes or checks the generated files that are kept in the repository, such as CRDs and dashboards.
 use crate::exit;
 use std::path::Path;
+use storage_engine::durable;
 
 /// Generated files of one kind.
 pub(super) struct GeneratedFiles<'a> {
@@ -15,8 +16,10 @@ pub(super) struct GeneratedFiles<'a> {
 impl GeneratedFiles<'_> {
     /// Writes the files to `dir`, creating it if needed, and returns the exit code.
     pub fn write(&self, dir: &Path) -> u8 {
-        let write = |file: &Path, text: &str| std::fs::write(file, text).map_err(|e| (file.to_path_buf(), e));
-        let made = std::fs::create_dir_all(dir).map_err(|e| (dir.to_path_buf(), e));
+        let write = |file: &Path, text: &str| {
+            durable::write_output(file, text, durable::ORDINARY).map_err(|e| (file.to_path_buf(), e))
+        };
+        let made = durable::create_dir_all(dir).map_err(|e| (dir.to_path_buf(), e));
         match made.and_then(|()| self.all.iter().try_for_each(|(file, text)| write(&dir.join(file), text))) {
             Ok(()) => {
                 say!("WRITTEN  {} {} in {}", self.all.len(), self.what, dir.display());

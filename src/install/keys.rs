@@ -10,6 +10,7 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use serde_json::{Map, Value as Json, json};
 use std::path::{Path, PathBuf};
+use storage_engine::durable;
 use storage_engine::identity::subject_of;
 
 /// The name and access key of the first user.
@@ -106,16 +107,16 @@ fn make_certificates(dir: &Path, site: &str, host: Option<&str>) -> anyhow::Resu
     let name = dir.file_name().context("--keys must name a directory")?.to_string_lossy();
     let unfinished = dir.with_file_name(format!(".{name}.unfinished"));
     if unfinished.exists() {
-        std::fs::remove_dir_all(&unfinished).with_context(|| format!("cannot remove {}", unfinished.display()))?;
+        durable::remove_dir_all(&unfinished).with_context(|| format!("cannot remove {}", unfinished.display()))?;
     }
     certificate::make(&unfinished, &domain, &[(site, &hosts)])?;
     // Keep the secret key of an earlier installation that used cert-manager.
     let (old, new) = (dir.join(site).join(SECRET_KEY), unfinished.join(site).join(SECRET_KEY));
     if old.is_file() {
-        std::fs::rename(&old, new).with_context(|| format!("cannot move {}", old.display()))?;
-        std::fs::remove_dir(dir.join(site)).with_context(|| format!("cannot replace {}", dir.display()))?;
+        durable::rename(&old, &new).with_context(|| format!("cannot move {}", old.display()))?;
+        durable::remove_dir(&dir.join(site)).with_context(|| format!("cannot replace {}", dir.display()))?;
     }
-    std::fs::rename(&unfinished, dir)
+    durable::rename(&unfinished, dir)
         .with_context(|| format!("cannot write {}; pass an empty directory to --keys", dir.display()))
 }
 

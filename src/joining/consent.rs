@@ -4,10 +4,10 @@
 //! Consents are kept in one file in the invitations directory. The caller serializes changes.
 use super::error::Error;
 use super::terms::Terms;
-use crate::certificate;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use storage_engine::durable;
 
 /// How long a peer has to run the matching `isthmus replicate` command. Its administrator may work in another time zone.
 pub const VALID_MILLIS: u64 = 24 * 3_600_000;
@@ -74,10 +74,11 @@ impl Consents {
     }
 
     fn write(&self, all: &[Consent]) -> Result<(), Error> {
-        let new = self.0.with_extension("new");
         let text = serde_json::to_string(all).expect("a consent has plain fields");
-        certificate::write(&new, &text, 0o600).map_err(|error| Error::Unavailable(format!("{error:#}")))?;
-        std::fs::rename(&new, &self.0)
+        self.0
+            .parent()
+            .map_or(Ok(()), durable::create_dir_all)
+            .and_then(|()| durable::write(&self.0, text, durable::SECRET))
             .map_err(|error| Error::Unavailable(format!("cannot write {}: {error}", self.0.display())))
     }
 }

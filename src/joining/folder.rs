@@ -7,7 +7,6 @@ mod inventory;
 use super::documents::{Documents, Mode, RuleChange, free_name};
 use super::message::Introduction;
 use super::stored::{Inventory, RULE};
-use crate::certificate;
 use crate::document::{self, Node, Value};
 use crate::rule::watch_directory::{list, read_text};
 use crate::rule::watch_kube::secrets;
@@ -17,6 +16,7 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use storage_engine::durable;
 use tokio::sync::Notify;
 
 /// Writes a site's resources as files.
@@ -81,7 +81,7 @@ impl Documents for Folder {
         if among > 1 {
             return Err(format!("{}:{line}: the file has other resources; remove the rule by hand", file.display()));
         }
-        self.told(std::fs::remove_file(&file).map_err(|e| format!("cannot remove {}: {e}", file.display())))?;
+        self.told(durable::remove_file(&file).map_err(|e| format!("cannot remove {}: {e}", file.display())))?;
         Ok(shown(&file))
     }
     async fn check_removal(&self, peer: &str) -> Result<(), String> {
@@ -150,9 +150,9 @@ impl Folder {
     fn check(&self) -> Result<(), String> {
         for dir in [&self.rules, &self.refs] {
             let probe = dir.join(".isthmus-probe");
-            let written = std::fs::create_dir_all(dir).and_then(|()| std::fs::write(&probe, ""));
+            let written = durable::create_dir_all(dir).and_then(|()| durable::write(&probe, "", durable::ORDINARY));
             written.map_err(|e| format!("cannot write to {}: {e}", dir.display()))?;
-            let _ = std::fs::remove_file(probe);
+            let _ = durable::remove_file(&probe);
         }
         Ok(())
     }
@@ -271,9 +271,9 @@ impl Folder {
         let ca = self.ca(peer);
         files.extend(ca.is_file().then(|| ca.clone()));
         for file in &files {
-            std::fs::remove_file(file).map_err(|e| format!("cannot remove {}: {e}", file.display()))?;
+            durable::remove_file(file).map_err(|e| format!("cannot remove {}: {e}", file.display()))?;
         }
-        let _ = ca.parent().map(std::fs::remove_dir);
+        let _ = ca.parent().map(durable::remove_dir);
         Ok(files.iter().map(|file| shown(file)).collect())
     }
 
@@ -349,10 +349,10 @@ fn shown(file: &Path) -> String {
 
 /// Replaces a file atomically, so that a reader sees either the old or the new contents.
 fn write(file: &Path, text: &str) -> Result<(), String> {
-    let name = file.file_name().unwrap_or_default().to_string_lossy();
-    let new = file.with_file_name(format!(".{name}.new"));
-    certificate::write(&new, text, 0o644).map_err(|e| format!("{e:#}"))?;
-    std::fs::rename(&new, file).map_err(|e| format!("cannot write {}: {e}", file.display()))
+    file.parent()
+        .map_or(Ok(()), durable::create_dir_all)
+        .and_then(|()| durable::write(file, text, 0o644))
+        .map_err(|e| format!("cannot write {}: {e}", file.display()))
 }
 
 #[cfg(test)]

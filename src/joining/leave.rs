@@ -5,6 +5,7 @@ use super::error::Error;
 use super::message::{Answer, Question};
 use super::requests::LeaveReport;
 use crate::rule::PeerDoc;
+use storage_engine::durable;
 
 impl Joining {
     /// Removes a peer here, and asks it to remove this site.
@@ -38,7 +39,7 @@ impl Joining {
     async fn forget(&self, doc: &PeerDoc) -> Result<Vec<String>, Error> {
         let _turn = self.turn.lock().await;
         // An invitation that was used must not bring the peer back.
-        let _ = std::fs::remove_file(self.invitations.join(format!("{}.json", doc.site_id)));
+        let _ = durable::remove_file(&self.invitations.join(format!("{}.json", doc.site_id)));
         self.consents().remove(&doc.name, None, self.clock.now_millis())?;
         let removed = self.documents.remove_peer(&doc.name).await.map_err(Error::Resources)?;
         self.in_force(|now| !now.rules.peers.contains_key(&doc.name)).await?;

@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage_cluster::NotReady;
 use storage_engine::clock::{Clock, SystemClock};
+use storage_engine::durable;
 use storage_engine::node::{OpenOptions, StoreNode};
 use storage_engine::object::Completeness;
 use storage_engine::version::Origin;
@@ -98,7 +99,7 @@ impl StartMarker {
     fn write(&self, options: OpenOptions) {
         // A store that waits for its replicator is safe on empty drives even without the marker.
         if !self.exists()
-            && let Err(error) = std::fs::write(&self.path, &self.text)
+            && let Err(error) = durable::write_output(&self.path, &self.text, durable::ORDINARY)
             && !options.wait_for_replicator
         {
             tracing::info!(note = %self.path.display(), %error, "Cannot write the marker file; if all drives are empty at the next start, they will be formatted as a new store.");

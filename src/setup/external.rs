@@ -6,6 +6,7 @@ use anyhow::Context;
 use serde_json::json;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use storage_engine::durable;
 
 /// The directory of the store's credentials, below the site's directory.
 pub const KEYS_DIR: &str = "refs/secrets/store-keys";
@@ -93,6 +94,6 @@ admin_listen: \"{}\"   # status page, probes, metrics and Ceph's notifications
         let hosts = [domain.as_str(), self.host.as_str()];
         certificate::write_holder(&ca, &at("refs/secrets").join(OWN_TLS), &self.name, &hosts, Some(&id))?;
         write(&at("rules/site.yaml"), &self.site(), 0o644)?;
-        std::fs::rename(at(UNFINISHED), at(REPLICATOR)).context("cannot create replicator.yaml")
+        durable::rename(&at(UNFINISHED), &at(REPLICATOR)).context("cannot create replicator.yaml")
     }
 }

@@ -9,9 +9,9 @@ use super::{CONFIGURATION, GITIGNORE, OWN_TLS, UNFINISHED, documents};
 use crate::certificate::{self, Authority, write};
 use anyhow::Context;
 use serde_json::{Value as Json, json};
-use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
+use storage_engine::durable;
 use token::NodeToken;
 
 /// The node's configuration file. It is written last, so its presence means that the directory is complete.
@@ -36,7 +36,7 @@ pub fn exists(dir: &Path) -> bool {
 pub fn ca_key(dir: &Path) -> anyhow::Result<Vec<u8>> {
     let path = dir.join(CA_KEY);
     let context = || format!("cannot read {}", path.display());
-    Ok(rcgen::KeyPair::from_pem(&fs::read_to_string(&path).with_context(context)?)
+    Ok(rcgen::KeyPair::from_pem(&std::fs::read_to_string(&path).with_context(context)?)
         .with_context(context)?
         .serialize_der())
 }
@@ -133,9 +133,9 @@ impl NewNode<'_> {
             write(&at(REPLICATOR), &yaml(REPLICATOR, &file)?, 0o644)?;
         }
         for drive in &self.drives {
-            fs::create_dir_all(at(drive)).with_context(|| format!("cannot create directory {drive}"))?;
+            durable::create_dir_all(&at(drive)).with_context(|| format!("cannot create directory {drive}"))?;
         }
-        fs::rename(at(UNFINISHED), at(STORE)).context("cannot create store.yaml")
+        durable::rename(&at(UNFINISHED), &at(STORE)).context("cannot create store.yaml")
     }
 
     /// Turns the directory of a site on one machine into that of its first node. `replicator` is the content of `site.yaml`
@@ -154,7 +154,7 @@ impl NewNode<'_> {
         self.write_identity(&self.authority()?)?;
         write(&at(REPLICATOR), &yaml(REPLICATOR, replicator)?, 0o644)?;
         write(&at(STORE), &self.configuration()?, 0o600)?;
-        fs::rename(at(CONFIGURATION), at(CONVERTED)).context("cannot rename site.yaml")
+        durable::rename(&at(CONFIGURATION), &at(CONVERTED)).context("cannot rename site.yaml")
     }
 
     fn identity(&self) -> String {

@@ -27,6 +27,8 @@ pub mod access;
 pub mod account;
 pub mod clock;
 pub mod config;
+#[doc(hidden)]
+pub mod durable;
 pub mod identity;
 pub mod lifecycle;
 pub mod listen;

@@ -1,6 +1,7 @@
 //! Checks the source tree against the architecture: allowed dependencies between modules and on libraries, maximum file
 //! length, and a module comment in every file.
 mod check;
+mod durable;
 mod modules;
 mod replicator;
 mod sources;
@@ -97,6 +98,7 @@ fn drive_files_are_opened_by_the_drive_alone() {
         "storage-engine/drive/src",
         "storage-engine/src/node",
         "storage-engine/src/config",
+        "storage-engine/src/durable",
         "storage-engine/src/s3/security/audit",
         "storage-engine/src/worker/tests.rs",
     ];

@@ -12,6 +12,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use storage_engine::durable;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
@@ -267,8 +268,8 @@ pub(super) fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
 fn write_site(root: &Path, name: &str, ports: &[u16], i: usize, secret: &str) -> anyhow::Result<()> {
     let dir = root.join(name);
     let rules = dir.join("rules");
-    std::fs::create_dir_all(&rules)?;
-    std::fs::write(dir.join("secret-key"), secret)?;
+    durable::create_dir_all(&rules)?;
+    durable::write(&dir.join("secret-key"), secret, durable::SECRET)?;
     let drives: Vec<String> = (0..DRIVES).map(|d| format!("drives/{d}")).collect();
     let site = format!(
         "store:\n  drives: [{}]\n  s3_listen: \"127.0.0.1:{}\"\n  users:\n    - {{access_key: {ACCESS_KEY}, secret_key_file: secret-key}}\n  buckets:\n    - {{name: {BUCKET}, versioning: true}}\nrules_dir: rules\nrefs_dir: refs\njournal: journal.sqlite\npeer_listen: \"127.0.0.1:{}\"\nadmin_listen: \"127.0.0.1:{}\"\n",
@@ -277,23 +278,27 @@ fn write_site(root: &Path, name: &str, ports: &[u16], i: usize, secret: &str) ->
         ports[i * 3 + 1],
         ports[i * 3 + 2],
     );
-    std::fs::write(dir.join("site.yaml"), site)?;
+    durable::write(&dir.join("site.yaml"), site, durable::SECRET)?;
     let own = dir.join("refs/secrets/own-tls");
-    std::fs::create_dir_all(&own)?;
+    durable::create_dir_all(&own)?;
     for file in ["tls.crt", "tls.key", "ca.crt"] {
-        std::fs::copy(root.join(name).join(file), own.join(file))?;
+        durable::write(&own.join(file), std::fs::read(dir.join(file))?, durable::SECRET)?;
     }
     let endpoint = documents::endpoint("127.0.0.1", ports[i * 3 + 1]);
-    std::fs::write(rules.join("site.yaml"), documents::site(name, TRUST_DOMAIN, &endpoint))?;
+    durable::write(&rules.join("site.yaml"), documents::site(name, TRUST_DOMAIN, &endpoint), durable::SECRET)?;
     let mut destinations = String::new();
     for (j, peer) in NAMES.iter().enumerate().filter(|(j, _)| *j != i) {
-        std::fs::write(rules.join(format!("peer-{peer}.yaml")), peer_document(peer, ports[j * 3 + 1]))?;
+        durable::write(
+            &rules.join(format!("peer-{peer}.yaml")),
+            peer_document(peer, ports[j * 3 + 1]),
+            durable::SECRET,
+        )?;
         destinations += &format!("    - {{peer: {peer}}}\n");
     }
     let rule = format!(
         "apiVersion: replication.isthmus.dev/v1alpha1\nkind: ReplicationRule\nmetadata: {{name: {BUCKET}}}\nspec:\n  siteRef: {{name: {name}}}\n  bucket: {BUCKET}\n  mode: ActiveActive\n  destinations:\n{destinations}  replicate: {{versionDeletes: Enabled}}\n  recoveryPointObjective: 15m\n"
     );
-    std::fs::write(rules.join("rule.yaml"), rule)?;
+    durable::write(&rules.join("rule.yaml"), rule, durable::SECRET)?;
     Ok(())
 }
 

@@ -6,10 +6,9 @@ use crate::setup::CONFIGURATION;
 use crate::setup::node::STORE;
 use anyhow::{Context, anyhow, ensure};
 use std::fs::{self, File};
-use std::io::Write;
-use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use storage_engine::config::Settings;
+use storage_engine::durable;
 
 /// The valid configuration of a site or a standalone store.
 pub(super) struct ConfigFile {
@@ -63,19 +62,12 @@ impl ConfigFile {
         let text = edited.context("its `store` section is not written with one key per line")?;
         ConfigFile::parse(self.path.clone(), text.clone()).map_err(|problems| anyhow!(config::listed(&problems)))?;
         let path = self.path.canonicalize()?;
-        let dir = path.parent().context("it is not a file")?;
         let old = File::options().write(true).open(&path)?;
         // Of two commands that run at once, the second must not undo the edit of the first.
         let is_unchanged = old.try_lock().is_ok() && fs::read_to_string(&path)? == self.text;
         ensure!(is_unchanged, "another program is changing it");
         let metadata = old.metadata()?;
         ensure!(!metadata.permissions().readonly(), "it is read-only");
-        let mut new = tempfile::NamedTempFile::new_in(dir)?;
-        new.write_all(text.as_bytes())?;
-        fchown(new.as_file(), Some(metadata.uid()), Some(metadata.gid()))?;
-        new.as_file().set_permissions(metadata.permissions())?;
-        new.as_file().sync_all()?;
-        new.persist(&path)?;
-        Ok(File::open(dir)?.sync_all()?)
+        Ok(durable::write_keeping_owner(&path, text, &metadata)?)
     }
 }

@@ -5,10 +5,11 @@ use crate::https::signing::Keys;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::fs::{DirBuilder, File};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use storage_engine::durable;
 
 const FIELDS: [&str; 5] = ["endpoint", "access_key", "secret_key", "session_token", "ca_file"];
 
@@ -149,15 +150,13 @@ pub fn change(edit: impl FnOnce(&mut Profiles) -> Result<(), String>) -> Result<
         return Err(format!("{} is not a regular file", path.display()));
     }
     let directory = path.parent().unwrap_or(&path);
-    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
+    durable::create_private_dir_all(directory).map_err(failed)?;
     // The lock keeps concurrent commands from losing each other's profiles. Some network file systems have none.
     let lock = File::open(directory).map_err(failed)?;
     _ = lock.lock();
     let mut profiles = load()?;
     edit(&mut profiles)?;
     let text = serde_saphyr::to_string(&profiles).map_err(|error| failed(io::Error::other(error.to_string())))?;
-    let mut file = tempfile::NamedTempFile::new_in(directory).map_err(failed)?;
-    file.write_all(text.as_bytes()).and_then(|()| file.as_file().sync_all()).map_err(failed)?;
-    file.persist(&path).map_err(|error| failed(error.error))?;
+    durable::write(&path, text, durable::SECRET).map_err(failed)?;
     Ok(path)
 }

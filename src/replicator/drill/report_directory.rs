@@ -5,6 +5,7 @@ use crate::drill::report::Report;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use storage_engine::durable;
 
 /// Most reports stored: nearly a year of weekly drills.
 const REPORTS_MAX: usize = 50;
@@ -38,18 +39,15 @@ async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + 
 }
 
 fn keep(folder: &Path, report: &Report) -> io::Result<()> {
-    fs::create_dir_all(folder)?;
+    durable::create_dir_all(folder)?;
     let json = serde_json::to_vec_pretty(report).map_err(io::Error::other)?;
-    // Written under another name first, so that a file is either whole or missing.
     for (ending, bytes) in [("md", report.markdown().into_bytes()), ("json", json)] {
         let file = folder.join(format!("{}.{ending}", report.plan.id));
-        let unfinished = file.with_extension("new");
-        fs::write(&unfinished, bytes)?;
-        fs::rename(unfinished, file)?;
+        durable::write(&file, bytes, durable::ORDINARY)?;
     }
     for old in list(folder)?.into_iter().skip(REPORTS_MAX) {
         for ending in ["json", "md"] {
-            fs::remove_file(folder.join(format!("{}.{ending}", old.plan.id)))?;
+            durable::remove_file(&folder.join(format!("{}.{ending}", old.plan.id)))?;
         }
     }
     Ok(())

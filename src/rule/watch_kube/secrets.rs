@@ -17,11 +17,10 @@ use kube::runtime::watcher::{self, Event, watcher};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::time::Duration;
 use storage_engine::drive::mounts::is_mounted;
+use storage_engine::durable;
 use storage_engine::worker::{self, Worker};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
@@ -219,20 +218,16 @@ pub(crate) fn write(folder: &Path, data: &BTreeMap<String, Vec<u8>>) -> std::io:
     }
     let parent = folder.parent().ok_or_else(|| std::io::Error::other("the directory has no parent"))?;
     let name = folder.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
     let version = format!(".{name}.{}", storage_engine::entropy::id().as_simple());
     let fresh = parent.join(&version);
-    std::fs::DirBuilder::new().mode(0o700).create(&fresh)?;
+    durable::create_private_dir_all(&fresh)?;
     for (key, value) in data {
-        let mut options = std::fs::OpenOptions::new();
-        options.write(true).create_new(true).mode(0o600).open(fresh.join(key))?.write_all(value)?;
+        durable::write(&fresh.join(key), value, durable::SECRET)?;
     }
     let old_version = std::fs::read_link(folder).ok();
-    let link = parent.join(format!("{version}.link"));
-    std::os::unix::fs::symlink(&version, &link)?;
-    std::fs::rename(&link, folder)?;
+    durable::symlink(Path::new(&version), folder)?;
     if let Some(old_version) = old_version {
-        let _ = std::fs::remove_dir_all(parent.join(old_version));
+        let _ = durable::remove_dir_all(&parent.join(old_version));
     }
     Ok(true)
 }

@@ -1,4 +1,5 @@
 //! Starts a store on volumes that an orchestrator such as Kubernetes may have replaced with empty ones.
+use crate::durable;
 use crate::object::{Completeness, Objects};
 use crate::worker::Worker;
 use futures::future::join_all;
@@ -23,7 +24,9 @@ pub struct OpenOptions {
 /// Creates the drive directories that are missing. Their parents are the volumes, and are never created.
 pub(super) async fn create_drive_directories(dirs: &[PathBuf]) {
     let creations = dirs.iter().map(|dir| async move {
-        match tokio::fs::create_dir(dir).await {
+        let path = dir.clone();
+        let created = tokio::task::spawn_blocking(move || durable::create_dir(&path)).await;
+        match created.unwrap_or_else(|error| Err(error.into())) {
             Ok(()) => tracing::info!(directory = %dir.display(), "Created a drive directory on a new volume."),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             Err(error) => tracing::warn!(directory = %dir.display(), %error, "Cannot create a drive directory."),

@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use storage_cluster::admin;
+use storage_engine::durable;
 use storage_engine::identity::IdentityFiles;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -49,7 +50,7 @@ impl Nodes {
         let dir = dir.context("cannot create a temporary directory")?;
         certificate::make(dir.path(), TRUST_DOMAIN, &[(SITE, &["127.0.0.1"])])?;
         let secret_key = storage_engine::entropy::id().as_simple().to_string();
-        fs::write(dir.path().join("secret-key"), &secret_key)?;
+        durable::write(&dir.path().join("secret-key"), &secret_key, durable::SECRET)?;
         let ports = free_ports(count * 4)?;
         let addresses = |node: usize| [0, 1, 2, 3].map(|index| format!("127.0.0.1:{}", ports[node * 4 + index]));
         let member = |node: usize| serde_json::json!({ "name": name(node), "address": addresses(node)[0] });
@@ -75,9 +76,9 @@ impl Nodes {
             });
             let dir = dir.path().join(name(node));
             for drive in ["drives/0", "drives/1"] {
-                fs::create_dir_all(dir.join(drive))?;
+                durable::create_dir_all(&dir.join(drive))?;
             }
-            fs::write(dir.join("store.yaml"), serde_saphyr::to_string(&config)?)?;
+            durable::write(&dir.join("store.yaml"), serde_saphyr::to_string(&config)?, durable::SECRET)?;
             nodes.push(Node { child: spawn(&dir)?, dir, s3, admin, cluster });
         }
         Ok(Nodes { nodes, secret_key, dir })

@@ -8,15 +8,15 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 use storage_engine::drive::folder::{self, CLUSTER, SetLayout};
 use storage_engine::drive::superblock::Superblock;
 use storage_engine::drive::{OpenError, disk, mounts};
-use storage_engine::entropy;
+use storage_engine::{durable, entropy};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
@@ -98,23 +98,19 @@ impl Place {
     fn save(&self, saved: &Saved, creates: bool) -> io::Result<()> {
         self.check(saved.group.store)?;
         let directory = self.path.join(CLUSTER);
-        if !directory.exists() {
-            fs::DirBuilder::new().recursive(creates).create(&directory)?;
-            File::open(&self.path)?.sync_all()?;
+        if creates {
+            durable::create_dir_all(&directory)?;
+        } else if !directory.exists() {
+            durable::create_dir(&directory)?;
         }
-        let new = directory.join(STATE_FILE).with_added_extension("new");
-        let mut file = File::create(&new)?;
-        file.write_all(&serde_json::to_vec(saved)?)?;
-        file.sync_all()?;
-        fs::rename(new, directory.join(STATE_FILE))?;
-        File::open(directory)?.sync_all()
+        durable::write(&directory.join(STATE_FILE), serde_json::to_vec(saved)?, durable::ORDINARY)
     }
 
     fn format(&self, store: Uuid) -> io::Result<()> {
         if self.check(store)? {
             return Ok(());
         }
-        fs::create_dir_all(&self.path)?;
+        durable::create_dir_all(&self.path)?;
         let _lock = folder::lock(&self.path).map_err(io::Error::other)?;
         let SetLayout { store, drives, parity } = self.set.on_disk(store);
         let mut block = Superblock::new(store, entropy::id(), entropy::id(), self.slot as u8, drives, parity);

@@ -3,8 +3,8 @@ use crate::config::{PoolSettings, drives_per_set};
 use crate::drive::open::{self, FoundSet};
 use crate::drive::parallel::run_all;
 use crate::drive::{OpenError, OpenedStore, mounts};
-use crate::entropy;
 use crate::object::pools::{Pool, PoolId, SetId};
+use crate::{durable, entropy};
 use std::panic::resume_unwind;
 use std::path::PathBuf;
 use uuid::Uuid;
@@ -128,5 +128,9 @@ fn check_new(dirs: &[PathBuf]) -> Result<(), OpenError> {
 fn format(pool: &PoolSettings, store: Uuid) -> Result<Pool<OpenedStore>, OpenError> {
     let sets: Vec<_> = sets_of(pool)?.into_iter().map(|(id, dirs)| (id.store_id(store), dirs)).collect();
     let parity = open::parity(pool.drives.len() / sets.len(), pool.parity)?;
+    // A drive syncs its own directory, but not the entries that lead to it.
+    for dir in &pool.drives {
+        durable::create_dir_all(dir).map_err(|source| OpenError::Io { dir: dir.clone(), source })?;
+    }
     Ok(Pool { id: pool.id, sets: open::format_sets(&sets, parity)? })
 }

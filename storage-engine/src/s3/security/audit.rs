@@ -13,7 +13,6 @@ use crate::s3::request::text::{date, query_pairs};
 use hyper::Uri;
 use s3s::HttpResponse;
 use serde::Serialize;
-use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -112,7 +111,7 @@ impl AuditLog {
     /// # Errors
     /// The directory cannot be written.
     pub fn open(folder: &Path, now_millis: u64) -> io::Result<AuditLog> {
-        fs::create_dir_all(folder)?;
+        crate::durable::create_dir_all(folder)?;
         let current = Mutex::new(AuditFile::begin(folder, now_millis)?);
         let (needed_from, is_broken) = (Mutex::default(), AtomicBool::new(false));
         Ok(AuditLog { folder: folder.into(), current, needed_from, is_broken })
@@ -225,7 +224,7 @@ mod tests {
         AuditLog::open(dir.path(), 0).unwrap().append(b"three".to_vec(), 0).unwrap();
         let name = |suffix: &str| dir.path().join(format!("audit-19700101T000000{suffix}.jsonl"));
         for (suffix, line) in [("", "one\n"), ("-1", "two\n"), ("-2", "three\n")] {
-            assert_eq!(fs::read_to_string(name(suffix)).unwrap(), line);
+            assert_eq!(std::fs::read_to_string(name(suffix)).unwrap(), line);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Archives finished audit log files in a bucket, under compliance retention.
 use super::AuditLog;
 use crate::config::AuditBucket;
+use crate::durable;
 use crate::object::{Body, BodyClaims, Error, NewObject, Objects, Protection};
 use crate::version::guard::{Retention, RetentionMode};
 use crate::worker::Worker;
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::fs::{self, File};
+use tokio::fs::File;
 use tokio::time::sleep;
 use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
@@ -84,7 +85,8 @@ impl AuditKeeper {
             let (md5, size_bytes) = digest(&path).await.map_err(Error::Body)?;
             let body = ReaderStream::new(File::open(&path).await.map_err(Error::Body)?).boxed();
             self.archive.store(ArchivedFile { name: name.to_string(), md5, size_bytes }, body).await?;
-            fs::remove_file(&path).await.map_err(Error::Body)?;
+            let removed = tokio::task::spawn_blocking(move || durable::remove_file(&path)).await;
+            removed.unwrap_or_else(|error| Err(error.into())).map_err(Error::Body)?;
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Sends audit log lines to a webhook, in order and at least once.
 use super::AuditLog;
 use super::file::{FileName, files};
+use crate::durable;
 use crate::worker::Worker;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -102,7 +103,9 @@ impl AuditSender {
                     Place { file: place.file.clone(), offset: place.offset + bytes }
                 }
             };
-            reached.keep(&self.log.folder).map_err(said)?;
+            let log = self.log.clone();
+            let saved = tokio::task::spawn_blocking(move || reached.keep(&log.folder).map(|()| reached)).await;
+            let reached = saved.unwrap_or_else(|error| Err(error.into())).map_err(said)?;
             self.log.needs_from(&reached.file);
             *place = reached;
         }
@@ -115,11 +118,9 @@ impl Place {
         Some(Place { file: FileName::read(name)?, offset: offset.parse().ok()? })
     }
 
-    /// A few bytes into the cache of the system, which outlives the process.
+    /// Saves the position. An empty file after a power failure would keep the store from starting.
     fn keep(&self, folder: &Path) -> io::Result<()> {
-        let new = folder.join("sent.position.new");
-        std::fs::write(&new, format!("{} {}\n", self.file, self.offset))?;
-        std::fs::rename(&new, folder.join(POSITION))
+        durable::write(&folder.join(POSITION), format!("{} {}\n", self.file, self.offset), durable::ORDINARY)
     }
 }
 
