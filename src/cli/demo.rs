@@ -5,6 +5,7 @@
 pub mod compare;
 pub mod load;
 mod nodes;
+mod ports;
 pub mod sites;
 pub mod verdict;
 

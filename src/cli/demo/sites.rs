@@ -1,6 +1,7 @@
 //! Starts and stops the demo's three sites. Each is a real process, with its certificates, configuration and resources
 //! in a temporary directory.
 use super::BUCKET;
+use super::ports::ReservedPorts;
 use crate::certificate;
 use crate::cli::socket;
 use crate::report::SiteReport;
@@ -8,7 +9,6 @@ use crate::setup::documents;
 use anyhow::{Context, bail};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::{BehaviorVersion, Credentials, Region};
-use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -48,6 +48,7 @@ pub struct Sites {
     dir: TempDir,
     sites: Vec<Site>,
     children: Vec<Option<Child>>,
+    _ports: ReservedPorts,
     /// Name of the site that is down, while one is.
     away: Arc<Mutex<Option<String>>>,
 }
@@ -65,19 +66,20 @@ impl Sites {
         let loopback: &[&str] = &["127.0.0.1", "localhost"];
         certificate::make(dir.path(), TRUST_DOMAIN, &NAMES.map(|n| (n, loopback)))
             .context("cannot generate certificates")?;
-        let ports = free_ports(NAMES.len() * 3)?;
+        let ports = ReservedPorts::new(NAMES.len() * 3)?;
         let mut sites = Vec::new();
         for (i, name) in NAMES.iter().enumerate() {
-            let port = |j: usize| ports[i * 3 + j];
+            let port = |j: usize| ports.numbers[i * 3 + j];
             let secret = storage_engine::entropy::id().as_simple().to_string();
-            write_site(dir.path(), name, &ports, i, &secret)
+            write_site(dir.path(), name, &ports.numbers, i, &secret)
                 .with_context(|| format!("cannot write the files of site {name}"))?;
             let endpoint = format!("http://127.0.0.1:{}", port(0));
             let client = client(&endpoint, &secret).await;
             let (name, dir, page) = ((*name).into(), dir.path().join(name), format!("http://127.0.0.1:{}/", port(2)));
             sites.push(Site { name, dir, endpoint, page, secret_key: secret, client });
         }
-        let mut started = Sites { dir, children: sites.iter().map(|_| None).collect(), sites, away: Arc::default() };
+        let mut started =
+            Sites { dir, children: sites.iter().map(|_| None).collect(), sites, _ports: ports, away: Arc::default() };
         for i in 0..started.sites.len() {
             started.spawn(i)?;
         }
@@ -247,21 +249,6 @@ pub(super) async fn client(endpoint: &str, secret: &str) -> Client {
         .load()
         .await;
     Client::from_conf(aws_sdk_s3::config::Builder::from(&shared).force_path_style(true).build())
-}
-
-/// Finds free ports. All stay bound until the last is found, so that they differ.
-pub(super) fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
-    let listeners: Vec<TcpListener> = (0..count)
-        .map(|_| crate::setup::ports::bind([127, 0, 0, 1].into(), 0))
-        .collect::<Result<_, _>>()
-        .context("cannot find free ports")?;
-    Ok(listeners
-        .iter()
-        .map(TcpListener::local_addr)
-        .collect::<Result<Vec<SocketAddr>, _>>()?
-        .iter()
-        .map(SocketAddr::port)
-        .collect())
 }
 
 /// Writes the files that an operator would write: site.yaml, the secret key, and a directory of resources.

@@ -1,7 +1,8 @@
 //! Starts and stops the nodes of the demo's store. Each is a real process with its files in a temporary directory.
 use crate::certificate;
 use crate::cli::demo::BUCKET;
-use crate::cli::demo::sites::{ACCESS_KEY, TRUST_DOMAIN, client, free_ports, tail};
+use crate::cli::demo::ports::ReservedPorts;
+use crate::cli::demo::sites::{ACCESS_KEY, TRUST_DOMAIN, client, tail};
 use anyhow::{Context, bail};
 use aws_sdk_s3::Client;
 use std::fs;
@@ -36,6 +37,7 @@ pub struct Nodes {
     nodes: Vec<Node>,
     secret_key: String,
     dir: TempDir,
+    _ports: ReservedPorts,
 }
 
 /// Returns the name of the node at a position in the member list.
@@ -51,8 +53,9 @@ impl Nodes {
         certificate::make(dir.path(), TRUST_DOMAIN, &[(SITE, &["127.0.0.1"])])?;
         let secret_key = storage_engine::entropy::id().as_simple().to_string();
         durable::write(&dir.path().join("secret-key"), &secret_key, durable::SECRET)?;
-        let ports = free_ports(count * 4)?;
-        let addresses = |node: usize| [0, 1, 2, 3].map(|index| format!("127.0.0.1:{}", ports[node * 4 + index]));
+        let ports = ReservedPorts::new(count * 4)?;
+        let addresses =
+            |node: usize| [0, 1, 2, 3].map(|index| format!("127.0.0.1:{}", ports.numbers[node * 4 + index]));
         let member = |node: usize| serde_json::json!({ "name": name(node), "address": addresses(node)[0] });
         let members: Vec<_> = (0..count).map(member).collect();
         let mut nodes = Vec::new();
@@ -81,7 +84,7 @@ impl Nodes {
             durable::write(&dir.join("store.yaml"), serde_saphyr::to_string(&config)?, durable::SECRET)?;
             nodes.push(Node { child: spawn(&dir)?, dir, s3, admin, cluster });
         }
-        Ok(Nodes { nodes, secret_key, dir })
+        Ok(Nodes { nodes, secret_key, dir, _ports: ports })
     }
 
     /// Returns an S3 client for each node.
