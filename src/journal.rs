@@ -233,8 +233,10 @@ pub trait Journal: Send + Sync + 'static {
     /// Saves a command's state for a subject, or deletes it with `None`.
     async fn set_verb_state(&self, subject: &str, state: Option<&str>) -> Result<(), Error>;
 
-    /// Returns the catalogs of external buckets.
-    fn catalogs(&self) -> Arc<dyn catalog::Catalogs>;
+    /// Returns the catalogs of external buckets. By default there are none, and creating one fails with [`Error::Unusable`].
+    fn catalogs(&self) -> Arc<dyn catalog::Catalogs> {
+        Arc::new(catalog::unsupported::Unsupported)
+    }
 
     /// Reports the size of the journal. This counts every row, so call it rarely.
     async fn extent(&self) -> Result<JournalReport, Error>;

@@ -55,6 +55,16 @@ pub fn free_name(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
     std::iter::once(name.to_owned()).chain(numbered).find(|name| !is_taken(name)).expect("few names are taken")
 }
 
+tokio::task_local! {
+    /// Set while a default `put_` method of [`Documents`] calls its `add_` counterpart. Each is the other's default, so a writer
+    /// that implements neither would otherwise recurse forever.
+    static FALLING_BACK: ();
+}
+
+fn is_falling_back() -> bool {
+    FALLING_BACK.try_with(|()| ()).is_ok()
+}
+
 /// Writes a site's Peer resources, replication rules and inbound grants (a peer's permissions to write to local
 /// buckets). Methods that write return the names of the changed files or objects, for display.
 #[async_trait]
@@ -64,13 +74,35 @@ pub trait Documents: Send + Sync {
     /// Writes the Peer resource and the CA of another site.
     async fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String>;
     /// Lets a peer write to a bucket here: adds an inbound entry, or enables `versionDeletes` in the existing one.
-    async fn put_grant(&self, peer: &str, bucket: &str, _version_deletes: bool, _mode: Mode) -> Result<String, String> {
-        Err(format!("cannot let {peer} write to {bucket}: this resource writer does not implement put_grant"))
+    ///
+    /// The default calls [`Documents::add_grant`], which cannot enable `versionDeletes`.
+    async fn put_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String> {
+        if version_deletes || is_falling_back() {
+            return Err(format!(
+                "cannot let {peer} write to {bucket}: this resource writer does not implement put_grant"
+            ));
+        }
+        match mode {
+            Mode::DryRun => self.check().await.map(|()| format!("Peer {peer}")),
+            Mode::Apply => FALLING_BACK.scope((), self.add_grant(peer, bucket)).await,
+        }
     }
     /// Adds or edits a replication rule. The first returned value is the rule's name. An edit that could damage an
     /// operator's manual changes is refused.
-    async fn put_rule(&self, rule: &RuleChange<'_>, _mode: Mode) -> Result<(String, String), String> {
-        Err(format!("cannot write a rule for {}: this resource writer does not implement put_rule", rule.bucket))
+    ///
+    /// The default calls [`Documents::add_rule`], which can neither edit a rule nor enable `versionDeletes`.
+    async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String> {
+        let RuleChange { existing, site, bucket, peer, active_active, version_deletes } = *rule;
+        if existing.is_some() || version_deletes || is_falling_back() {
+            return Err(format!("cannot write a rule for {bucket}: this resource writer does not implement put_rule"));
+        }
+        match mode {
+            Mode::DryRun => {
+                let name = rule.free_name(|_| false);
+                self.check().await.map(|()| (name.clone(), format!("ReplicationRule {name}")))
+            }
+            Mode::Apply => FALLING_BACK.scope((), self.add_rule(site, bucket, peer, active_active)).await,
+        }
     }
     /// Reads the site's resources, and finds out who manages each.
     async fn inventory(&self) -> Result<Inventory, String> {
@@ -107,5 +139,85 @@ pub trait Documents: Send + Sync {
     async fn add_rule(&self, site: &str, bucket: &str, peer: &str, both: bool) -> Result<(String, String), String> {
         let rule = RuleChange { existing: None, site, bucket, peer, active_active: both, version_deletes: false };
         self.put_rule(&rule, Mode::Apply).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Mutex;
+
+    const RULE: RuleChange = RuleChange {
+        existing: None,
+        site: "fra",
+        bucket: "photos",
+        peer: "ams",
+        active_active: true,
+        version_deletes: false,
+    };
+
+    /// Implements only the `add_` methods, and records their calls.
+    #[derive(Default)]
+    struct Adding(Mutex<Vec<String>>);
+
+    #[async_trait]
+    impl Documents for Adding {
+        async fn check(&self) -> Result<(), String> {
+            Ok(())
+        }
+        async fn add_peer(&self, _: &Introduction) -> Result<Vec<String>, String> {
+            unreachable!()
+        }
+        async fn check_removal(&self, _: &str) -> Result<(), String> {
+            unreachable!()
+        }
+        async fn remove_peer(&self, _: &str) -> Result<Vec<String>, String> {
+            unreachable!()
+        }
+        async fn add_grant(&self, peer: &str, bucket: &str) -> Result<String, String> {
+            self.0.lock().unwrap().push(format!("grant {peer} {bucket}"));
+            Ok(String::new())
+        }
+        async fn add_rule(&self, site: &str, bucket: &str, peer: &str, both: bool) -> Result<(String, String), String> {
+            self.0.lock().unwrap().push(format!("rule {site} {bucket} {peer} {both}"));
+            Ok(Default::default())
+        }
+    }
+
+    struct Minimal;
+
+    #[async_trait]
+    impl Documents for Minimal {
+        async fn check(&self) -> Result<(), String> {
+            Ok(())
+        }
+        async fn add_peer(&self, _: &Introduction) -> Result<Vec<String>, String> {
+            unreachable!()
+        }
+        async fn check_removal(&self, _: &str) -> Result<(), String> {
+            unreachable!()
+        }
+        async fn remove_peer(&self, _: &str) -> Result<Vec<String>, String> {
+            unreachable!()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_writer_with_only_the_add_methods_gets_the_changes_that_they_can_express() {
+        let writer = Adding::default();
+        for mode in [Mode::DryRun, Mode::Apply] {
+            writer.put_grant("ams", "photos", false, mode).await.unwrap();
+            writer.put_rule(&RULE, mode).await.unwrap();
+            writer.put_grant("ams", "photos", true, mode).await.unwrap_err();
+            writer.put_rule(&RuleChange { version_deletes: true, ..RULE }, mode).await.unwrap_err();
+            writer.put_rule(&RuleChange { existing: Some("old"), ..RULE }, mode).await.unwrap_err();
+        }
+        assert_eq!(*writer.0.lock().unwrap(), ["grant ams photos", "rule fra photos ams true"]);
+    }
+
+    #[tokio::test]
+    async fn a_writer_with_neither_method_fails_instead_of_recursing() {
+        assert!(Minimal.add_grant("ams", "photos").await.unwrap_err().ends_with("put_grant"));
+        assert!(Minimal.put_rule(&RULE, Mode::Apply).await.unwrap_err().ends_with("put_rule"));
     }
 }

@@ -6,6 +6,7 @@
 pub(super) mod conformance;
 pub(super) mod memory;
 pub(super) mod sql;
+pub(super) mod unsupported;
 
 use super::Error;
 use async_trait::async_trait;
