@@ -83,7 +83,7 @@ use storage_engine::node::OpenOptions;
 
 /// S3-compatible object store with active-active bucket replication.
 #[derive(Parser, Debug)]
-#[command(name = "isthmus", version, after_help = exit::help(), help_template = help::main())]
+#[command(name = "isthmus", version = storage_engine::release::name(), after_help = exit::help(), help_template = help::main())]
 pub struct Cli {
     #[command(subcommand)]
     pub verb: Verb,

@@ -18,6 +18,7 @@ pub mod redundancy;
 pub mod resources;
 pub mod scan;
 pub mod site;
+pub(crate) mod software;
 pub mod traffic;
 pub mod verdict;
 pub mod verification;

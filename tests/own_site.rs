@@ -16,6 +16,7 @@ mod policies;
 mod private_files;
 mod replicate;
 mod rule_routes;
+mod software;
 mod ungranted;
 
 /// Longest wait for something that must happen, on a busy machine.

@@ -20,6 +20,7 @@ use crate::report::lock::LockPage;
 use crate::report::lost::LostReport;
 use crate::report::migration::MigrationReport;
 use crate::report::resources::{LagHistory, ResourceReport, RuleOutcome, RuleRequest};
+use crate::report::software::SoftwareReport;
 use crate::report::{
     ConsumerReport, DroppedConsumer, LinkReport, SiteReport, StoreReport, VerifyReport, WorkersReport,
 };
@@ -99,6 +100,8 @@ fn status() -> Vec<Route> {
             .optional::<bool>("fresh", "Ask the store and the other replicators first.")
             .optional::<bool>("measure", "Wait for new measurements of all links.")
             .hiding_keys::<SiteReport>(),
+        Route::new::<SoftwareReport>(Method::GET, "/software", "GetSoftware", INFO)
+            .about("Get the version and commit that the site and each of its peers run."),
         Route::new::<Vec<LagHistory>>(Method::GET, "/lag-history", "GetLagHistory", INFO)
             .about("Get the recent lag of each link."),
         Route::new::<Vec<ResourceReport>>(Method::GET, "/resources", "ListResources", INFO)

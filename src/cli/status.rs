@@ -9,6 +9,7 @@ use super::output::{self, Format};
 use super::socket;
 use crate::exit;
 use crate::joining::access::PeerAccess;
+use crate::report::software::SoftwareReport;
 use crate::report::verdict::{verdict, why};
 use crate::report::{
     ConsumerReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, LinkReport, PeerReport,
@@ -28,6 +29,8 @@ struct Status<'a> {
     report: &'a SiteReport,
     /// `None` if the process does not say.
     peer_access: Option<Vec<PeerAccess>>,
+    /// `None` if the process does not say.
+    software: Option<SoftwareReport>,
 }
 
 /// Prints the status. Exit code: 0 if healthy, 1 if degraded, 2 if unknown.
@@ -40,11 +43,15 @@ pub async fn run(path: &Path, format: Format) -> u8 {
         }
     };
     let peer_access: Option<Vec<PeerAccess>> = socket::get(path, "/peer-access").await.ok();
+    let software: Option<SoftwareReport> = socket::get(path, "/software").await.ok();
     if format.is_data() {
-        output::data(format, &Status { report: &report, peer_access });
+        output::data(format, &Status { report: &report, peer_access, software });
     } else {
         let access = peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&output::escaped(&peers)));
-        say_all!(render(&output::escaped(&report), format == Format::Wide) + &access);
+        let releases = software.map_or("unknown".into(), |software| releases_line(&output::escaped(&software)));
+        say_all!(
+            render(&output::escaped(&report), format == Format::Wide) + &format!("\nRELEASE  {releases}\n{access}")
+        );
     }
     if report.is_healthy() { exit::OK } else { exit::DEGRADED }
 }
@@ -52,6 +59,15 @@ pub async fn run(path: &Path, format: Format) -> u8 {
 /// Formats the report as text, with the verdict first.
 pub fn text(report: &SiteReport) -> String {
     render(report, false)
+}
+
+/// The releases of this site and its peers in one line.
+fn releases_line(software: &SoftwareReport) -> String {
+    let mut line = software.release.clone();
+    for (peer, release) in &software.peers {
+        line += &format!(", peer {peer}: {}", release.as_deref().unwrap_or("unknown"));
+    }
+    line
 }
 
 fn or_dash(cell: Option<String>) -> String {

@@ -36,7 +36,7 @@ static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     environment.set_debug(false);
     environment.set_loader(|name| Ok(find(TEMPLATES, name).map(String::from)));
     environment.add_global("assets", ASSET_PATH.as_str());
-    environment.add_global("release", env!("CARGO_PKG_VERSION"));
+    environment.add_global("release", storage_engine::release::name());
     environment.add_function("url", url);
     environment.add_filter("bytes", |value: Option<u64>| or_unknown(value.map(size)));
     environment.add_filter("seconds", |value: Option<f64>| or_unknown(value.map(duration)));

@@ -12,7 +12,7 @@ use super::Ack;
 use super::connection::{self, Ended, FrameReader, HANDSHAKE_MAX, Outbox, PING_INTERVAL, SILENCE_MAX};
 use super::frame::read::ReadAnswer;
 use super::frame::reconcile::Answer;
-use super::frame::{Frame, Hello, Message, PROTOCOL_VERSION, Windows, frame_bytes};
+use super::frame::{Frame, Hello, Message, PROTOCOL_VERSION, Windows, frame_bytes, release_among};
 use crate::report::cause::PeerCause;
 use abilities::Abilities;
 pub use abilities::Drilling;
@@ -231,6 +231,7 @@ struct Opened<S> {
     reader: FrameReader<ReadHalf<TlsStream<S>>>,
     windows: Windows,
     abilities: Abilities,
+    release: Option<String>,
     /// Unix milliseconds.
     certificate_until: u64,
 }
@@ -287,7 +288,7 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
         }
     };
     let (abilities, certificate_until) = (Abilities::of(&features), named.not_after_millis);
-    Ok(Opened { line, reader, windows, abilities, certificate_until })
+    Ok(Opened { line, reader, windows, abilities, release: release_among(&features), certificate_until })
 }
 
 fn hello(site: &str, links: Vec<String>) -> Frame {
@@ -304,6 +305,7 @@ struct Shared {
     outbox: Outbox,
     windows: Windows,
     abilities: Abilities,
+    release: Option<String>,
     pieces: Semaphore,
     reads: Arc<Semaphore>,
     /// Bytes that may still be sent on this connection before the receiver gives credit back.
@@ -352,13 +354,14 @@ impl Connection {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let Opened { mut line, mut reader, windows, abilities, certificate_until } = opened;
+        let Opened { mut line, mut reader, windows, abilities, release, certificate_until } = opened;
         let (outbox, mut outgoing) = connection::outbox();
         let turns = (windows.connection_bytes / windows.stream_bytes * 3 / 4).max(1);
         let shared = Arc::new(Shared {
             outbox,
             windows,
             abilities,
+            release,
             pieces: Semaphore::new(PIECES_AT_ONCE),
             reads: Arc::new(Semaphore::new(READS_AT_ONCE)),
             credit: Arc::new(Semaphore::new(windows.connection_bytes as usize)),
@@ -440,6 +443,11 @@ impl Connection {
     /// When the peer's certificate expires, Unix milliseconds.
     pub fn certificate_until(&self) -> u64 {
         self.shared.certificate_until
+    }
+
+    /// Returns the peer's version and commit, if it has named them.
+    pub(crate) fn release(&self) -> Option<String> {
+        self.shared.release.clone()
     }
 }
 

@@ -428,6 +428,7 @@ impl Server {
             .to_vec(),
             ..Hello::default()
         };
+        hello.features.push(frame::release_feature());
         if self.receiver.takes_pieces() {
             hello.features.push(PIECES.into());
         }

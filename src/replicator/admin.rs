@@ -21,6 +21,7 @@ pub mod verbs {
 use super::Replicator;
 use crate::admin_error::{AdminError, RouteGroup};
 use crate::report::answer::VersionRow;
+use crate::report::software::SoftwareReport;
 use crate::store::external::events;
 use crate::telemetry::metrics::CONTENT_TYPE;
 use axum::extract::{Query, State};
@@ -65,6 +66,7 @@ pub fn public(replicator: Arc<Replicator>) -> Router {
 pub fn local(replicator: Arc<Replicator>) -> Router {
     Router::new()
         .route("/status", get(status))
+        .route("/software", get(software))
         .route("/migrations", get(migrations))
         .route("/versions", get(versions))
         .route("/lost", get(lost))
@@ -113,6 +115,12 @@ async fn status(State(replicator): State<Arc<Replicator>>, Query(query): Query<S
         report.links.iter_mut().for_each(|link| link.complete_from(&others));
     }
     Json(report)
+}
+
+async fn software(State(replicator): State<Arc<Replicator>>) -> Json<SoftwareReport> {
+    let peers = replicator.connections.all().into_iter();
+    let peers = peers.map(|peer| (peer.doc.name.clone(), peer.connection().and_then(|open| open.release())));
+    Json(SoftwareReport { release: storage_engine::release::name().into(), peers: peers.collect() })
 }
 
 async fn migrations(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse {

@@ -82,8 +82,8 @@ pub fn build(report: &SiteReport) -> Registry {
 
 fn add_build_info(all: &mut Registry) {
     let info = Family::<BuildLabels, Gauge>::default();
-    info.get_or_create(&BuildLabels { version: env!("CARGO_PKG_VERSION") }).set(1);
-    all.register("build_info", "Always 1; the label is the running version", info);
+    info.get_or_create(&BuildLabels { version: storage_engine::release::name() }).set(1);
+    all.register("build_info", "Always 1; the label is the running version and commit", info);
 }
 
 /// A reason that is gone has no series, because the gauges are built anew for each scrape.

@@ -34,6 +34,8 @@ pub mod lifecycle;
 pub mod listen;
 pub mod metrics;
 pub mod percent;
+#[doc(hidden)]
+pub mod release;
 pub mod seal;
 pub mod trace;
 pub mod worker;

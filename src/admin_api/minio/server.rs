@@ -117,7 +117,7 @@ async fn observe(request: &Request) -> (StoreReport, Vec<NodeReport>) {
         None => vec![NodeReport {
             name: objects.origin().to_string(),
             role: NodeRole::Primary,
-            release: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            release: Some(storage_engine::release::name().to_owned()),
             started_millis: Some(objects.now_millis().saturating_sub(objects.uptime().as_secs() * 1000)),
             slots: store.drives.iter().map(|drive| drive.drive).collect(),
             ..NodeReport::default()

@@ -161,7 +161,7 @@ impl View<'_> {
             conditions: conditions(all, object, self.now),
             leader: Some(self.leader.into()),
             leader_epoch: Some(self.leader_epoch),
-            software_version: Some(env!("CARGO_PKG_VERSION").into()),
+            software_version: Some(storage_engine::release::name().into()),
             identity: doc.map(|s| crate::certificate::spiffe_id(&s.trust_domain, &s.site_id)),
             certificate_not_after: self.report.certificate.map(|c| time(c.expires_at)),
             store_features: features.iter().map(|feature| (*feature).into()).collect(),

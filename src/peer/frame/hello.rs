@@ -37,6 +37,21 @@ pub const ONE_WAY_DRILLS: &str = "one-way-drills";
 pub const LIVE_DRILLS: &str = "live-drills";
 /// Feature flag in Hello: the receiver supports a deciding site (Roles frames, and Put frames with conditions).
 pub const DECIDES: &str = "decides";
+/// The prefix of the entry among the features that names the receiver's release. It is only shown to operators.
+const RELEASE: &str = "release=";
+/// The longest name of a release that is accepted from a peer.
+const RELEASE_BYTES_MAX: usize = 128;
+
+/// Returns the entry of the feature list that names this program's release.
+pub(crate) fn release_feature() -> String {
+    format!("{RELEASE}{}", storage_engine::release::name())
+}
+
+/// Returns the release that a peer's feature list names. Version 0.1.0 names none.
+pub(crate) fn release_among(features: &[String]) -> Option<String> {
+    let name = features.iter().find_map(|feature| feature.strip_prefix(RELEASE))?;
+    (name.len() <= RELEASE_BYTES_MAX).then(|| name.to_owned())
+}
 
 /// The first frame that each side sends, on stream 0. Later Hello frames, each on its own stream, request the epochs
 /// (fencing tokens) of links.

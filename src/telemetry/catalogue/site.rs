@@ -5,7 +5,7 @@ pub(super) const SITE: Section = Section {
     title: "Site, peers, drills",
     labels: &[],
     metrics: &[
-        gauge(&["build_info"], &["version"], "Always 1; the label is the running version"),
+        gauge(&["build_info"], &["version"], "Always 1; the label is the running version and commit"),
         gauge(
             &["site_degraded"],
             &["reason"],

@@ -1,7 +1,7 @@
 //! The commands that an operator sends to a node. They use the node port, so they work without a primary or a replicator.
 pub use crate::net::Command;
 
-use crate::net::{self, Hello, NodeTls, PROTOCOLS, Purpose, RELEASE};
+use crate::net::{self, Hello, NodeTls, PROTOCOLS, Purpose};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::identity::{self, Identity, IdentityFiles};
 use storage_engine::object::cluster::ClusterReport;
+use storage_engine::release;
 use tokio::time::timeout;
 
 /// How long a command may take. The node gives up earlier.
@@ -45,7 +46,7 @@ pub fn send(
 ) -> BoxFuture<'_, Result<ClusterReport, CommandError>> {
     Box::pin(async move {
         let tls = NodeTls { authorities: files.authorities.clone(), identity: Arc::new(Identity::load(files).await?) };
-        let hello = Hello { protocols: PROTOCOLS, release: RELEASE.into(), agreement: None, purpose: None };
+        let hello = Hello { protocols: PROTOCOLS, release: release::name().into(), agreement: None, purpose: None };
         let exchange = async {
             let mut socket = net::connect(address, &tls, hello, Purpose::Command(command)).await?;
             timeout(COMMAND_MAX, net::receive::<Answer>(&mut socket)).await?

@@ -21,8 +21,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// This program's release.
-pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// The versions of the node protocol that this release speaks. A release that changes the protocol must still speak the
 /// newest version of the release before it.
 pub const PROTOCOLS: Protocols = Protocols { oldest: 1, newest: 1 };

@@ -1,7 +1,7 @@
 //! [`ClusterNode`]: starts the parts of one node, and stops them in order.
 use crate::front::Front;
 use crate::hosts::Hosts;
-use crate::net::{NodeTls, PROTOCOLS, Protocols, RELEASE};
+use crate::net::{NodeTls, PROTOCOLS, Protocols};
 use crate::primary::{Leader, Primary};
 use crate::reader::Readers;
 use crate::report::{self, NotReady};
@@ -20,6 +20,7 @@ use storage_engine::api::serve::ApiSettings;
 use storage_engine::node::Standby;
 use storage_engine::object::Objects;
 use storage_engine::object::cluster::{ClusterReport, ClusterView, NodeRole};
+use storage_engine::release;
 use storage_engine::s3::RoutedConnections;
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, watch};
@@ -82,7 +83,7 @@ impl ClusterNode {
         let tls = NodeTls { identity, authorities: api.files.authorities.clone() };
         let (s3, api) = standby.take_listeners().ok_or(StartError::Unprepared)?;
         let state = NodeState {
-            release: RELEASE.into(),
+            release: release::name().into(),
             started_millis: standby.objects().now_millis(),
             role: NodeRole::Waiting,
             had_store: standby.settings().had_store,

@@ -1,5 +1,5 @@
 //! [`Shared`]: the settings and the state that the control thread and the request tasks of a node both use.
-use crate::net::{self, Agreement, Hello, NodeTls, Protocols, Purpose, RELEASE, Socket};
+use crate::net::{self, Agreement, Hello, NodeTls, Protocols, Purpose, Socket};
 use crate::state::{GroupId, NodeState, Nodes, Peer, key_id};
 use crate::{NodePool, Topology, report};
 use std::io;
@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use storage_consensus::Consensus;
 use storage_engine::clock::Clock;
 use storage_engine::object::cluster::{ClusterReport, ClusterView};
+use storage_engine::release;
 use tokio::sync::{Notify, watch};
 
 pub struct Shared {
@@ -81,7 +82,7 @@ impl Shared {
     pub fn hello(&self, called: usize) -> Hello {
         let store = self.nodes.borrow().own().store;
         let agreement = Agreement::new(self.site.clone(), &self.topology, self.node, called, store);
-        Hello { protocols: self.protocols, release: RELEASE.into(), agreement: Some(agreement), purpose: None }
+        Hello { protocols: self.protocols, release: release::name().into(), agreement: Some(agreement), purpose: None }
     }
 
     pub async fn dial(&self, node: usize, purpose: Purpose) -> io::Result<Socket> {
