@@ -49,6 +49,7 @@ ALL = [
     Scenario(lifecycle.upgrade, installs=True),
     Scenario(nodes.nodes_install, four_nodes=True, installs=True),
     Scenario(admin.nodes_console, four_nodes=True, allows_ha=True),
+    Scenario(metrics.nodes_monitoring, four_nodes=True, allows_ha=True),
     Scenario(nodes.nodes_primary_loss, four_nodes=True, allows_ha=True),
     Scenario(nodes.nodes_drain, four_nodes=True, allows_ha=True),
     Scenario(nodes.nodes_rollout, four_nodes=True, allows_ha=True),

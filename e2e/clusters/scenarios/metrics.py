@@ -24,12 +24,17 @@ ALERT_TIMEOUT_SECONDS = 480
 VARIABLES = {"$bucket": ".*", "$peer": ".*", "$__rate_interval": "1m"}
 REBUILD_PROGRESS = "isthmus_store_drive_healed_ratio"
 PARTITION = {"duration": "20s", "direction": "Both"}
+# The panels that show this text instead of data need a store on several nodes.
+NO_NODES = "no multi-node store is scraped"
 
 
-def dashboard_queries() -> Iterator[str]:
+def dashboard_queries(of_nodes: bool) -> Iterator[str]:
+    """Yields the queries of the node panels, or those of all other panels."""
     for file in sorted((MONITORING / "dashboards").glob("*.json")):
         for row in json.loads(file.read_text())["panels"]:
             for panel in (row, *row.get("panels", [])):
+                if (panel.get("fieldConfig", {}).get("defaults", {}).get("noValue") == NO_NODES) != of_nodes:
+                    continue
                 for target in panel.get("targets", []):
                     yield re.sub(r"\$[a-z_]+", lambda variable: VARIABLES[variable[0]], target["expr"])
 
@@ -38,12 +43,25 @@ def has_data(prometheus: Prometheus, query: str) -> bool:
     return any(math.isfinite(float(value)) for series in prometheus.history(query) for _, value in series["values"])
 
 
-def check_dashboards(prometheus: Prometheus, report: Report) -> None:
-    queries = list(dashboard_queries())
+def check_dashboards(prometheus: Prometheus, report: Report, of_nodes: bool) -> None:
+    queries = list(dashboard_queries(of_nodes))
     expect(queries, "the dashboards have no queries")
-    empty = [query for query in queries if not has_data(prometheus, query)]
-    report.add("NOTE", f"{len(queries) - len(empty)} of {len(queries)} dashboard queries returned data.")
-    expect(not empty, "these dashboard queries returned no data:\n" + "\n".join(empty))
+
+    def all_have_data() -> bool:
+        empty = [query for query in queries if not has_data(prometheus, query)]
+        expect(not empty, "these dashboard queries returned no data:\n" + "\n".join(empty))
+        return True
+
+    # Rates and subqueries need several scrapes.
+    wait("every dashboard query returns data", all_have_data)
+    report.add("NOTE", f"{len(queries)} dashboard queries returned data.")
+    failing = prometheus.failing_rules()
+    expect(not failing, f"Prometheus cannot evaluate these rules: {failing}")
+
+
+def wait_scraped(site: Site, prometheus: Prometheus) -> None:
+    pods = len(site.pods("store")) + len(site.pods("replicator"))
+    wait("Prometheus scrapes every pod", lambda: len(prometheus.query("up == 1")) == pods)
 
 
 def refuse_drill(site: Site, peer: Site) -> None:
@@ -62,12 +80,11 @@ def rebuild_drive(site: Site, prometheus: Prometheus) -> bool:
 
 
 def monitoring(mesh: Mesh) -> None:
-    """Run every dashboard query, and see the lag alert fire in a partition and clear afterwards."""
+    """Run the dashboard queries that need no nodes, and see the lag alert fire in a partition and clear afterwards."""
     site, peer = mesh.sites[:2]
     site.kube.patch(rule_to(peer), {"recoveryPointObjective": "10s"})
     with Prometheus(site.cluster) as prometheus:
-        pods = len(site.kube.names("pods"))
-        wait("Prometheus scrapes every pod", lambda: len(prometheus.query("up == 1")) == pods)
+        wait_scraped(site, prometheus)
         with mesh.load():
             # Some panels show failed logins, drills, refused requests of peers and rebuilds.
             site.bucket(Credentials(site.admin.access_key, "wrong-secret")).get_status("refused")
@@ -83,8 +100,14 @@ def monitoring(mesh: Mesh) -> None:
                 peer.name in [alert["metric"]["peer"] for alert in alerts], f"the alert names another peer: {alerts}"
             )
         wait("the lag alert clears", lambda: not prometheus.query(LAG_ALERT))
-
-        failing = prometheus.failing_rules()
-        expect(not failing, f"Prometheus cannot evaluate these rules: {failing}")
-        check_dashboards(prometheus, mesh.report)
+        check_dashboards(prometheus, mesh.report, of_nodes=False)
     site.kube.patch(rule_to(peer), {"recoveryPointObjective": None})
+
+
+def nodes_monitoring(mesh: Mesh) -> None:
+    """Run the queries of the dashboards' node panels against a four-node store."""
+    site = mesh.sites[0]
+    with Prometheus(site.cluster) as prometheus:
+        wait_scraped(site, prometheus)
+        with mesh.load():
+            check_dashboards(prometheus, mesh.report, of_nodes=True)
