@@ -347,7 +347,7 @@ spec:
                 format: int64
                 type: integer
               softwareVersion:
-                description: Version of the leader's binary.
+                description: Version and commit of the leader's binary.
                 type: string
               storeFeatures:
                 description: Features that the store supports, such as Changefeed, Versioning or ObjectLock.

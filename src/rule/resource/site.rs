@@ -140,7 +140,7 @@ pub struct SiteStatus {
     /// The Lease's leaseTransitions count. It is unrelated to the epochs of links in the journal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_epoch: Option<i64>,
-    /// Version of the leader's binary.
+    /// Version and commit of the leader's binary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub software_version: Option<String>,
     /// SPIFFE URI of the certificate in use.

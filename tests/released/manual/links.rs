@@ -5,7 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 /// The pages outside docs/ that the manual links to.
-const OTHER_PAGES: [&str; 3] = ["ARCHITECTURE.md", "manifests/README.md", "storage-engine/README.md"];
+const OTHER_PAGES: [&str; 6] = [
+    "ARCHITECTURE.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "SECURITY.md",
+    "manifests/README.md",
+    "storage-engine/README.md",
+];
 
 /// The relative links of a page, each as a path from the root of the repository and an optional anchor.
 fn links(page: &str) -> Vec<(String, Option<String>)> {
