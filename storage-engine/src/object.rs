@@ -8,6 +8,7 @@
 //! - `heal` rebuilds new drives and repairs missed writes, and `collect` is the garbage collector. `lifecycle` expires
 //!   versions, or moves their data to a storage `tier`.
 //! - `damage` lists the versions that are damaged or lost, and `redundancy` tells how many more drives may fail.
+//! - `audit` passes changes to the audit log.
 //! - `forecast` estimates when the store will be full.
 //! - `term` creates the object layer of a store that spans nodes, and `cluster` describes those nodes.
 //!   `direct` lets them transfer large bodies for the primary.
@@ -21,6 +22,7 @@
 //!
 //! Calls on rare paths, such as a cache miss or a conflict, are wrapped in `Box::pin`. A future is as large as the largest
 //! future that it awaits, so without the box every request would allocate and move the state of those paths too.
+pub mod audit;
 mod body;
 pub mod bucket;
 pub mod cluster;

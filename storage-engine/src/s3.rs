@@ -66,6 +66,9 @@ pub fn gate(
     audit: Option<Arc<AuditLog>>,
     events: Arc<EventRegistry>,
 ) -> RequestGate {
+    if let Some(log) = &audit {
+        objects.set_audit_log(log.clone());
+    }
     let metrics = objects.metrics().clone();
     let region: Arc<str> = settings.region.as_str().into();
     let domains = Domains::new(&settings.s3_domains);

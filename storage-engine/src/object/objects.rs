@@ -1,4 +1,5 @@
 //! [`Objects`]: the handle to the object layer, and [`Store`], the parts that it is composed of.
+use super::audit::AuditSink;
 use super::bucket::Buckets;
 use super::bucket::quota::Quotas;
 use super::collect::Leftovers;
@@ -64,6 +65,7 @@ pub(crate) struct Store {
     compat_drives: Vec<Arc<dyn Drive>>,
     /// The proxy for reading versions that have not been replicated here yet.
     pub(super) neighbour: OnceLock<Arc<dyn Neighbour>>,
+    pub(super) audit: OnceLock<Arc<dyn AuditSink>>,
 }
 
 impl Objects {
@@ -129,6 +131,7 @@ impl Objects {
             workers: Workers::new(clock.wall_clock()),
             compat_drives: sets.first().drives.iter().cloned().map(to_drive).collect(),
             neighbour: OnceLock::new(),
+            audit: OnceLock::new(),
             clock,
             origin,
             metrics,

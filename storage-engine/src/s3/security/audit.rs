@@ -8,6 +8,7 @@ mod send;
 
 use super::access::Connection;
 use super::auth::RequestLabels;
+use crate::object::audit::{AuditEntry, AuditSink};
 use crate::percent;
 use crate::s3::request::text::{date, query_pairs};
 use hyper::Uri;
@@ -148,8 +149,11 @@ impl AuditLog {
             decided: labels.verdict.get().map(String::as_str),
             millis: u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
         };
-        let written =
-            serde_json::to_vec(&line).map_err(io::Error::other).and_then(|line| self.append(line, now_millis));
+        self.write_line(&line, now_millis);
+    }
+
+    fn write_line(&self, line: &impl Serialize, now_millis: u64) {
+        let written = serde_json::to_vec(line).map_err(io::Error::other).and_then(|line| self.append(line, now_millis));
         match written {
             Ok(()) => self.is_broken.store(false, Ordering::Relaxed),
             Err(err) if !self.is_broken.swap(true, Ordering::Relaxed) => {
@@ -195,6 +199,12 @@ impl AuditLog {
         current.file.write_all(&line)?;
         current.size_bytes += line.len() as u64;
         Ok(())
+    }
+}
+
+impl AuditSink for AuditLog {
+    fn record(&self, entry: &AuditEntry, now_millis: u64) {
+        self.write_line(entry, now_millis);
     }
 }
 
