@@ -4,6 +4,7 @@ pub mod api_server;
 pub mod catalogue;
 mod drill;
 pub mod exported_spans;
+mod filter;
 mod guarantees;
 mod log;
 pub mod metrics;
@@ -16,13 +17,14 @@ mod scans;
 pub mod store;
 pub mod trace;
 
+use tracing::level_filters::LevelFilter;
+use tracing_subscriber::filter::FilterExt;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 
-/// Default filter. The S3 codec (s3s) logs every refused request as an error, and those are counted in a metric instead.
-/// openraft logs every step of an election, and every message that a stopped node misses.
-const QUIET: &str = "info,s3s=off,openraft=error";
+/// Default filter. openraft logs every step of an election, and every message that a stopped node misses.
+const QUIET: &str = "info,openraft=error";
 
 /// Starts logging to standard error: text on a terminal, JSON elsewhere, filtered by `ISTHMUS_LOG`. Also starts the
 /// export of traces if the environment asks for it. Must be called inside the runtime, which sends the traces.
@@ -32,6 +34,8 @@ const QUIET: &str = "info,s3s=off,openraft=error";
 pub fn init() -> Result<(), trace::Error> {
     let is_traced = trace::start()?;
     let filter = EnvFilter::try_from_env("ISTHMUS_LOG").unwrap_or_else(|_| EnvFilter::new(QUIET));
+    let ceiling = filter::ceiling(filter.max_level_hint().unwrap_or(LevelFilter::TRACE));
+    let directives = filter.to_string();
     let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
     // Tests call this more than once. The first subscriber stays, so errors are ignored.
     if is_traced {
@@ -39,10 +43,16 @@ pub fn init() -> Result<(), trace::Error> {
         let off = format!("{}=off", trace::span::TARGET).parse().expect("a target and a level");
         let log = log::to(std::io::stderr, is_terminal);
         let spans = tracing_subscriber::registry().with(trace::layer());
-        spans.with(log.with_filter(filter.add_directive(off))).try_init().ok();
+        spans.with(log.with_filter(filter.add_directive(off).and(ceiling))).try_init().ok();
         trace::say_ignored();
-        return Ok(());
+    } else {
+        tracing_subscriber::registry()
+            .with(log::to(std::io::stderr, is_terminal))
+            .with(ceiling)
+            .with(filter)
+            .try_init()
+            .ok();
     }
-    tracing_subscriber::registry().with(log::to(std::io::stderr, is_terminal)).with(filter).try_init().ok();
+    filter::warn_about_limited(&directives);
     Ok(())
 }
