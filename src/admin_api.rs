@@ -2,8 +2,9 @@
 //!
 //! `routes` is the table of operations, from which `openapi` generates the specification. `serve` authorizes a request and
 //! answers it, or relays it to the replicator, where `execute` runs it through the routes of the admin socket. `minio` answers
-//! MinIO's admin clients.
+//! MinIO's admin clients. `admission` limits a body before `plan` parses it, and `socket` audits the socket's commands.
 mod accounts;
+mod admission;
 mod error;
 mod escalation;
 pub mod execute;
@@ -11,11 +12,13 @@ mod input;
 mod minio;
 mod openapi;
 mod permissions;
+mod plan;
 pub mod quota;
 mod redact;
 mod route;
 mod routes;
 mod serve;
+pub(crate) mod socket;
 pub(crate) mod warnings;
 
 pub use error::{ApiError, ErrorCode};

@@ -8,6 +8,7 @@
 mod browser;
 mod client;
 mod error;
+mod form;
 mod login;
 mod oidc;
 mod pages;

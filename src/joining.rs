@@ -5,6 +5,7 @@
 //! loads like any others. Commands arrive on the admin socket (`joining/requests.rs`), and requests to the other site
 //! go through `peer/visit.rs`.
 pub mod access;
+mod audit;
 mod by_file;
 mod cluster;
 mod consent;
@@ -173,7 +174,9 @@ impl Joining {
 #[async_trait]
 impl Reception for Joining {
     async fn answer(&self, visitor: Visitor, question: Vec<u8>) -> Vec<u8> {
-        let answer = match (serde_json::from_slice(&question), &visitor.peer) {
+        let question = serde_json::from_slice(&question);
+        let line = question.as_ref().ok().and_then(|question| audit::begin(self, &visitor, question));
+        let answer = match (question, &visitor.peer) {
             (Ok(Question::Join { proof, me, clock_millis }), None) => {
                 self.welcome(&visitor, &proof, me, clock_millis).await
             }
@@ -200,6 +203,9 @@ impl Reception for Joining {
             tracing::info!(from = %visitor.from, why, "Refused a request from another site.");
             Answer::Refused(why)
         });
+        if let Some(line) = line {
+            audit::finish(line, &answer);
+        }
         serde_json::to_vec(&answer).expect("an answer has plain fields")
     }
 }

@@ -1,4 +1,5 @@
 //! The [`Store`] trait: the replicator's interface to its local store. It hides drives, quorums and S3 requests.
+pub(crate) mod audit;
 pub mod bundled;
 pub mod commands;
 #[cfg(test)]
@@ -20,6 +21,7 @@ pub use storage_engine::api::{
 use storage_engine::api::{PoolList, PoolRequest};
 pub use storage_engine::feed::delivery::{Destinations, Progress};
 pub use storage_engine::feed::{Backlog, Cursor, FeedBatch, Interest};
+use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::coordination;
 use storage_engine::object::migration::{MigrationRequest, MigrationStatus};
 pub use storage_engine::object::{
@@ -186,6 +188,10 @@ pub trait Store: Send + Sync + 'static {
     /// Gives an existing version its data again, and changes nothing else. The store verifies `body` against its record.
     async fn restore_data(&self, _bucket: &str, _key: &str, _id: VersionId, _body: Body) -> Result<(), Error> {
         Err(Error::Invalid("this store cannot restore the data of a version".into()))
+    }
+    /// Records an operation in the store's audit log. For a store that cannot have one, it goes to the log of the process.
+    fn audit(&self, entry: AuditEntry) {
+        audit::log(&entry);
     }
     /// Why the store is currently unreachable, or `None` if it is reachable or in this process.
     fn trouble(&self) -> Option<String> {

@@ -1,8 +1,13 @@
 //! Tests the admin API with real processes. This file has the fixtures: a site, a signing client and the CLI.
+pub mod audit;
 mod authorization;
+mod browser;
 mod cli;
+mod limits;
+mod raw;
 mod relay;
 mod requests;
+mod secrets;
 
 use crate::own_site::{Started, until};
 use crate::process;

@@ -4,7 +4,7 @@ use super::route::Route;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use storage_engine::percent::encode_component;
 
@@ -39,6 +39,11 @@ impl Query {
         }
     }
 
+    /// Keeps only the parameters that a route takes.
+    pub fn known(route: &Route, mut given: BTreeMap<String, String>) -> Query {
+        Query(route.parameters.iter().filter_map(|it| Some((it.name, given.remove(it.name)?))).collect())
+    }
+
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
@@ -54,22 +59,34 @@ pub fn encode<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String
     Vec::from_iter(pairs.into_iter().map(|(name, value)| format!("{name}={}", encode_component(value)))).join("&")
 }
 
-/// Parses a JSON body. The types ignore unknown fields for the sake of other releases, so those are found by a round trip.
-pub fn parse_body<T: DeserializeOwned + Serialize>(body: &[u8]) -> Result<T, ApiError> {
-    let invalid = |error| ApiError::invalid(format!("invalid request body: {error}"));
-    let parsed: T = serde_json::from_slice(body).map_err(invalid)?;
-    let given: Value = serde_json::from_slice(body).map_err(invalid)?;
-    match ignored_field(&given, &serde_json::to_value(&parsed).map_err(invalid)?) {
-        Some(name) => Err(ApiError::invalid(format!("invalid request body: unknown field {name:?}"))),
-        None => Ok(parsed),
-    }
+/// What happens to the fields of a body that its type does not have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum UnknownFields {
+    Refuse,
+    Ignore,
 }
 
-fn ignored_field<'a>(given: &'a Value, understood: &Value) -> Option<&'a str> {
-    given.as_object()?.iter().find_map(|(name, value)| match (understood.get(name), value) {
+/// Parses a JSON body. The types ignore unknown fields for the sake of other releases, so those are found by a round trip.
+pub fn parse_body<T: DeserializeOwned + Serialize>(body: &[u8], unknown: UnknownFields) -> Result<T, ApiError> {
+    let invalid = |error| ApiError::invalid(format!("invalid request body: {error}"));
+    let parsed: T = serde_json::from_slice(body).map_err(invalid)?;
+    if unknown == UnknownFields::Refuse {
+        let understood = serde_json::value::to_raw_value(&parsed).map_err(invalid)?;
+        if let Some(name) = ignored_field(serde_json::from_slice(body).map_err(invalid)?, &understood) {
+            return Err(ApiError::invalid(format!("invalid request body: unknown field {name:?}")));
+        }
+    }
+    Ok(parsed)
+}
+
+/// Compares one level of the texts at a time, because their whole trees would triple the memory of a request.
+fn ignored_field(given: &RawValue, understood: &RawValue) -> Option<String> {
+    let given: BTreeMap<String, &RawValue> = serde_json::from_str(given.get()).ok()?;
+    let understood: BTreeMap<String, &RawValue> = serde_json::from_str(understood.get()).unwrap_or_default();
+    given.into_iter().find_map(|(name, value)| match (understood.get(&name), value.get()) {
         (Some(understood), _) => ignored_field(value, understood),
         // Known fields with these values may be omitted when they are written.
-        (None, Value::Null | Value::Bool(false)) => None,
-        (None, _) => Some(name.as_str()),
+        (None, "null" | "false") => None,
+        (None, _) => Some(name),
     })
 }

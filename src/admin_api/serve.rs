@@ -1,67 +1,29 @@
 //! Answers one request of the admin API: finds its route, works out what it needs, authorizes it, and only then runs it.
-use super::input::{JoinRequest, Query, encode, parse_body};
-use super::quota::{self, BucketQuota};
+use super::admission::Admission;
+use super::input::{Query, UnknownFields};
+use super::plan::{Plan, Work, plan};
 use super::redact::INSPECT_OBJECTS;
-use super::route::{Handler, Intent, Route};
+use super::route::Route;
 use super::routes::ROUTES;
-use super::{ApiError, ErrorCode, PREFIX, accounts, escalation, openapi, relayed};
-use crate::joining::migrate::Change;
-use crate::joining::token::Token;
+use super::{ApiError, ErrorCode, PREFIX, accounts, escalation, openapi, quota, relayed};
 use crate::report::StoreReport;
-use crate::report::resources::RuleRequest;
-use crate::rule::migration::{DesiredPhase, IAM_EXPORT};
+use crate::store::audit::TARGET_CHARS_MAX;
 use bytes::Bytes;
 use serde::Serialize;
 use storage_engine::account::AccountRequest;
-use storage_engine::api::PoolRequest;
-use storage_engine::config::redact_url;
-use storage_engine::object::LifecycleQuestion;
 use storage_engine::s3::admin::{AccessQuestion, AdminBody, AdminCall, Decision};
-
-/// The largest request body, as on the admin socket.
-const BODY_BYTES_MAX: usize = 2 << 20;
-/// How much is read from a caller without any of the route's actions, only to record what was attempted.
-const DENIED_BODY_BYTES_MAX: usize = 16 << 10;
-/// The longest target in the audit log. It holds a percent-encoded object key.
-const TARGET_CHARS_MAX: usize = 4096;
-
-/// A parsed request.
-struct Plan {
-    intent: Intent,
-    /// An S3 action that is needed in addition.
-    s3_access: Option<AccessQuestion>,
-    work: Work,
-}
-
-enum Work {
-    Relay { query: String, body: Bytes },
-    Store,
-    Pools(PoolRequest),
-    ListAccounts,
-    ChangeAccounts(AccountRequest),
-    CheckAccess { user: Option<String>, question: AccessQuestion },
-    GetQuota { bucket: String },
-    SetQuota { bucket: String, quota: BucketQuota },
-    OpenApi,
-}
 
 /// Returns the JSON response to a request.
 pub async fn answer(call: &AdminCall, body: AdminBody) -> Result<Bytes, ApiError> {
     let caller = &call.caller;
     let route = find_route(call)?;
-    let has_an_action = route.actions.iter().any(|action| caller.may(action));
-    let body = body.read(if has_an_action { BODY_BYTES_MAX } else { DENIED_BODY_BYTES_MAX }).await;
-    let plan = match body.map_err(ApiError::from).and_then(|body| plan(call, route, body)) {
-        Ok(plan) => plan,
-        Err(error) => {
-            caller.name_operation(route.operation);
-            if !has_an_action {
-                caller.require(route.actions).map_err(ApiError::denied)?;
-            }
-            return Err(error);
-        }
-    };
+    let mut admission = Admission::of(route);
+    let body = admission.read(caller, route, body).await;
+    let plan = body.and_then(|body| parse(call, route, body)).map_err(|error| admission.refuse(caller, error))?;
     authorize(call, &plan).await?;
+    if matches!(plan.work, Work::ListAccounts | Work::ChangeAccounts(AccountRequest::List | AccountRequest::Export)) {
+        call.reserve_listing().await?;
+    }
     let response = run(call, route, plan.work).await?;
     match route.hide_keys {
         Some(hide_keys) if !caller.may(INSPECT_OBJECTS) => hide_keys(&response),
@@ -85,79 +47,16 @@ fn find_route(call: &AdminCall) -> Result<&'static Route, ApiError> {
     })
 }
 
-fn plan(call: &AdminCall, route: &Route, body: Bytes) -> Result<Plan, ApiError> {
+fn parse(call: &AdminCall, route: &Route, body: Bytes) -> Result<Plan, ApiError> {
     let query = Query::parse(route, call.uri.query().unwrap_or_default())?;
     if route.request.is_none() && !body.is_empty() {
         return Err(ApiError::invalid("this route takes no body; pass its arguments as query parameters"));
     }
-    let mut intent = Intent { operation: route.operation, actions: route.actions.to_vec(), target: query.encoded() };
-    let mut s3_access = None;
-    let bucket = query.get("bucket").unwrap_or_default().to_owned();
-    let unchanged = Work::Relay { query: query.encoded(), body: body.clone() };
-    let work = match route.handler {
-        Handler::Relay => unchanged,
-        Handler::Join => {
-            let JoinRequest { token } = parse_body(&body)?;
-            intent.target = encode([("peer", &*Token::read(&token).map_err(ApiError::invalid)?.from)]);
-            Work::Relay { query: encode([("token", &*token)]), body: Bytes::new() }
-        }
-        Handler::Lifecycle => {
-            let question: LifecycleQuestion = parse_body(&body)?;
-            intent.target = encode([("bucket", &*question.bucket)]);
-            if question.sets {
-                intent.operation = "ApplyLifecycle";
-                let action = "s3:PutLifecycleConfiguration".into();
-                s3_access = Some(AccessQuestion { action, resource: question.bucket, ..AccessQuestion::default() });
-            }
-            unchanged
-        }
-        Handler::Migrate => {
-            let change: Change = parse_body(&body)?;
-            intent.actions.extend(may_import_accounts(&change).then_some("admin:ImportIAM"));
-            let from = change.from.as_deref().map(redact_url).unwrap_or_default();
-            let buckets = change.buckets.iter().map(|bucket| ("bucket", bucket.as_str()));
-            let phase = format!("{:?}", change.phase);
-            intent.target = encode([("phase", &*phase), ("from", &*from)].into_iter().chain(buckets));
-            unchanged
-        }
-        Handler::CreateRule => {
-            let rule: RuleRequest = parse_body(&body)?;
-            let options = [("both", rule.both), ("version_deletes", rule.version_deletes), ("dry_run", rule.dry_run)];
-            let options = options.into_iter().filter_map(|(name, is_set)| is_set.then_some((name, "true")));
-            intent.target = encode([("bucket", &*rule.bucket), ("peer", &*rule.peer)].into_iter().chain(options));
-            unchanged
-        }
-        Handler::ListAccounts => {
-            intent.actions = vec![accounts::action_to_list(&call.caller)];
-            Work::ListAccounts
-        }
-        Handler::ChangeAccounts => {
-            let request = parse_body(&body)?;
-            intent = accounts::intent(&request);
-            Work::ChangeAccounts(request)
-        }
-        Handler::CheckAccess => {
-            Work::CheckAccess { user: query.get("user").map(String::from), question: parse_body(&body)? }
-        }
-        Handler::Store => Work::Store,
-        Handler::ListPools => Work::Pools(PoolRequest::List),
-        Handler::ChangePool(request) => {
-            let id = query.get("id").and_then(|id| id.parse().ok());
-            Work::Pools(request(id.ok_or_else(|| ApiError::invalid("id must be a pool's number, from 1 to 255"))?))
-        }
-        Handler::GetQuota => Work::GetQuota { bucket },
-        Handler::SetQuota => Work::SetQuota { bucket, quota: parse_body(&body)? },
-        Handler::OpenApi => Work::OpenApi,
-    };
-    Ok(Plan { intent, s3_access, work })
-}
-
-/// Whether a change can start or resume an import of accounts, which is the default of a migration.
-fn may_import_accounts(change: &Change) -> bool {
-    match &change.setup {
-        Some(setup) => setup.imports_accounts != Some(false) || setup.secret.contains_key(IAM_EXPORT),
-        None => change.phase == DesiredPhase::Copy,
+    let mut plan = plan(route, &query, body, UnknownFields::Refuse)?;
+    if matches!(plan.work, Work::ListAccounts) {
+        plan.intent.actions = vec![accounts::action_to_list(&call.caller)];
     }
+    Ok(plan)
 }
 
 async fn authorize(call: &AdminCall, plan: &Plan) -> Result<(), ApiError> {

@@ -19,6 +19,7 @@ use storage_engine::s3::LocalConnector;
 /// An IP address, so that the store never takes the host for a bucket.
 const STORE_HOST: &str = "127.0.0.1";
 const ADMIN: &str = "/_isthmus/admin/v1";
+const PERMISSIONS: &str = "/_isthmus/console/permissions";
 /// The browser's headers that policy conditions read. The store believes the first two only from a trusted proxy.
 const PASSED_ON: [&str; 3] = ["x-forwarded-for", "x-forwarded-proto", "user-agent"];
 /// The largest response that is read into memory.
@@ -47,8 +48,14 @@ pub struct Permissions {
 impl Client<'_> {
     /// Returns what the user may do in the store, in a bucket, and with a key or prefix.
     pub async fn permissions(&self, bucket: &str, key: &str) -> Result<Permissions> {
-        let path = url("/_isthmus/console/permissions", &[("bucket", bucket), ("key", key)]);
+        let path = url(PERMISSIONS, &[("bucket", bucket), ("key", key)]);
         json(self.send(Method::GET, &path, &[], "").await?).await
+    }
+
+    /// Has the store verify the user's credentials and write an event to its audit log. A primary node of the previous
+    /// release only verifies them.
+    pub async fn report(&self, event: &str, details: Pairs<'_>) -> Result<()> {
+        self.send(Method::GET, &url(&url(PERMISSIONS, &[("event", event)]), details), &[], "").await.map(drop)
     }
 
     /// Reads from the admin API.
@@ -63,8 +70,10 @@ impl Client<'_> {
 
     /// Calls an admin route with a JSON body.
     pub async fn submit<T: DeserializeOwned>(&self, method: Method, route: &str, body: impl Serialize) -> Result<T> {
-        let body = serde_json::to_string(&body).map_err(Error::upstream)?;
-        json(self.send(method, &format!("{ADMIN}{route}"), &[("content-type", "application/json")], &body).await?).await
+        let text = serde_json::to_string(&body).map_err(Error::upstream)?;
+        // A parsed policy is many times larger than its text, and the store may keep this request waiting.
+        drop(body);
+        json(self.send(method, &format!("{ADMIN}{route}"), &[("content-type", "application/json")], &text).await?).await
     }
 
     /// Reads an XML document from the S3 API.

@@ -1,5 +1,6 @@
 //! Logging in with an access key, and logging out.
 use super::browser::local_target;
+use super::client::Permissions;
 use super::error::{Error, Result};
 use super::pages::{Reply, Visit};
 use super::session::{Kind, Session, is_same_token, new_token};
@@ -42,8 +43,8 @@ pub async fn with_key(visit: &mut Visit<'_>) -> Result<Reply> {
     };
     let next = params.text("next").to_owned();
     visit.client.keys = Some(keys.clone());
-    match visit.client.permissions("", "").await {
-        Ok(_) => begin(visit, keys, None, &next),
+    match visit.client.report("ConsoleLogin", &[]).await {
+        Ok(()) => begin(visit, keys, None, &next),
         Err(error) if error.status().is_client_error() => {
             Err(Error::new(StatusCode::FORBIDDEN, "The access key or secret key is wrong, disabled or expired."))
         }
@@ -51,8 +52,18 @@ pub async fn with_key(visit: &mut Visit<'_>) -> Result<Reply> {
     }
 }
 
+/// Asks the store what the user may do on this page, which also shows whether the credentials are still valid.
+pub async fn permissions(visit: &Visit<'_>) -> Result<Permissions> {
+    let params = &visit.params;
+    let key = params.text(if params.has("key") { "key" } else { "prefix" });
+    let permissions = visit.client.permissions(params.text("bucket").trim(), key).await;
+    let mut permissions = permissions.map_err(|error| if is_rejected(&error) { Error::logged_out() } else { error })?;
+    permissions.actions.retain(|action| visit.console.has_admin_api || !action.starts_with("admin:"));
+    Ok(permissions)
+}
+
 /// Whether the store no longer accepts the credentials of a login.
-pub fn is_rejected(error: &Error) -> bool {
+fn is_rejected(error: &Error) -> bool {
     error.status() == StatusCode::FORBIDDEN || matches!(error.code.as_str(), "ExpiredToken" | "InvalidToken")
 }
 
@@ -68,8 +79,14 @@ pub fn begin(visit: &mut Visit<'_>, keys: Keys, display_name: Option<String>, ne
     Ok(Reply::Redirect { to: local_target(next).to_owned(), notice: None })
 }
 
-pub fn end(visit: &mut Visit<'_>, session: &Session) -> Reply {
+pub async fn end(visit: &mut Visit<'_>, session: &Session) -> Reply {
     visit.console.cookies.end(session);
     visit.remove_cookie(Kind::Session);
+    // A user can log out even if the store is unavailable.
+    if let Err(error) = visit.client.report("ConsoleLogout", &[]).await
+        && error.status().is_server_error()
+    {
+        tracing::warn!(access_key = session.keys.access_key, error = error.message, "Cannot audit a console logout.");
+    }
     Reply::done("/login", "You have logged out.")
 }

@@ -90,6 +90,8 @@ pub async fn finish(visit: &mut Visit<'_>) -> Result<Reply> {
     let claims = claims(&token, oidc, &attempt).map_err(failed)?;
     let keys = assume_role(visit, &token).await?;
     let name = ["preferred_username", "email", "name"].into_iter().find_map(|claim| claims[claim].as_str());
+    visit.client.keys = Some(keys.clone());
+    visit.client.report("ConsoleLogin", &[]).await?;
     login::begin(visit, keys, name.map(String::from), &attempt.next)
 }
 

@@ -132,6 +132,11 @@ impl Visit<'_> {
         self.permissions.actions.contains(action)
     }
 
+    /// Parses the policy in a form. Without `action` it is left out, and the store denies and audits the request.
+    fn policy(&self, action: &str) -> Result<Json> {
+        if self.may(action) { self.params.json("document") } else { Ok(Json::Null) }
+    }
+
     fn bucket(&self) -> &str {
         self.params.text("bucket").trim()
     }

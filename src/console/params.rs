@@ -2,16 +2,23 @@
 //!
 //! Object keys always travel in the query. Browsers would remove `..` from a path, and change line breaks in a form field.
 use super::error::{Error, Result};
+use hyper::StatusCode;
 use storage_engine::percent::encode_component;
+use storage_engine::s3::admin::JsonLimit;
 
 /// Names and values, in the order in which they were sent.
 #[derive(Default)]
 pub struct Params(Vec<(String, String)>);
 
 impl Params {
-    /// Adds the pairs of a query string or a form.
-    pub fn extend(&mut self, encoded: &[u8]) {
+    /// Adds the pairs of a query string or a form. Their number is limited, because even an empty one takes memory.
+    pub fn extend(&mut self, encoded: &[u8], fields_max: usize) -> Result<()> {
+        if count_fields(encoded) > fields_max {
+            let message = format!("The request has more than {fields_max} fields.");
+            return Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, message));
+        }
         self.0.extend(serde_urlencoded::from_bytes::<Vec<_>>(encoded).unwrap_or_default());
+        Ok(())
     }
 
     /// Returns all values with this name.
@@ -50,9 +57,17 @@ impl Params {
 
     /// Returns a field that contains a JSON document.
     pub fn json(&self, name: &str) -> Result<serde_json::Value> {
-        serde_json::from_str(self.required(name)?.trim_start_matches('\u{feff}'))
-            .map_err(|error| Error::invalid(format!("The document is not valid JSON: {error}.")))
+        let text = self.required(name)?.trim_start_matches('\u{feff}');
+        let too_large =
+            |error| Error::new(StatusCode::PAYLOAD_TOO_LARGE, format!("The document is too large: {error}."));
+        JsonLimit::Document.check(text.as_bytes()).map_err(too_large)?;
+        serde_json::from_str(text).map_err(|error| Error::invalid(format!("The document is not valid JSON: {error}.")))
     }
+}
+
+/// Counts the pairs of a query string or a form without parsing it.
+pub fn count_fields(encoded: &[u8]) -> usize {
+    encoded.split(|byte| *byte == b'&').count()
 }
 
 /// Appends the pairs that have a value to the query of `base`.
@@ -71,7 +86,7 @@ mod tests {
         #[test]
         fn any_key_survives_a_url(key in "(?s).+") {
             let mut params = Params::default();
-            params.extend(&url("", &[("bucket", "b"), ("version", ""), ("key", &key)]).as_bytes()[1..]);
+            params.extend(&url("", &[("bucket", "b"), ("version", ""), ("key", &key)]).as_bytes()[1..], 2).unwrap();
             assert_eq!((params.text("key"), params.0.len()), (key.as_str(), 2));
         }
     }

@@ -5,25 +5,25 @@ use super::error::{Error, Result};
 use super::pages::{self, Reply, Visit};
 use super::params::{Params, url};
 use super::session::{Kind, is_same_token};
-use super::{Console, login, oidc, view};
+use super::{Console, form, login, oidc, view};
 use axum::body::Body;
 use axum::response::{Html, IntoResponse, Response};
 use hyper::header::{LOCATION, SET_COOKIE};
 use hyper::{Method, Request, StatusCode};
 use serde_json::{Value as Json, json};
 use std::net::SocketAddr;
-use std::time::Duration;
-use storage_engine::listen::{Activity, ReadError, read_limited};
+use std::sync::Arc;
+use storage_engine::listen::Activity;
 
-/// The largest form. It holds a page of the longest keys, or the ETags of 10,000 parts.
-const FORM_BYTES_MAX: usize = 1 << 20;
-/// The largest form of a user who has not logged in.
-const LOGIN_BYTES_MAX: usize = 8 << 10;
-const FORM_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest notice. Browsers drop cookies above 4 KiB.
 const NOTICE_CHARS_MAX: usize = 400;
 
-pub async fn answer(console: &Console, request: Request<Body>, address: SocketAddr, activity: &Activity) -> Response {
+pub async fn answer(
+    console: &Console,
+    request: Request<Body>,
+    address: SocketAddr,
+    activity: &Arc<Activity>,
+) -> Response {
     let (head, body) = request.into_parts();
     let origin = browser::origin(&head.headers, console.scheme());
     let mut visit = Visit {
@@ -36,7 +36,6 @@ pub async fn answer(console: &Console, request: Request<Body>, address: SocketAd
         permissions: Permissions::default(),
         new_cookies: Vec::new(),
     };
-    visit.params.extend(head.uri.query().unwrap_or_default().as_bytes());
     let reply = handle(&mut visit, body, activity).await;
     let mut response = respond(&mut visit, reply);
     response.headers_mut().extend(visit.new_cookies.into_iter().map(|cookie| (SET_COOKIE, cookie)));
@@ -44,9 +43,10 @@ pub async fn answer(console: &Console, request: Request<Body>, address: SocketAd
     response
 }
 
-async fn handle(visit: &mut Visit<'_>, mut body: Body, activity: &Activity) -> Result<Reply> {
+async fn handle(visit: &mut Visit<'_>, mut body: Body, activity: &Arc<Activity>) -> Result<Reply> {
     let head = visit.head;
     let path = head.uri.path();
+    visit.params.extend(head.uri.query().unwrap_or_default().as_bytes(), form::SMALL_FIELDS_MAX)?;
     let is_read = matches!(head.method, Method::GET | Method::HEAD);
     if is_read && let Some(asset) = view::asset(path) {
         return Ok(Reply::Raw(asset));
@@ -57,10 +57,9 @@ async fn handle(visit: &mut Visit<'_>, mut body: Body, activity: &Activity) -> R
     }
     let session = visit.console.cookies.session(visit.is_secure(), &head.headers);
     let is_form = head.method == Method::POST;
-    if is_form && (session.is_some() || path == "/login") {
-        let bytes_max = if session.is_some() { FORM_BYTES_MAX } else { LOGIN_BYTES_MAX };
-        visit.params.extend(&read_form(std::mem::take(&mut body), bytes_max, activity).await?);
-    }
+    visit.client.keys = session.as_ref().filter(|_| !path.starts_with("/login")).map(|session| session.keys.clone());
+    let has_form = is_form && (session.is_some() || path == "/login");
+    let _memory = if has_form { form::read(visit, std::mem::take(&mut body), activity).await? } else { None };
     match path {
         "/login" if is_read => return Ok(login::page(visit)),
         "/login" if is_form => return login::with_key(visit).await,
@@ -77,44 +76,19 @@ async fn handle(visit: &mut Visit<'_>, mut body: Body, activity: &Activity) -> R
         ));
     }
     if is_form && path == "/logout" {
-        return Ok(login::end(visit, &session));
+        return Ok(login::end(visit, &session).await);
     }
-    visit.client.keys = Some(session.keys.clone());
     visit.session = Some(session);
     match path {
         "/download" if is_read => pages::transfer::download(visit).await,
         "/upload" if head.method == Method::PUT => pages::transfer::upload(visit, body).await,
         _ if is_read || is_form => {
-            visit.permissions = permissions(visit).await?;
+            visit.permissions = login::permissions(visit).await?;
             let page = if is_read { pages::show(visit, path) } else { pages::change(visit, path) };
             page.ok_or_else(|| Error::new(StatusCode::NOT_FOUND, "The console has no page at this address."))?.await
         }
         _ => Err(Error::new(StatusCode::METHOD_NOT_ALLOWED, "The console does not support this method.")),
     }
-}
-
-async fn read_form(body: Body, bytes_max: usize, activity: &Activity) -> Result<Vec<u8>> {
-    activity.begin_wait();
-    let form = tokio::time::timeout(FORM_TIMEOUT, read_limited(body.into_data_stream(), bytes_max)).await;
-    activity.clear_stall();
-    match form {
-        Ok(Ok(bytes)) => Ok(bytes),
-        Ok(Err(ReadError::TooLarge)) => {
-            Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, format!("The form is larger than {} KiB.", bytes_max >> 10)))
-        }
-        _ => Err(Error::new(StatusCode::REQUEST_TIMEOUT, "The form did not arrive completely.")),
-    }
-}
-
-/// Asks the store what the user may do on this page, which also shows whether the credentials are still valid.
-async fn permissions(visit: &Visit<'_>) -> Result<Permissions> {
-    let params = &visit.params;
-    let key = params.text(if params.has("key") { "key" } else { "prefix" });
-    let permissions = visit.client.permissions(params.text("bucket").trim(), key).await;
-    let mut permissions =
-        permissions.map_err(|error| if login::is_rejected(&error) { Error::logged_out() } else { error })?;
-    permissions.actions.retain(|action| visit.console.has_admin_api || !action.starts_with("admin:"));
-    Ok(permissions)
 }
 
 fn respond(visit: &mut Visit<'_>, reply: Result<Reply>) -> Response {

@@ -2,9 +2,9 @@
 use super::{Console, routes};
 use axum::body::Body;
 use axum::response::Response;
-use hyper::Request;
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::service::service_fn;
+use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use storage_engine::listen::{
-    Accepted, Acceptor, Activity, HANDSHAKE_MAX, OpenFileLimit, SlotLimits, Stream, TimeoutStream, http1_server,
+    AbandonedRequest, Accepted, Acceptor, Activity, HANDSHAKE_MAX, OpenFileLimit, SlotLimits, Stream, TimeoutStream,
+    http1_server,
 };
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
@@ -23,6 +24,8 @@ use tokio_util::sync::CancellationToken;
 const CONNECTIONS_MAX: usize = 256;
 /// How long a connection must have been idle before it may be replaced.
 const STALL: Duration = Duration::from_secs(1);
+/// The limit of hyper's buffers for a connection. It holds the largest request head.
+const BUFFER_BYTES: usize = 64 << 10;
 
 pub async fn serve(console: Arc<Console>, listener: TcpListener) {
     let connections_max = OpenFileLimit::of_process().for_control(CONNECTIONS_MAX);
@@ -53,8 +56,16 @@ async fn serve_connection(
         None => Box::new(tcp),
     };
     let stream = TokioIo::new(TimeoutStream::new(stream, activity.clone()));
-    let service = service_fn(move |request| answer(console.clone(), request, client, activity.clone()));
-    Ok(http1_server().serve_connection(stream, service).await?)
+    let abandoned = Arc::new(AbandonedRequest::default());
+    let keeper = abandoned.clone();
+    let service = service_fn(move |request: Request<Incoming>| {
+        // A form can take several requests to the store, such as creating a bucket and enabling its versioning.
+        let is_form = request.method() == Method::POST;
+        keeper.watch(is_form, Box::pin(answer(console.clone(), request, client, activity.clone())))
+    });
+    let ended = http1_server().max_buf_size(BUFFER_BYTES).serve_connection(stream, service).await;
+    abandoned.finish().await;
+    Ok(ended?)
 }
 
 async fn answer(

@@ -1,4 +1,5 @@
 //! Serves the admin port and the admin socket, with a connection limit and timeouts.
+use crate::admin_api::socket::SocketUser;
 use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, StatusCode, header};
@@ -12,10 +13,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::listen::{
-    Accepted, Acceptor, Activity, ListeningSocket, OpenFileLimit, ReadError, SlotLimits, TimeoutStream, http1_server,
-    read_limited,
+    AbandonedRequest, Accepted, Acceptor, Activity, ListeningSocket, OpenFileLimit, ReadError, SlotLimits,
+    TimeoutStream, http1_server, read_limited,
 };
-use tokio::net::{TcpListener, UnixListener};
+use storage_engine::s3::admin::IMPORT_BYTES_MAX;
+use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -28,17 +30,16 @@ const STALL: Duration = Duration::from_millis(100);
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The admin port is open to the network, and none of its routes takes a large body.
 const PORT_BODY_BYTES_MAX: usize = 16 << 10;
-/// The same limit as that of axum's extractors.
-const SOCKET_BODY_BYTES_MAX: usize = 2 << 20;
 
 /// Serves the admin port until `stop`.
 pub(super) async fn serve_port(listener: TcpListener, routes: Router, stop: &CancellationToken) {
-    serve("admin", listener, routes, PORT_BODY_BYTES_MAX, stop).await;
+    serve("admin", listener, routes, PORT_BODY_BYTES_MAX, |_| None, stop).await;
 }
 
 /// Serves the admin socket until `stop`.
 pub(super) async fn serve_socket(listener: UnixListener, routes: Router, stop: &CancellationToken) {
-    serve("admin socket", listener, routes, SOCKET_BODY_BYTES_MAX, stop).await;
+    let uid_of = |stream: &UnixStream| stream.peer_cred().ok().map(|peer| peer.uid());
+    serve("admin socket", listener, routes, IMPORT_BYTES_MAX, uid_of, stop).await;
 }
 
 async fn serve<L: ListeningSocket>(
@@ -46,6 +47,7 @@ async fn serve<L: ListeningSocket>(
     socket: L,
     routes: Router,
     body_bytes_max: usize,
+    uid_of: fn(&L::Stream) -> Option<u32>,
     stop: &CancellationToken,
 ) {
     let connections_max = OpenFileLimit::of_process().for_control(CONNECTIONS_MAX);
@@ -54,9 +56,21 @@ async fn serve<L: ListeningSocket>(
     while let Some(Accepted { stream, slot, .. }) = acceptor.accept(stop).await {
         let Some(slot) = slot else { continue };
         let (routes, activity) = (routes.clone(), slot.activity());
+        let user = SocketUser(uid_of(&stream));
         let stream = TokioIo::new(TimeoutStream::new(stream, activity.clone()));
-        let service = service_fn(move |request| answer(routes.clone(), activity.clone(), request, body_bytes_max));
+        let abandoned = Arc::new(AbandonedRequest::default());
+        let keeper = abandoned.clone();
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(user);
+            let is_write = !request.method().is_safe();
+            keeper.watch(is_write, Box::pin(answer(routes.clone(), activity.clone(), request, body_bytes_max)))
+        });
         let connection = http1_server().serve_connection(stream, service);
+        let connection = async move {
+            let ended = connection.await;
+            abandoned.finish().await;
+            ended
+        };
         acceptor.spawn(async move {
             if let Some(Err(error)) = slot.run(connection).await {
                 tracing::debug!(listener = name, %error, "Admin connection failed.");

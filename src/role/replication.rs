@@ -434,6 +434,8 @@ async fn serve_admin(
     let verbs = verbs.merge(joining::requests::routes(joining));
     let relayed = commands.map(|queue| admin_api::execute::run(queue, verbs.clone(), SystemClock.now_millis()));
     let relayed = stop.run_until_cancelled(futures::future::OptionFuture::from(relayed));
+    // The store has already audited the commands that it relays.
+    let verbs = admin_api::socket::audited(verbs, replicator.store().clone());
     let verbs = super::admin_listener::serve_socket(local, verbs, &stop);
     tokio::select! {
         () = workers.scope(history.remember(&replicator)) => {}

@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use std::ops::Range;
 use storage_engine::api::{PoolList, PoolRequest};
 use storage_engine::feed::delivery::{Destinations, Progress};
+use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::coordination::{Reply, Request};
 use storage_engine::object::migration::{MigrationRequest, MigrationStatus};
 use storage_engine::object::{Objects, Versioning};
@@ -131,6 +132,9 @@ impl Store for BundledStore {
     }
     async fn health(&self) -> Result<Option<StoreHealth>, Error> {
         Ok(Some(self.0.health().await))
+    }
+    fn audit(&self, entry: AuditEntry) {
+        self.0.audit(&entry);
     }
     async fn administer_pools(&self, request: PoolRequest) -> Result<PoolList, Error> {
         self.0.administer_pools(request).await

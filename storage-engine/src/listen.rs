@@ -1,4 +1,5 @@
 //! What all listeners share: the accept loop, connection limits, timeouts, and each listener's share of the open files.
+mod abandoned;
 mod acceptor;
 mod activity;
 mod binding;
@@ -7,6 +8,7 @@ mod descriptors;
 mod slots;
 mod timeouts;
 
+pub use abandoned::{AbandonedRequest, WatchedRequest};
 pub use acceptor::{Accepted, Acceptor, ListeningSocket};
 pub use activity::Activity;
 pub use binding::bind;

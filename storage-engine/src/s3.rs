@@ -36,7 +36,7 @@ pub use security::audit::{
 pub(crate) use server::budget::BudgetShares;
 pub use server::gate::RequestGate;
 pub use server::listener::S3Listener;
-pub use server::listener::{LocalConnector, RequestRouter, RoutedConnections};
+pub use server::listener::{LocalConnector, LocalReservation, RequestRouter, RoutedConnections};
 pub use server::pace::forwarded_body;
 
 use crate::account::Accounts;

@@ -1,4 +1,5 @@
 //! Tests the configuration, probes, metrics and commands of a store on four nodes.
+mod audit;
 mod cluster;
 mod conversion;
 mod mc_admin;

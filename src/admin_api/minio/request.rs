@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use storage_engine::account::{AccountList, AccountRequest, Transaction};
-use storage_engine::s3::admin::AdminCall;
+use storage_engine::s3::admin::{AdminCall, JsonLimit};
 
 /// The longest target that is written to the audit log.
 const TARGET_CHARS_MAX: usize = 1024;
@@ -73,6 +73,10 @@ impl Request {
     }
 
     pub async fn accounts(&self) -> Result<AccountList, MinioError> {
+        // A change must not be refused after it has taken effect.
+        if self.call.method.is_safe() {
+            self.call.reserve_listing().await?;
+        }
         Ok(self.call.accounts.carry_out(AccountRequest::List).await?.accounts.unwrap_or_default())
     }
 
@@ -95,6 +99,7 @@ impl Request {
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, MinioError> {
+    JsonLimit::Document.check(body).map_err(MinioError::invalid)?;
     serde_json::from_slice(body).map_err(|error| MinioError::invalid(format!("invalid JSON in the request: {error}")))
 }
 

@@ -1,7 +1,7 @@
 //! The pages for users, groups, access keys and policies, and the access check.
 use super::{Reply, Visit};
 use crate::console::error::{Error, Result};
-use crate::console::params::{Params, url};
+use crate::console::params::url;
 use hyper::{Method, StatusCode};
 use serde_json::{Value as Json, json};
 use storage_engine::access::{action, canned_policies, user_policy_warnings};
@@ -37,7 +37,7 @@ pub async fn show(visit: &Visit<'_>, template: &'static str, action: &str) -> Re
 }
 
 pub async fn change(visit: &Visit<'_>) -> Result<Reply> {
-    let (request, back) = request(&visit.params, visit.now_millis())?;
+    let (request, back) = request(visit)?;
     let answer: AccountAnswer = visit.client.submit(Method::POST, "/accounts", request).await.map_err(|error| {
         // The store's advice for a taken name refers to the CLI.
         match error.message.split_once("already exists;") {
@@ -52,8 +52,9 @@ pub async fn change(visit: &Visit<'_>) -> Result<Reply> {
 }
 
 /// Converts a form to a request, and returns the page that shows its result.
-fn request(params: &Params, now_millis: u64) -> Result<(AccountRequest, String)> {
+fn request(visit: &Visit<'_>) -> Result<(AccountRequest, String)> {
     use AccountRequest::*;
+    let (params, now_millis) = (&visit.params, visit.now_millis());
     let name = params.required("name")?.to_owned();
     let (policies, groups, disabled) = (params.all("policy"), params.all("group"), params.has("disabled"));
     let access_key = params.text("access_key").to_owned();
@@ -77,7 +78,7 @@ fn request(params: &Params, now_millis: u64) -> Result<(AccountRequest, String)>
         "attach-group" => (Attach { to: Holder::Group(name), policies, groups }, "/groups"),
         "detach-group" => (Detach { from: Holder::Group(name), policies, groups }, "/groups"),
         "add-policy" => (
-            AddPolicy { policy: name, document: params.json("document")?, replace: params.has("replace") },
+            AddPolicy { policy: name, document: visit.policy("admin:CreatePolicy")?, replace: params.has("replace") },
             "/policies",
         ),
         "remove-policy" => (RemovePolicy { policy: name }, "/policies"),

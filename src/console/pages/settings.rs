@@ -73,7 +73,7 @@ pub async fn change(visit: &Visit<'_>) -> Result<Reply> {
         "encryption" => ("?encryption", encryption_document(params)?),
         "tags" => ("?tagging", Some(tags::document(params)?)),
         "policy" if params.typed("document").is_none() => ("?policy", None),
-        "policy" => ("?policy", Some(params.json("document")?.to_string())),
+        "policy" => ("?policy", Some(visit.policy("s3:PutBucketPolicy")?.to_string())),
         "add-rule" => ("?lifecycle", Some(lifecycle::add(&text(visit, "?lifecycle").await?, params)?)),
         "remove-rule" => ("?lifecycle", lifecycle::remove(&text(visit, "?lifecycle").await?, params.text("digest"))?),
         other => return Err(Error::invalid(format!("A bucket has no setting \"{other}\"."))),

@@ -118,6 +118,9 @@ pub async fn share(visit: &Visit<'_>) -> Result<Reply> {
     });
     let link = session.keys.presign(&(endpoint + &visit.object_path("")?), Duration::from_secs(seconds));
     let link = link.map_err(Error::upstream)?;
+    let (key, version, lifetime) = (visit.params.text("key"), visit.params.text("version"), seconds.to_string());
+    let details = [("bucket", visit.bucket()), ("key", key), ("versionId", version), ("seconds", &lifetime)];
+    visit.client.report("ShareObject", &details).await?;
     Ok(Reply::result(
         json!({ "share": { "url": link, "ends": now + seconds * 1000, "is_shortened": seconds < wanted } }),
     ))

@@ -2,15 +2,16 @@
 //! store and returns the response.
 use crate::admin_error::{AdminError, RouteGroup};
 use crate::store::{AccountRequest, Administration};
-use axum::extract::State;
+use axum::extract::{DefaultBodyLimit, State};
 use axum::response::Response;
 use axum::routing::post;
 use axum::{Json, Router};
 use std::sync::Arc;
+use storage_engine::s3::admin::IMPORT_BYTES_MAX;
 
 /// The admin route for the user, group, policy and key commands.
 pub fn routes(store: Arc<dyn Administration>) -> Router {
-    Router::new().route("/accounts", post(change)).with_state(store)
+    Router::new().route("/accounts", post(change).layer(DefaultBodyLimit::max(IMPORT_BYTES_MAX))).with_state(store)
 }
 
 /// The route for a store that manages its own users, which refuses these commands.

@@ -3,11 +3,13 @@
 //! Requests are idempotent and are retried on the next connection for a limited time. A request with a streamed body
 //! cannot be replayed, so its caller must retry. An unreachable store returns [`Error::Unavailable`], never "not
 //! found". `network/line.rs` maintains the connection.
+mod audit;
 mod commands;
 pub mod line;
 mod pieces;
 mod readers;
 
+use crate::store::audit::{OfferedEntry, log};
 use crate::store::{
     AccountAnswer, AccountRequest, Administration, Applied, Backlog, Body, BucketDocument, BucketInfo, Client,
     Completeness, ConsumerUsage, Cursor, DrillReply, DrillRequest, Error, FeedBatch, Interest, LifecycleAnswer,
@@ -19,21 +21,25 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
+use hyper::header::HeaderValue;
 use line::{AskBody, Failures, Line, Target};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_engine::api::framing::{MessageReader, framed};
 use storage_engine::api::message::{
-    ApiAnswer, ApiCall, ApiReply, ApiRequest, PATH_PREFIX, UNKNOWN_OPERATION, error_from_bytes, event_from_bytes,
+    AUDIT_HEADER, ApiAnswer, ApiCall, ApiReply, ApiRequest, PATH_PREFIX, UNKNOWN_OPERATION, error_from_bytes,
+    event_from_bytes,
 };
 use storage_engine::api::{PoolList, PoolRequest};
 use storage_engine::feed::delivery::{Destinations, Progress};
 use storage_engine::identity::Identity;
+use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::coordination;
 use storage_engine::object::migration::{MigrationRequest, MigrationStatus};
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -54,6 +60,7 @@ pub struct NetworkStore {
     endpoint: String,
     line: watch::Receiver<Line>,
     failures: watch::Receiver<Failures>,
+    audit: mpsc::Sender<AuditEntry>,
 }
 
 /// An answer, and a reader for the messages or bytes after it.
@@ -73,8 +80,10 @@ impl NetworkStore {
         let endpoint = target.endpoint.clone();
         let (tell, line) = watch::channel(Line::Down("not connected yet".into()));
         let (publish_failures, failures) = watch::channel(Failures::default());
+        let (audit, entries) = mpsc::channel(audit::WAITING_MAX);
+        tasks.spawn(stop.clone().run_until_cancelled_owned(audit::deliver(entries, line.clone())));
         tasks.spawn(line::maintain(target, identity, tell, publish_failures, tasks.clone(), stop));
-        NetworkStore { endpoint, line, failures }
+        NetworkStore { endpoint, line, failures, audit }
     }
 
     /// Sends a request that is safe to repeat, and repeats it on new connections while `patience` lasts.
@@ -156,8 +165,15 @@ async fn exchange(
 ) -> Result<Result<Answered, Error>, ConnectionBroken> {
     let broken = |err: &dyn std::fmt::Display| ConnectionBroken(format!("the connection to the store failed: {err}"));
     let request = hyper::Request::post(format!("https://store{PATH_PREFIX}{operation}")).body(body);
-    let request = request.expect("an operation name is a valid URL path");
+    let mut request = request.expect("an operation name is a valid URL path");
+    let offered = OfferedEntry::current();
+    if let Some(Ok(entry)) = offered.as_ref().map(|it| HeaderValue::try_from(serde_json::json!(it.entry).to_string())) {
+        request.headers_mut().insert(AUDIT_HEADER, entry);
+    }
     let response = sender.send_request(request).await.map_err(|err| broken(&err))?;
+    if let Some(offered) = offered.filter(|_| response.headers().contains_key(AUDIT_HEADER)) {
+        offered.is_written.store(true, Ordering::Relaxed);
+    }
     let status = response.status();
     let mut reader = MessageReader::new(response.into_body());
     let message = match reader.message().await {
@@ -508,6 +524,14 @@ impl Store for NetworkStore {
         match self.ask_with_body(ApiCall::RestoreData { bucket: bucket.into(), key: key.into(), id }, body).await? {
             ApiAnswer::Done => Ok(()),
             other => Err(unexpected(&other)),
+        }
+    }
+
+    fn audit(&self, entry: AuditEntry) {
+        // This copy remains if the process ends before the store has the entry.
+        log(&entry);
+        if self.audit.try_send(entry).is_err() {
+            tracing::error!("An audit entry cannot be queued for the store, so it is only in this log.");
         }
     }
 

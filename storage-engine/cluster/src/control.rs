@@ -2,7 +2,8 @@
 //!
 //! - `gossip` exchanges the nodes' states, and `directories` finds out what the drive directories contain.
 //! - `group` finds the node's store, and runs its part of the Raft group. `transport` carries that group's messages.
-//! - `commands` executes the operator's commands.
+//! - `commands` executes the operator's commands, and `audit` records them.
+mod audit;
 mod commands;
 mod directories;
 mod gossip;
@@ -110,7 +111,7 @@ async fn serve(
     match purpose {
         Purpose::State => gossip::publish(&shared, socket).await,
         Purpose::Raft(group) => transport::serve(&shared, group, socket).await,
-        Purpose::Command(command) => net::send(&mut socket, &commands::execute(&shared, command).await).await,
+        Purpose::Command(command) => net::send(&mut socket, &audit::execute(&shared, command, client).await).await,
         _ => Err(io::ErrorKind::Unsupported.into()),
     }
 }

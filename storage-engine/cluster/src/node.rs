@@ -100,6 +100,7 @@ impl ClusterNode {
             protocols,
             tls,
             clock: standby.clock(),
+            objects: standby.objects().clone(),
             nodes: watch::Sender::new(Nodes { topology, own: node, peers }),
             consensus: Default::default(),
             move_to: Default::default(),

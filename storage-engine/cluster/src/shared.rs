@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use storage_consensus::Consensus;
 use storage_engine::clock::Clock;
+use storage_engine::object::Objects;
 use storage_engine::object::cluster::{ClusterReport, ClusterView};
 use storage_engine::release;
 use tokio::sync::{Notify, watch};
@@ -19,6 +20,8 @@ pub struct Shared {
     pub protocols: Protocols,
     pub tls: NodeTls,
     pub clock: Arc<dyn Clock>,
+    /// The object layer without drives, which has the node's audit log.
+    pub objects: Objects,
     pub nodes: watch::Sender<Nodes>,
     /// This node's part of the Raft group, while it runs.
     pub consensus: watch::Sender<Option<(GroupId, Consensus)>>,

@@ -12,8 +12,8 @@ use http_body_util::BodyExt;
 use hyper::HeaderMap;
 use hyper::body::Body as HttpBody;
 
-/// The maximum size of a message. A version with 10,000 parts and all their checksums takes less than 4 MiB.
-pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
+/// The maximum size of a message. The largest is an import of accounts, which grows when its defaults are filled in.
+pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 const LENGTH_BYTES: usize = 4;
 
 /// Errors of the bodies that a [`MessageReader`] reads.
@@ -29,7 +29,7 @@ pub fn framed(message: &[u8]) -> Bytes {
 /// Appends `message` with its length prefix to `out`.
 pub fn append(out: &mut BytesMut, message: &[u8]) {
     debug_assert!(message.len() <= MESSAGE_BYTES_MAX, "the message exceeds the size limit of its readers");
-    out.put_u32(u32::try_from(message.len()).expect("messages are below 8 MiB"));
+    out.put_u32(u32::try_from(message.len()).expect("messages are below 4 GiB"));
     out.extend_from_slice(message);
 }
 

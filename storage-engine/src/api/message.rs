@@ -40,6 +40,10 @@ pub const PATH_PREFIX: &str = "/v1/";
 pub const UNKNOWN_OPERATION: &str = "is no operation of this store";
 /// The HTTP trailer that reports an error in the middle of a body. Its value is the encoded error in base64.
 pub const ERROR_TRAILER: &str = "isthmus-error";
+/// The operation that writes an [`AuditEntry`](crate::object::audit::AuditEntry). Its message is the entry as JSON.
+pub const AUDIT_OPERATION: &str = "Audit";
+/// The HTTP header with the audit entry of the command behind a request. A response has it if the store wrote that entry.
+pub const AUDIT_HEADER: &str = "isthmus-audit";
 
 /// A private API operation and its arguments. Each variant is named after its operation on the wire.
 #[derive(Clone, Debug, PartialEq)]

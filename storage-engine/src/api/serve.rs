@@ -4,10 +4,12 @@
 //! transfer many versions in parallel on one connection. Their writes share the drives' group commits, as S3 requests do. Only
 //! the configured identities are allowed. `node.rs` runs it; `object` and `api/drill.rs` do the work.
 mod answer;
+mod audit;
 
 use super::framing::{self, MessageReader};
 use super::message::{
-    ApiAnswer, ApiCall, ApiRequest, PATH_PREFIX, PROTOCOL_VERSION, UNKNOWN_OPERATION, event_to_bytes, status_of,
+    AUDIT_OPERATION, ApiAnswer, ApiCall, ApiRequest, PATH_PREFIX, PROTOCOL_VERSION, UNKNOWN_OPERATION, event_to_bytes,
+    status_of,
 };
 use super::remote::RemoteReads;
 use super::{DrillReply, PieceRequest, ShownCertificate, StoreHealth};
@@ -219,7 +221,7 @@ impl ApiServer {
             let leaving = leaving.clone();
             service_fn(move |request| {
                 let (server, leaving) = (self.clone(), leaving.clone());
-                async move { Ok::<_, Infallible>(server.answer(request, &leaving).await) }
+                async move { Ok::<_, Infallible>(server.dispatch(request, leaving).await) }
             })
         };
         let connection = builder().serve_connection(TokioIo::new(line), service);
@@ -254,6 +256,18 @@ impl ApiServer {
             return Err(("unknown_client", format!("{} is not a configured client of the private API", named.uri)));
         }
         Ok((line, named))
+    }
+
+    async fn dispatch(self: Arc<Self>, request: hyper::Request<Incoming>, leaving: CancellationToken) -> HttpAnswer {
+        match request.uri().path().strip_prefix(PATH_PREFIX) {
+            Some(AUDIT_OPERATION) => audit::record(&self, request.into_body()).await,
+            // These changes have several steps, so they finish even if the caller goes away.
+            Some("Accounts" | "Provision" | "Pools" | "Lifecycle") => {
+                let answered = tokio::spawn(audit::answer(self, request, leaving)).await;
+                answered.unwrap_or_else(|error| respond(503, Err(Error::Unavailable(error.to_string()))))
+            }
+            _ => self.answer(request, &leaving).await,
+        }
     }
 
     /// Reads, answers and counts one request.

@@ -2,17 +2,21 @@
 //!
 //! The store authenticates these requests like S3 requests, evaluates `admin:` actions and writes the audit log. The routes
 //! belong to the embedding process, which supplies an [`AdminService`]. `relay` passes commands on to the replicator.
+mod body;
+mod json;
 pub mod relay;
 
 pub use super::bucket::replication::minio_arn;
 pub use super::security::access::caller::{AccessQuestion, Caller, Decision};
+pub use body::{AdminBody, BodyError};
+pub use json::{JsonLimit, TooManyValues};
 
 use super::bucket::provision::Provisioner;
 use super::security::access::Authorizer;
 use super::security::auth::Secrets;
+use super::server::budget::{self, Need};
 use crate::account::Accounts;
-use crate::listen::{ReadError, read_limited};
-use crate::object::Objects;
+use crate::object::{Error, Objects};
 use async_trait::async_trait;
 use bytes::Bytes;
 use hyper::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
@@ -27,6 +31,8 @@ use std::sync::{Arc, OnceLock};
 
 /// The start of the paths that are never S3 requests, because a bucket name cannot contain an underscore.
 pub const RESERVED_PREFIX: &str = "/_isthmus/";
+/// The largest import of accounts. It holds 10,000 keys and 1,000 policies of 20 KiB.
+pub const IMPORT_BYTES_MAX: usize = 32 << 20;
 
 /// Answers the authenticated requests below [`RESERVED_PREFIX`], and those of MinIO's admin clients.
 #[async_trait]
@@ -47,29 +53,13 @@ pub struct AdminCall {
     pub relay: Relay,
 }
 
-/// The unread body of an admin request.
-pub struct AdminBody(Body);
-
-/// Why the body of an admin request cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum BodyError {
-    #[error("the request body is larger than {0} bytes")]
-    TooLarge(usize),
-    #[error("the request body is incomplete or does not match x-amz-content-sha256")]
-    Invalid,
-}
-
-impl AdminBody {
-    /// Reads the body, and verifies it against the signed hash.
+impl AdminCall {
+    /// Reserves the memory of a listing, for a request that reads the list of accounts.
     ///
     /// # Errors
-    /// [`BodyError`].
-    pub async fn read(self, bytes_max: usize) -> Result<Bytes, BodyError> {
-        match read_limited(self.0, bytes_max).await {
-            Ok(bytes) => Ok(bytes.into()),
-            Err(ReadError::TooLarge) => Err(BodyError::TooLarge(bytes_max)),
-            Err(ReadError::Failed(_)) => Err(BodyError::Invalid),
-        }
+    /// [`Error::Unavailable`] if no memory becomes free in time.
+    pub async fn reserve_listing(&self) -> Result<(), Error> {
+        budget::reserve(Need::LISTING).await.map_err(|error| Error::Unavailable(error.to_string()))
     }
 }
 
@@ -117,6 +107,7 @@ impl S3Route for AdminRoute {
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
         let caller = Caller::of(&request, self.authorizer.clone())?;
         let service = self.service.get().ok_or_else(|| s3_error!(NotImplemented, "This store has no admin API."))?;
+        let body = AdminBody::new(request.input, &request.headers);
         let call = AdminCall {
             method: request.method,
             uri: request.uri,
@@ -127,7 +118,7 @@ impl S3Route for AdminRoute {
             provisioner: self.provisioner.clone(),
             relay: self.relay.clone(),
         };
-        let (head, body) = service.answer(call, AdminBody(request.input)).await.into_parts();
+        let (head, body) = service.answer(call, body).await.into_parts();
         let mut response = S3Response::new(Body::from(body));
         (response.status, response.headers) = (Some(head.status), head.headers);
         Ok(response)

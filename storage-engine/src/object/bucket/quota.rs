@@ -195,11 +195,21 @@ impl Objects {
         if before.quota == Quota::default() {
             self.0.quotas.forget(before.id);
         }
+        // The write is repeated after a conflict, and only its last attempt counts.
+        let changed = std::sync::Mutex::new(None);
         let set = |bucket: &mut Bucket| {
+            let held = bucket.quota;
             write(bucket);
+            *changed.lock().unwrap_or_else(PoisonError::into_inner) = (bucket.quota != held).then_some(bucket.quota);
             Ok(())
         };
-        self.0.buckets.change_bucket(bucket, set).await
+        self.0.buckets.change_bucket(bucket, set).await?;
+        if let Some(Quota { bytes, objects }) = changed.into_inner().unwrap_or_else(PoisonError::into_inner) {
+            let [bytes, objects] = [bytes, objects].map(|limit| limit.map_or("unlimited".into(), |it| it.to_string()));
+            let change = format!("set the quota of bucket {bucket} to {bytes} bytes and {objects} objects");
+            self.audit_changes("bucket settings", vec![change]);
+        }
+        Ok(())
     }
 }
 

@@ -11,7 +11,7 @@ pub mod needs;
 pub mod ongoing;
 mod options;
 
-use super::audit::CopySource;
+use super::audit::{CopySource, describe_document};
 use super::auth::{self, RequestLabels, SessionToken};
 use super::rules::{BucketRules, HeldPolicy, KnownRules};
 use crate::access::{self, AccessRequest, ListKind, Policy, Terms, User, Verdict, action};
@@ -290,6 +290,12 @@ impl S3Access for Authorizer {
             && *denied.code() == S3ErrorCode::AccessDenied
         {
             let _ = labels.verdict.set(denied.message().unwrap_or_default().to_owned()); // a request is authorized once
+        }
+        if self.is_audited && permitted.is_ok() && operation.starts_with("Put") {
+            let document = xml_body(context.extensions_mut());
+            if !document.is_empty() {
+                let _ = labels.document.set(describe_document(&operation, &document)); // a request is authorized once
+            }
         }
         // A denied anonymous request gets no name, and so counts as a failed login.
         if signed.is_some() || permitted.is_ok() {

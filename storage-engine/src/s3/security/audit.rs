@@ -4,16 +4,19 @@
 //! earlier process wrote, never changes again and can be archived in a bucket (`keep`). `send` forwards lines to a webhook.
 mod file;
 mod keep;
+mod pending;
 mod send;
 
 use super::access::Connection;
 use super::auth::RequestLabels;
-use crate::object::audit::{AuditEntry, AuditSink};
+use crate::account::Accounts;
+use crate::object::audit::{AuditEntry, AuditSink, RequestChanges};
 use crate::percent;
 use crate::s3::request::text::{date, query_pairs};
 use hyper::Uri;
 use s3s::HttpResponse;
 use serde::Serialize;
+use sha2::{Digest, Sha256};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,12 +25,18 @@ use std::time::Duration;
 
 use file::{AuditFile, FileName};
 pub use keep::{ArchivedFile, AuditArchive, AuditKeeper, BucketArchive};
+pub use pending::PendingLine;
 pub use send::{AuditReceiver, AuditSender};
 
 /// A file is followed by the next one from this size on.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// A file that goes to a bucket is followed by the next one after this time, so that not much is outside it.
 const FILE_MILLIS_MAX: u64 = 60 * 60 * 1000;
+/// The largest setting that a line quotes.
+const DOCUMENT_BYTES_MAX: usize = 2 << 10;
+/// Where the console asks for its user's permissions. With the parameter `event`, it reports what the user is doing.
+const CONSOLE_PATH: &str = "/_isthmus/console/permissions";
+const CONSOLE_EVENTS: [&str; 3] = ["ConsoleLogin", "ConsoleLogout", "ShareObject"];
 
 /// The audit log of one process.
 pub struct AuditLog {
@@ -46,6 +55,10 @@ pub struct AuditedRequest {
     bucket: Option<String>,
     key: Option<String>,
     version: Option<String>,
+    is_presigned: bool,
+    /// One of [`CONSOLE_EVENTS`], which replaces the name of the operation.
+    event: Option<&'static str>,
+    link_seconds: Option<u64>,
 }
 
 /// The object that CopyObject or UploadPartCopy reads.
@@ -98,6 +111,14 @@ struct Line<'a> {
     source: Option<CopySource>,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<&'a str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    presigned: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    link_seconds: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    document: Option<&'a String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    changes: Vec<String>,
     status: u16,
     #[serde(skip_serializing_if = "str::is_empty")]
     error: &'a str,
@@ -136,7 +157,7 @@ impl AuditLog {
             client: request.from.client.to_canonical().to_string(),
             user: labels.user.get().map(String::as_str),
             access_key: labels.form_access_key.get().unwrap_or(&request.access_key),
-            operation: labels.name.get().map_or("none", String::as_str),
+            operation: request.event.or(labels.name.get().map(String::as_str)).unwrap_or("none"),
             target: labels.target.get(),
             bucket: &request.bucket,
             key: request.key.as_ref().or(labels.form_key.get()),
@@ -144,6 +165,10 @@ impl AuditLog {
             results,
             source: source.map(|source| CopySource { version: source.version.or(read_version), ..source }),
             version: request.version.as_deref().or_else(|| header("x-amz-version-id")),
+            presigned: request.is_presigned,
+            link_seconds: request.link_seconds,
+            document: labels.document.get(),
+            changes: labels.changes.get().map(RequestChanges::take).unwrap_or_default(),
             status: response.status().as_u16(),
             error,
             decided: labels.verdict.get().map(String::as_str),
@@ -215,9 +240,48 @@ impl AuditedRequest {
         let path = path.strip_prefix('/').unwrap_or(path);
         let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
         let query = query_pairs(uri.query().unwrap_or_default()).unwrap_or_default();
+        let is_presigned = query.iter().any(|(name, _)| name == "X-Amz-Signature" || name == "Signature");
         let version = query.into_iter().find(|(name, _)| name == "versionId").map(|(_, id)| id);
-        AuditedRequest { from, access_key: access_key.into(), bucket: some(bucket), key: some(key), version }
+        AuditedRequest {
+            from,
+            access_key: access_key.into(),
+            bucket: some(bucket),
+            key: some(key),
+            version,
+            is_presigned,
+            event: None,
+            link_seconds: None,
+        }
     }
+
+    /// Describes a login, a logout or a shared link, if the request reports one. This does not depend on the signature, so
+    /// that failed logins are named too.
+    pub(in crate::s3) fn with_console_event(mut self, uri: &Uri, accounts: &Accounts, now_millis: u64) -> Self {
+        // Under a bucket's host name, the path is an object's key.
+        if uri.path() != CONSOLE_PATH || self.bucket.is_some() {
+            return self;
+        }
+        let query = query_pairs(uri.query().unwrap_or_default()).unwrap_or_default();
+        let value = |wanted: &str| query.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.clone());
+        self.event = value("event").and_then(|event| CONSOLE_EVENTS.into_iter().find(|known| *known == event));
+        if self.event.is_some() {
+            (self.bucket, self.key) = (value("bucket"), value("key"));
+            self.link_seconds = value("seconds").and_then(|seconds| seconds.parse().ok());
+            // An unknown access key may be a secret key that was typed into the wrong field.
+            if accounts.now().secret(&self.access_key, now_millis).is_none() {
+                self.access_key.clear();
+            }
+        }
+        self
+    }
+}
+
+/// Describes the setting that an operation writes. Policies and tags can hold confidential values, so they are only hashed.
+pub fn describe_document(operation: &str, document: &[u8]) -> String {
+    if document.len() > DOCUMENT_BYTES_MAX || operation.ends_with("Policy") || operation.ends_with("Tagging") {
+        return format!("sha256:{}", hex::encode(Sha256::digest(document)));
+    }
+    String::from_utf8_lossy(document).into_owned()
 }
 
 #[cfg(test)]

@@ -8,10 +8,10 @@
 use super::auth::{RequestLabels, SessionToken};
 use crate::access::USER_ARN;
 use crate::account::{Accounts, AssumeError, SessionKeys, TokenError};
+use crate::listen::read_limited;
 use crate::object::{Error, Objects};
 use crate::s3::request::detour::Detour;
 use crate::s3::request::text::{date, has_parameter, query_pairs};
-use http_body_util::{BodyExt, Limited};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, StatusCode, Uri};
@@ -24,6 +24,8 @@ use std::sync::Arc;
 
 /// Most bytes of a call: a token and a policy.
 const CALL_BYTES_MAX: usize = 32 << 10;
+/// Most parameters of a call, so that their parsed form fits the connection's allowance. AWS's 50 session tags need 150.
+const FIELDS_MAX: usize = 256;
 /// Most bytes of the policy of a session; the token carries it.
 const POLICY_BYTES_MAX: usize = 2048;
 /// How long a session may last, in seconds, and how long it does unless it is said.
@@ -191,12 +193,15 @@ struct Fields(BTreeMap<String, String>);
 
 impl Fields {
     async fn read(request: S3Request<Body>) -> Result<Fields, Refusal> {
-        let body = Limited::new(request.input, CALL_BYTES_MAX).collect().await;
-        let body = body
-            .map_err(|_| refusal("ValidationError", "The request body is incomplete or larger than 32 KiB."))?
-            .to_bytes();
+        let body = read_limited(request.input, CALL_BYTES_MAX).await;
+        let body =
+            body.map_err(|_| refusal("ValidationError", "The request body is incomplete or larger than 32 KiB."))?;
+        let query = request.uri.query().unwrap_or_default();
+        if body.iter().chain(query.as_bytes()).filter(|byte| **byte == b'&').count() >= FIELDS_MAX {
+            return Err(refusal("ValidationError", format!("The request has more than {FIELDS_MAX} parameters.")));
+        }
         let body = std::str::from_utf8(&body).ok().and_then(query_pairs);
-        let query = query_pairs(request.uri.query().unwrap_or_default());
+        let query = query_pairs(query);
         let (query, body) = query
             .zip(body)
             .ok_or_else(|| refusal("ValidationError", "The request parameters are not valid URL-encoded UTF-8."))?;

@@ -90,6 +90,11 @@ impl Need {
         Need::of_transfer(size_bytes, if is_buffered_twice { 2 * bytes } else { bytes })
     }
 
+    /// A document and its parsed form. A large one counts as a bulk transfer, so that it leaves room for listings.
+    pub fn parsing(bytes: u64) -> Need {
+        Need { bytes, class: if bytes > 16 * MIB { Class::Bulk } else { Class::Brief } }
+    }
+
     pub fn plus(self, bytes: u64) -> Need {
         Need { bytes: self.bytes + bytes, ..self }
     }
@@ -127,12 +132,23 @@ pub struct Account {
     /// Whether the body of the current request is aws-chunked.
     is_chunked: AtomicBool,
     was_refused: AtomicBool,
+    /// Whether the current request is a write that this node has begun to carry out.
+    has_begun_write: AtomicBool,
 }
 
 impl Account {
     pub(super) fn new(pool: Arc<MemoryPool>, client: IpAddr, activity: Arc<Activity>) -> Arc<Account> {
-        let (asked_bytes, is_chunked, was_refused) = Default::default();
-        Arc::new(Account { id: pool.new_id(), pool, client, activity, asked_bytes, is_chunked, was_refused })
+        let (asked_bytes, is_chunked, was_refused, has_begun_write) = Default::default();
+        Arc::new(Account {
+            id: pool.new_id(),
+            pool,
+            client,
+            activity,
+            asked_bytes,
+            is_chunked,
+            was_refused,
+            has_begun_write,
+        })
     }
 
     /// Runs `connection` with this memory account as its task-local account.
@@ -151,7 +167,17 @@ impl Account {
         self.release();
         self.is_chunked.store(is_chunked, Relaxed);
         self.was_refused.store(false, Relaxed);
+        self.has_begun_write.store(false, Relaxed);
         self.activity.begin_request();
+    }
+
+    /// Notes that the request of this task must run to its end, even if its client disconnects.
+    pub(super) fn begin_write() {
+        _ = ACCOUNT.try_with(|account| account.has_begun_write.store(true, Relaxed));
+    }
+
+    pub(super) fn has_begun_write(&self) -> bool {
+        self.has_begun_write.load(Relaxed)
     }
 
     pub(super) fn is_chunked(&self) -> bool {
@@ -225,6 +251,15 @@ pub async fn reserve(need: Need) -> Result<(), NoMemory> {
         Some(account) => Box::pin(account.reserve(need)).await,
         None => Ok(()),
     }
+}
+
+/// Reserves like [`reserve`] for a request that has buffered almost nothing. It gives up its reservation while it waits, so
+/// that such requests cannot block each other.
+pub async fn reserve_anew(need: Need) -> Result<(), NoMemory> {
+    if let Some(account) = Account::current().filter(|account| !account.covers(need)) {
+        account.release();
+    }
+    reserve(need).await
 }
 
 /// Wraps the source body of a copy, so that it yields no data until the memory to read and write it is reserved.

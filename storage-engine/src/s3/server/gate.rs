@@ -1,5 +1,6 @@
 //! The entry point for each S3 request. It runs the checks that precede `s3s`, throttles failed logins, corrects responses where `s3s`
 //! differs from S3, and records metrics and the audit log.
+use super::budget::{Account, NoMemory};
 use super::host::Domains;
 use super::listener::LocalConnector;
 use super::pace::{PACE_LIMIT, PacedBody};
@@ -25,7 +26,7 @@ use crate::s3::request::document::{carries_document, copy_while_read};
 use crate::s3::request::text::{self};
 use crate::s3::request::withheld::withhold;
 use crate::s3::security::access::{Connection, is_write};
-use crate::s3::security::audit::{AuditLog, AuditedRequest};
+use crate::s3::security::audit::{AuditLog, AuditedRequest, PendingLine};
 use crate::s3::security::auth::{self, RequestLabels};
 use crate::s3::security::failures::{Failures, PENALTY};
 use crate::s3::security::sts;
@@ -106,8 +107,15 @@ impl RequestGate {
         // An admin request has no bucket or key.
         let path = if is_admin { "/".to_owned() } else { path };
         let traffic = request_metrics::Traffic::of(&parts);
-        let _writing = is_write(&parts.method).then(|| self.objects.fences().write(&bucket_of(&path)));
-        let audited = self.audit.as_ref().map(|log| (log, AuditedRequest::new(from, &access_key, &path, &parts.uri)));
+        let _writing = is_write(&parts.method).then(|| {
+            Account::begin_write();
+            self.objects.fences().write(&bucket_of(&path))
+        });
+        let mut audited = self.audit.as_deref().map(|log| {
+            let request = AuditedRequest::new(from, &access_key, &path, &parts.uri);
+            let request = request.with_console_event(&parts.uri, &self.minio.accounts, self.objects.now_millis());
+            Box::new(PendingLine { log: Some(log), request, labels: &operation, objects: &self.objects, start })
+        });
         let for_pages = preflight::of_answer(&self.objects, &self.cors_origins, &parts, &path).await;
         let admitted = match client {
             Ok(_) if is_admin => admin::check_mechanism(&parts.headers)
@@ -117,7 +125,7 @@ impl RequestGate {
         };
         let body = if body.is_end_stream() { Body::empty() } else { Body::http_body_unsync(body) };
         let mut response = match admitted {
-            Ok(()) if is_admin => Box::pin(self.admin.verifier.call(admin::request(parts, body))).await?,
+            Ok(()) if is_admin => Box::pin(self.answer_admin(parts, body, &operation)).await?,
             Ok(()) if is_form(&parts.method, &parts.headers) => {
                 Box::pin(self.forms.upload(parts, &path, body)).await.or_else(refused)?
             }
@@ -139,7 +147,12 @@ impl RequestGate {
         if operation.name.get().is_none()
             && let Some(reason) = login_failure(&response)
         {
-            match self.failures.wait(from.client, access_key, start).filter(|_| reason == "signature") {
+            let wait = self.failures.wait(from.client, access_key, start).filter(|_| reason == "signature");
+            // The failure is counted before the delay, during which the client may disconnect.
+            if reason == "signature" {
+                self.failures.failed(from.client, access_key, start);
+            }
+            match wait {
                 // Only wrong signatures are delayed: the holder of the secret may come from the same address.
                 Some(wait) => {
                     self.metrics.login_failed("too_often");
@@ -147,9 +160,6 @@ impl RequestGate {
                     response = refused(slow_down(wait))?;
                 }
                 None => self.metrics.login_failed(reason),
-            }
-            if reason == "signature" {
-                self.failures.failed(from.client, access_key, start);
             }
         }
         if is_sts {
@@ -163,14 +173,25 @@ impl RequestGate {
         if let Some(counted) = operation.counted.get() {
             counted.count(&self.metrics, &response);
         }
-        if let Some((log, request)) = audited {
+        if let Some(line) = &mut audited {
             let document = response.body().bytes().unwrap_or_default();
             let error =
                 if response.status().as_u16() < 400 { "" } else { std::str::from_utf8(&document).map_or("", code) };
             let error = admin_error.as_deref().unwrap_or(error);
-            log.write(&request, &operation, (&response, error), (self.objects.now_millis(), start.elapsed()));
+            line.write(&response, error);
         }
         Ok(response)
+    }
+
+    async fn answer_admin(&self, parts: Parts, body: Body, labels: &RequestLabels) -> Result<HttpResponse, HttpError> {
+        let changes = labels.changes.get_or_init(Default::default).clone();
+        let response = changes.collect(self.admin.verifier.call(admin::request(parts, body))).await;
+        // A route takes a body that got no memory for an invalid one, which the client would not send again.
+        if Account::current().is_some_and(|account| account.was_refused()) {
+            refused(NoMemory.into())
+        } else {
+            response
+        }
     }
 
     async fn preflight(&self, parts: &Parts, path: &str) -> Result<HttpResponse, HttpError> {

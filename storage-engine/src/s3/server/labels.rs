@@ -1,4 +1,5 @@
 //! [`RequestLabels`]: details about a request that are collected while it is handled, for metrics and the audit log.
+use crate::object::audit::RequestChanges;
 use crate::s3::bucket::request_metrics::CountedRequest;
 use crate::s3::security::audit::{CopySource, KeyResult};
 use std::ops::Deref;
@@ -25,6 +26,10 @@ pub struct Labels {
     pub verdict: OnceLock<String>,
     /// What an admin request is about.
     pub target: OnceLock<String>,
+    /// What an admin request has changed.
+    pub changes: OnceLock<RequestChanges>,
+    /// The setting that an S3 request writes, or its hash.
+    pub document: OnceLock<String>,
     /// The object that a copy reads.
     pub source: OnceLock<CopySource>,
     /// The outcome for each key of DeleteObjects.

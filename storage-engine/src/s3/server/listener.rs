@@ -8,7 +8,7 @@ mod routed;
 mod stream;
 mod tls;
 
-pub use local::LocalConnector;
+pub use local::{LocalConnector, LocalReservation};
 pub use routed::{RequestRouter, RoutedConnections};
 
 use super::budget::{Account, BudgetShares, MemoryPool};
@@ -16,10 +16,13 @@ use super::gate::RequestGate;
 use crate::config::Limits;
 use crate::identity::ServerCertificate;
 use crate::listen::{
-    Accepted, Acceptor, ConnectionSlot, HANDSHAKE_MAX, SlotLimits, Stream, TimeoutStream, http1_server,
+    AbandonedRequest, Accepted, Acceptor, ConnectionSlot, HANDSHAKE_MAX, SlotLimits, Stream, TimeoutStream,
+    http1_server,
 };
 use crate::metrics::Metrics;
-use crate::s3::security::access::Connection;
+use crate::s3::security::access::{Connection, is_write};
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use routed::Handler;
@@ -79,6 +82,7 @@ impl S3Listener {
         self.metrics.memory.budget_bytes.store(shares.total_bytes, Relaxed);
         self.metrics.memory.reservable_bytes.store(shares.pool_bytes, Relaxed);
         let pool = MemoryPool::new(shares.pool_bytes, drives, STALL, self.metrics.clone());
+        self.gate.local.use_pool(pool.clone(), shares.pool_bytes);
         let large_buffers = Arc::new(Semaphore::new(shares.large_buffers));
         let slots = SlotLimits {
             connections_max: shares.connections_max as usize,
@@ -187,17 +191,28 @@ impl Session {
         let stream = TimeoutStream::new(stream, self.account.activity.clone());
         let stream = BudgetedStream::new(stream, self.account.clone(), self.large_buffers.clone());
         let (handler, account) = (self.handler.clone(), self.account.clone());
-        let service = service_fn(move |request| exchange::answer(handler.clone(), account.clone(), request, from));
-        let mut connection = std::pin::pin!(http1_server().serve_connection(TokioIo::new(stream), service));
-        let ended = tokio::select! {
-            ended = connection.as_mut() => ended,
-            () = self.stop.cancelled() => {
-                connection.as_mut().graceful_shutdown();
-                connection.await
+        let abandoned = Arc::new(AbandonedRequest::default());
+        let keeper = abandoned.clone();
+        let service = service_fn(move |request: Request<Incoming>| {
+            let is_write = is_write(request.method());
+            keeper.watch(is_write, Box::pin(exchange::answer(handler.clone(), account.clone(), request, from)))
+        });
+        let ended = {
+            let mut connection = std::pin::pin!(http1_server().serve_connection(TokioIo::new(stream), service));
+            tokio::select! {
+                ended = connection.as_mut() => ended,
+                () = self.stop.cancelled() => {
+                    connection.as_mut().graceful_shutdown();
+                    connection.await
+                }
             }
         };
         if let Err(error) = ended {
             tracing::debug!(client = %self.client, %error, "S3 connection failed.");
+        }
+        // A write that still waits for a primary must not start later, when it could overwrite the client's next one.
+        if self.account.has_begun_write() {
+            abandoned.finish().await;
         }
     }
 }

@@ -1,0 +1,106 @@
+//! Works out from a request what it needs, how the audit log names it, and what there is to do. Pure.
+use super::input::{JoinRequest, Query, UnknownFields, encode, parse_body};
+use super::quota::BucketQuota;
+use super::route::{Handler, Intent, Route};
+use super::{ApiError, accounts};
+use crate::joining::migrate::Change;
+use crate::joining::token::Token;
+use crate::report::resources::RuleRequest;
+use crate::rule::migration::{DesiredPhase, IAM_EXPORT};
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+use storage_engine::account::AccountRequest;
+use storage_engine::api::PoolRequest;
+use storage_engine::config::redact_url;
+use storage_engine::object::LifecycleQuestion;
+use storage_engine::s3::admin::AccessQuestion;
+
+/// A parsed request.
+pub struct Plan {
+    pub intent: Intent,
+    /// An S3 action that is needed in addition.
+    pub s3_access: Option<AccessQuestion>,
+    pub work: Work,
+}
+
+pub enum Work {
+    Relay { query: String, body: Bytes },
+    Store,
+    Pools(PoolRequest),
+    ListAccounts,
+    ChangeAccounts(AccountRequest),
+    CheckAccess { user: Option<String>, question: AccessQuestion },
+    GetQuota { bucket: String },
+    SetQuota { bucket: String, quota: BucketQuota },
+    OpenApi,
+}
+
+pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -> Result<Plan, ApiError> {
+    let mut intent = Intent { operation: route.operation, actions: route.actions.to_vec(), target: query.encoded() };
+    let mut s3_access = None;
+    let bucket = query.get("bucket").unwrap_or_default().to_owned();
+    let unchanged = Work::Relay { query: query.encoded(), body: body.clone() };
+    let work = match route.handler {
+        Handler::Relay => unchanged,
+        Handler::Join => {
+            let JoinRequest { token } = parse_body(&body, unknown)?;
+            intent.target = encode([("peer", &*Token::read(&token).map_err(ApiError::invalid)?.from)]);
+            Work::Relay { query: encode([("token", &*token)]), body: Bytes::new() }
+        }
+        Handler::Lifecycle => {
+            let question: LifecycleQuestion = parse_body(&body, unknown)?;
+            intent.target = encode([("bucket", &*question.bucket)]);
+            if question.sets {
+                intent.operation = "ApplyLifecycle";
+                let rules = hex::encode(Sha256::digest(question.rules.unwrap_or_default()));
+                intent.target = encode([("bucket", &*question.bucket), ("rules_sha256", &*rules)]);
+                let action = "s3:PutLifecycleConfiguration".into();
+                s3_access = Some(AccessQuestion { action, resource: question.bucket, ..AccessQuestion::default() });
+            }
+            unchanged
+        }
+        Handler::Migrate => {
+            let change: Change = parse_body(&body, unknown)?;
+            intent.actions.extend(may_import_accounts(&change).then_some("admin:ImportIAM"));
+            let from = change.from.as_deref().map(redact_url).unwrap_or_default();
+            let buckets = change.buckets.iter().map(|bucket| ("bucket", bucket.as_str()));
+            let phase = format!("{:?}", change.phase);
+            intent.target = encode([("phase", &*phase), ("from", &*from)].into_iter().chain(buckets));
+            unchanged
+        }
+        Handler::CreateRule => {
+            let rule: RuleRequest = parse_body(&body, unknown)?;
+            let options = [("both", rule.both), ("version_deletes", rule.version_deletes), ("dry_run", rule.dry_run)];
+            let options = options.into_iter().filter_map(|(name, is_set)| is_set.then_some((name, "true")));
+            intent.target = encode([("bucket", &*rule.bucket), ("peer", &*rule.peer)].into_iter().chain(options));
+            unchanged
+        }
+        Handler::ListAccounts => Work::ListAccounts,
+        Handler::ChangeAccounts => {
+            let request = parse_body(&body, unknown)?;
+            intent = accounts::intent(&request);
+            Work::ChangeAccounts(request)
+        }
+        Handler::CheckAccess => {
+            Work::CheckAccess { user: query.get("user").map(String::from), question: parse_body(&body, unknown)? }
+        }
+        Handler::Store => Work::Store,
+        Handler::ListPools => Work::Pools(PoolRequest::List),
+        Handler::ChangePool(request) => {
+            let id = query.get("id").and_then(|id| id.parse().ok());
+            Work::Pools(request(id.ok_or_else(|| ApiError::invalid("id must be a pool's number, from 1 to 255"))?))
+        }
+        Handler::GetQuota => Work::GetQuota { bucket },
+        Handler::SetQuota => Work::SetQuota { bucket, quota: parse_body(&body, unknown)? },
+        Handler::OpenApi => Work::OpenApi,
+    };
+    Ok(Plan { intent, s3_access, work })
+}
+
+/// Whether a change can start or resume an import of accounts, which is the default of a migration.
+fn may_import_accounts(change: &Change) -> bool {
+    match &change.setup {
+        Some(setup) => setup.imports_accounts != Some(false) || setup.secret.contains_key(IAM_EXPORT),
+        None => change.phase == DesiredPhase::Copy,
+    }
+}

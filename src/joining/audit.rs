@@ -1,0 +1,36 @@
+//! Audits the requests with which another site changes this one.
+use super::Joining;
+use super::message::{Answer, Question};
+use crate::peer::visit::Visitor;
+use crate::store::audit::PendingEntry;
+use storage_engine::object::audit::AuditEntry;
+use storage_engine::percent::encode_component;
+
+/// Begins the audit line of a request, unless it only reads.
+pub(super) fn begin(joining: &Joining, visitor: &Visitor, question: &Question) -> Option<PendingEntry> {
+    let (operation, name, value) = match (question, &visitor.peer) {
+        (Question::Join { me, .. }, None) => ("AcceptJoin", "site", &me.site),
+        (Question::Offer { bucket, .. }, Some(_)) => ("ReceiveBucket", "bucket", bucket),
+        (Question::SendBack { bucket, .. }, Some(_)) => ("SendBucket", "bucket", bucket),
+        (Question::Leave, Some(peer)) => ("LeavePeer", "peer", &peer.peer),
+        _ => return None,
+    };
+    let origin = match &visitor.peer {
+        Some(peer) => format!("peer {}", peer.peer),
+        None => format!("site at {}", visitor.from.ip()),
+    };
+    let entry = AuditEntry::new(&origin, operation, joining.clock.now_millis());
+    Some(PendingEntry::begin(joining.store.clone(), entry, &format!("{name}={}", encode_component(value))))
+}
+
+/// Writes the line, with the buckets and resources that were changed.
+pub(super) fn finish(mut line: PendingEntry, answer: &Answer) {
+    match answer {
+        Answer::Welcome { files, .. } | Answer::Done { files } => {
+            line.changes.clone_from(files);
+            line.finish(200, "");
+        }
+        Answer::NeedsConsent { .. } => line.finish(409, "NotGranted"),
+        _ => line.finish(400, "Refused"),
+    }
+}
